@@ -2,10 +2,11 @@
 
 use crate::context::Context;
 use crate::driver::{Supervisor, Waiting};
+use crate::senders::OpenInput;
 use crate::{explain, retry, status, trial};
 use saltern_wire::access::Actor;
 use saltern_wire::api::automation::{AutomationStatus, Explanation, Trial};
-use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::api::{ApiError, ApiErrorCode, ClusterWarning};
 use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::automation::rollout::{RolloutPreview, RolloutRequest};
 use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
@@ -183,6 +184,20 @@ impl Automations {
     /// date in the past. None of them prevents a push.
     pub fn schedule_warnings(&self, definitions: &[Definition]) -> Vec<String> {
         crate::schedule_warnings::find(definitions, self.context.replica.now())
+    }
+
+    /// Returns a warning for each rule in `definitions` that minions can trigger, that does not
+    /// name its senders, and whose files evidently act on other hosts.
+    pub async fn sender_warnings(&self, definitions: &[Definition]) -> Vec<ClusterWarning> {
+        let mut warnings = Vec::new();
+        for definition in definitions {
+            if let Some(input) = OpenInput::find(self.context.tables(), definition)
+                && let Some(file) = self.context.reactions.file_for_other_hosts(definition).await
+            {
+                warnings.push(input.warning(definition, &file));
+            }
+        }
+        warnings
     }
 
     /// Returns one message for each maintenance window in `definitions` that stays closed for so

@@ -13,6 +13,7 @@ use saltern_sls::compile::Low;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::automation::Definition;
 use saltern_wire::automation::reaction::RenderedFile;
 use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
 use saltern_wire::crypto::PublicKey;
@@ -165,6 +166,12 @@ pub trait Renderer: Send + Sync + 'static {
         variables: &Map,
     ) -> Result<Vec<Result<bool, String>>, Blocked>;
 
+    /// Returns the name of a reaction file of `definition` that evidently acts on other hosts than
+    /// an event's sender, if there is one. By default, no file exists.
+    async fn file_for_other_hosts(&self, _definition: &Definition) -> Option<String> {
+        None
+    }
+
     /// Renders an orchestration to its ordered states. By default, no file exists.
     ///
     /// Fails if rendering is not possible at the moment. A broken file is an error in the result.
@@ -207,6 +214,10 @@ impl Renderer for Reactions {
     ) -> Result<Vec<Result<bool, String>>, Blocked> {
         let evaluated = Reactions::evaluate(self, expressions, variables).await;
         evaluated.map_err(|error| Blocked(error.to_string()))
+    }
+
+    async fn file_for_other_hosts(&self, definition: &Definition) -> Option<String> {
+        Reactions::file_for_other_hosts(self, definition).await
     }
 
     async fn compile_orchestration(

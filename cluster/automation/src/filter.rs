@@ -4,16 +4,20 @@ use crate::context::Blocked;
 use saltern_consensus::replica::Replica;
 use saltern_store::Tables;
 use saltern_store::quota::Allowance;
-use saltern_wire::Map;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::definition::Rule;
 use saltern_wire::automation::reaction::SkipReason;
+use saltern_wire::automation::senders::{is_every_sender, is_no_minion};
 use saltern_wire::event::{Cause, Event, Origin};
 use saltern_wire::pillar::set_labels;
 use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::target::{Budget, Glob, Matcher, Target, TargetError};
 use saltern_wire::time::LogicalTime;
+use saltern_wire::{Map, MinionId, peer};
 use std::time::Duration;
+
+/// The tags of the events that report a submitted or changed key.
+const KEY_TAGS: [&str; 2] = ["salt/auth", "salt/key"];
 
 /// The maximum number of rules in a chain in which each one reacts to what the previous one caused.
 pub(crate) const CHAIN_MAX: usize = 8;
@@ -70,7 +74,17 @@ fn is_start_tag(tag: &str) -> bool {
 /// A compiled tag pattern, together with the `from` that limits the senders.
 pub(crate) struct EventFilter {
     pub(crate) tag: TagPattern,
-    from: Option<Matcher>,
+    from: Senders,
+}
+
+/// A compiled `from`.
+enum Senders {
+    /// Every sender, which `'*'` and a missing `from` allow.
+    All,
+    /// Every sender that is not a minion, which `[]` allows.
+    NoMinion,
+    /// The matching minions, and no other sender.
+    Minions(Box<Matcher>),
 }
 
 impl EventFilter {
@@ -78,21 +92,30 @@ impl EventFilter {
     ///
     /// Fails if `from` is no longer valid, for example because its node group was deleted.
     pub(crate) fn new(tables: &Tables, tag: &str, from: Option<&Target>) -> Result<Self, Blocked> {
-        let compile = |target: &Target| {
-            let matcher = target.matcher(&tables.nodegroups(), &mut Budget::full());
-            matcher.map_err(|error: TargetError| {
-                Blocked(format!("cannot use `from: {}`: {error}", target.expression))
-            })
+        let from = match from {
+            None => Senders::All,
+            Some(target) if is_every_sender(target) => Senders::All,
+            Some(target) if is_no_minion(target) => Senders::NoMinion,
+            Some(target) => {
+                let matcher = target.matcher(&tables.nodegroups(), &mut Budget::full());
+                Senders::Minions(Box::new(matcher.map_err(|error: TargetError| {
+                    Blocked(format!("cannot use `from: {}`: {error}", target.expression))
+                })?))
+            }
         };
-        Ok(Self { tag: TagPattern::new(tag), from: from.map(compile).transpose()? })
+        Ok(Self { tag: TagPattern::new(tag), from })
     }
 
     /// Returns whether the filter's `from` allows the sender of `event`.
     ///
     /// Only the minion's id and labels count, because a minion chooses its other grains itself.
     pub(crate) fn allows_sender(&self, tables: &Tables, event: &Event) -> Result<bool, Blocked> {
-        let Some(from) = &self.from else { return Ok(true) };
-        let Origin::Minion(minion) = &event.origin else { return Ok(false) };
+        let from = match &self.from {
+            Senders::All => return Ok(true),
+            Senders::NoMinion => return Ok(triggering_minion(event).is_none()),
+            Senders::Minions(from) => from,
+        };
+        let Some(minion) = &triggering_minion(event) else { return Ok(false) };
 
         let mut grains = Map::new();
         if from.needs_grains() {
@@ -108,6 +131,59 @@ impl EventFilter {
     pub(crate) fn matches(&self, tables: &Tables, event: &Event) -> Result<bool, Blocked> {
         Ok(self.tag.matches(&event.tag) && self.allows_sender(tables, event)?)
     }
+}
+
+/// Returns the minion that has triggered `event` and has chosen a part of its data, if one has.
+///
+/// Besides the events that a minion sends, these are its returns, the events of its key, the events
+/// of its peer calls, and the opening of its `startup_states` or of a job that a rule's reaction to
+/// it has caused. An event of presence only reports what the masters have observed, so no minion
+/// triggers it.
+pub(crate) fn triggering_minion(event: &Event) -> Option<MinionId> {
+    let opens_job = event.tag.starts_with("salt/job/") && event.tag.ends_with("/new");
+    match &event.origin {
+        Origin::User(name) if opens_job && name == STARTUP_USER => only_target(event),
+        Origin::Automation(_) if opens_job => minion_behind_reaction(event),
+        origin @ (Origin::Minion(_)
+        | Origin::User(_)
+        | Origin::Cluster
+        | Origin::Webhook(_)
+        | Origin::Automation(_)) => minion_of(origin),
+    }
+}
+
+/// Returns the minion that is `origin`, or that has made its peer call.
+fn minion_of(origin: &Origin) -> Option<MinionId> {
+    match origin {
+        Origin::Minion(minion) => Some(minion.clone()),
+        Origin::User(name) => peer::caller_of(name),
+        Origin::Cluster | Origin::Webhook(_) | Origin::Automation(_) => None,
+    }
+}
+
+/// Returns the minion whose event has made a rule open the job that `opened` announces.
+fn minion_behind_reaction(opened: &Event) -> Option<MinionId> {
+    let cause = opened.cause.as_ref()?;
+    let after_job = cause.tag.strip_prefix("salt/job/");
+
+    // The opener of a job pays for the reactions to its returns, but the minion chooses their data.
+    if let Some((_, minion)) = after_job.and_then(|rest| rest.split_once("/ret/")) {
+        return MinionId::new(minion).ok();
+    }
+    if let Some(minion) = cause.payer.as_deref().and_then(minion_of) {
+        return Some(minion);
+    }
+
+    // These tags do not name the minion, but a rule without `from` can only have targeted it.
+    let hides_minion = after_job.is_some_and(|rest| rest.ends_with("/new"))
+        || KEY_TAGS.contains(&cause.tag.as_str());
+    only_target(opened).filter(|_| hides_minion)
+}
+
+/// Returns the target of the job that `opened` announces, if it has exactly one.
+fn only_target(opened: &Event) -> Option<MinionId> {
+    let [minion] = opened.data.get("minions")?.as_array()?.as_slice() else { return None };
+    MinionId::new(minion.as_str()?).ok()
 }
 
 /// Returns the name under which `once_within` and the values of phases remember a sender. Only the
@@ -169,7 +245,7 @@ fn requester_of(event: &Event) -> Option<Origin> {
 
 /// Returns whether `event` reports a submitted or changed key.
 pub(crate) fn is_about_key(event: &Event) -> bool {
-    matches!(event.tag.as_str(), "salt/auth" | "salt/key")
+    KEY_TAGS.contains(&event.tag.as_str())
 }
 
 /// Returns why no rule may react to `event` now, if its payer has used up its quota. The margin

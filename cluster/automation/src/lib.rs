@@ -10,6 +10,7 @@
 //!      ▼
 //!   driver ─▶ kinds ─▶ filter     which events a rule hears, and which it skips
 //!      │        └────▶ reaction   rendered calls become signed jobs and runner calls
+//!      │                  └─▶ senders   the limit on a rule without `from`
 //!      └─▶ propose
 //! ```
 //!
@@ -31,6 +32,7 @@ mod rollouts;
 pub mod runners;
 mod schedule_warnings;
 mod schedules;
+mod senders;
 mod status;
 #[cfg(test)]
 mod tests;

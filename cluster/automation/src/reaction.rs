@@ -6,10 +6,10 @@
 use crate::context::{Blocked, Context};
 use crate::filter::{cause_of, is_about_key};
 use crate::runners::CallSource;
+use crate::senders::Confinement;
 use saltern_delivery::submit::{JobOrigin, JobSpec};
 use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_sls::reactor::parse_returned;
-use saltern_store::Tables;
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_wire::automation::Definition;
 use saltern_wire::automation::reaction::{
@@ -18,7 +18,7 @@ use saltern_wire::automation::reaction::{
 use saltern_wire::automation::runner::{Client, RunnerAction, RunnerCall, StartedRunner};
 use saltern_wire::automation::step::Action;
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::event::{Event, Origin};
+use saltern_wire::event::Event;
 use saltern_wire::io::draw;
 use saltern_wire::job::Job;
 use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
@@ -37,8 +37,6 @@ const MESSAGE_BYTES_MAX: usize = 1_000;
 pub(crate) struct Call {
     pub(crate) source: ActionSource,
     pub(crate) request: Result<Request, String>,
-    /// Whether the call contains free text that the event's sender wrote.
-    untrusted: bool,
 }
 
 /// Renders `files` for each of `events`, and returns the calls for each event in their order.
@@ -81,12 +79,11 @@ fn calls_of(files: Vec<RenderedFile>) -> Vec<Call> {
             Ok(rendered) => calls.extend(rendered.into_iter().map(|call| {
                 let function = call.request.as_ref().ok().map(function_name);
                 let source = ActionSource { file: file.clone(), id: Some(call.id), function };
-                Call { source, request: call.request, untrusted: call.untrusted }
+                Call { source, request: call.request }
             })),
             Err(message) => calls.push(Call {
                 source: ActionSource { file, id: None, function: None },
                 request: Err(message),
-                untrusted: false,
             }),
         }
     }
@@ -114,19 +111,20 @@ pub(crate) async fn plan(
     event: &Event,
     calls: Vec<Call>,
 ) -> Result<Vec<(ActionSource, Action)>, Blocked> {
+    let confinement = Confinement::of(context.tables(), definition, event);
+
     let mut actions = Vec::new();
     let mut bytes = 0;
-    for Call { source, request, untrusted } in calls {
-        let is_restricted = untrusted && !definition.trusts_data();
-        let mut action = match request {
-            Err(message) => fail(message),
-            Ok(Request::Job(job)) => {
-                plan_job(context, definition, event, *job, is_restricted).await?
+    for Call { source, request } in calls {
+        let mut action = match (request, confinement.as_ref()) {
+            (Err(message), _) => fail(message),
+            (Ok(Request::Job(job)), confinement) => {
+                plan_job(context, definition, event, *job, confinement).await?
             }
-            Ok(Request::Runner(_)) if is_restricted => {
-                untrusted_failure(source.function.as_deref().unwrap_or_default())
+            (Ok(Request::Runner(_)), Some(confinement)) => {
+                fail(confinement.refusal(source.function.as_deref().unwrap_or_default()))
             }
-            Ok(Request::Runner(call)) => {
+            (Ok(Request::Runner(call)), None) => {
                 let rule = CallSource::new(definition.subject(), &definition.grant);
                 plan_runner(context, call, CallSource { pinned_key: key_of(event), ..rule }).await?
             }
@@ -186,13 +184,13 @@ pub(crate) async fn plan_returned(
     plan(context, &rule.definition, &event, calls).await.map(Ok)
 }
 
-/// Resolves and signs a job. If `is_restricted`, the job may target only the event's sender.
+/// Resolves and signs a job. The action is a failure if `confinement` does not allow the job.
 async fn plan_job(
     context: &Context,
     definition: &Definition,
     event: &Event,
     request: SubmitJobRequest,
-    is_restricted: bool,
+    confinement: Option<&Confinement<'_>>,
 ) -> Result<Action, Blocked> {
     let cause = cause_of(&definition.id, event);
     let seed = RequestId::from_bytes(draw(&*context.io.entropy));
@@ -208,8 +206,10 @@ async fn plan_job(
         Err(error) => return job_failure(error, &target),
     };
 
-    if is_restricted && !targets_only_sender(context.tables(), prepared.job(), event) {
-        return Ok(untrusted_failure(&format!("local.{}", prepared.job().function)));
+    if let Some(confinement) = confinement
+        && !confinement.allows(context.tables(), prepared.job())
+    {
+        return Ok(fail(confinement.refusal(&format!("local.{}", prepared.job().function))));
     }
     Ok(prepared.into_action())
 }
@@ -231,20 +231,6 @@ pub(crate) fn job_failure(error: ApiError, target: &str) -> Result<Action, Block
         | ApiErrorCode::Forbidden
         | ApiErrorCode::Conflict => Ok(fail(error.message)),
     }
-}
-
-fn targets_only_sender(tables: &Tables, job: &Job, event: &Event) -> bool {
-    let Origin::Minion(sender) = &event.origin else { return false };
-    let sender = tables.ordinal_of(sender);
-    job.targets.len() == 1 && sender.is_some_and(|sender| job.targets.contains(sender.0))
-}
-
-fn untrusted_failure(function: &str) -> Action {
-    fail(format!(
-        "{function} contains free text from the event, which is allowed only in a job for the \
-         minion that sent it; leave that text out, or set `trust_data: true` on the rule if you \
-         trust every sender"
-    ))
 }
 
 /// Plans a runner call. Fails if this master cannot render the call's map file at the moment.

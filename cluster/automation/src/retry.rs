@@ -8,6 +8,7 @@ use crate::explain::find_event;
 use crate::filter::{TagPattern, cause_of};
 use crate::kinds::phases::values::Values;
 use crate::reaction::{self, Call};
+use crate::senders::excludes_sender;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command};
@@ -45,6 +46,15 @@ pub(crate) async fn retry(
     let failed: Vec<&ActionSource> = failed.map(|action| &action.source).collect();
     if failed.is_empty() {
         let message = format!("nothing has failed in the reaction of rule {id} to event {cursor}");
+        return Err(ApiError::new(ApiErrorCode::Conflict, message));
+    }
+
+    if excludes_sender(tables, &row.definition, &event)? {
+        let message = format!(
+            "rule {id} no longer handles event {cursor} from {}, so nothing was retried; check \
+             the rule's tag and its `from`",
+            event.sender()
+        );
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
 

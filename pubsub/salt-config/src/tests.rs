@@ -301,7 +301,8 @@ fn a_missing_directory_does_not_keep_a_master_from_serving_the_others() {
 fn reactor_rules_get_the_permissions_that_their_files_need() {
     let master = "file_roots: {base: [TMP/salt]}\npresence_events: true\nreactor: TMP/map.yaml";
     let map = "- start: TMP/salt/start.sls\n- salt/auth: [TMP/rules/accept.sls]\n\
-               - page: [salt://page.sls]\n- start: [salt://start.sls]";
+               - page: [salt://page.sls]\n- start: [salt://start.sls]\n\
+               - salt/netapi/hook/*: [salt://start.sls]";
     let dir = directory(&[
         ("etc/master", master),
         ("map.yaml", map),
@@ -316,12 +317,14 @@ fn reactor_rules_get_the_permissions_that_their_files_need() {
         Value::from(conversion.automation.clone()),
         json!({
             "reactor": [
-                {"start": ["salt://start.sls", "salt://start.sls"]},
-                {"salt/auth": {"files": ["accept.sls"], "allow": {"keys": ["*"]}}},
+                {"start": {"files": ["salt://start.sls", "salt://start.sls"], "from": "*"}},
+                {"salt/auth": {"files": ["accept.sls"], "from": "*", "allow": {"keys": ["*"]}}},
                 {"page": {
                     "files": ["salt://page.sls"],
+                    "from": "*",
                     "allow": {"urls": ["https://pager.test/"]},
                 }},
+                {"salt/netapi/hook/*": ["salt://start.sls"]},
             ],
             "presence_events": true,
         })
@@ -332,7 +335,9 @@ fn reactor_rules_get_the_permissions_that_their_files_need() {
     assert_eq!(reason, "the reaction files in these directories form the reactor tree");
     assert!(!conversion.keys.contains_key("reactor"));
     assert_eq!(class_of(&conversion, "reactor"), Some(Class::Converted));
-    assert!(conversion.security_warnings.concat().contains("may change the key of any minion"));
+    let warnings = conversion.security_warnings.concat();
+    assert!(warnings.contains("may change the key of any minion"), "{warnings}");
+    assert_eq!(warnings.matches("Any minion can trigger the rule for").count(), 3, "{warnings}");
 }
 
 #[test]

@@ -157,3 +157,9 @@ pub fn parse_call(
 pub fn user_name(minion: &MinionId) -> String {
     format!("minion {minion}").chars().take(NAME_BYTES_MAX).collect()
 }
+
+/// Returns the minion whose [`user_name`] is `user`, or `None` if `user` is not such a name. A long
+/// id is cut short, as it is in the name.
+pub fn caller_of(user: &str) -> Option<MinionId> {
+    MinionId::new(user.strip_prefix("minion ")?).ok()
+}

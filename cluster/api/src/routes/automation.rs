@@ -14,12 +14,12 @@ use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::Value;
 use saltern_wire::access::Role;
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::automation::{AutomationStatus, TRIAL_EVENTS_MAX, Trial};
 use saltern_wire::api::reactor::{
     AutomationChange, AutomationChanges, AutomationList, AutomationView, EventReport,
     PushAutomationsRequest, REACTIONS_PAGE_MAX, RetryReactionRequest, TryRuleRequest, is_rule,
 };
+use saltern_wire::api::{ApiErrorCode, ClusterWarning};
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::window::WindowView;
 use saltern_wire::automation::{self, Automation, AutomationId, Definition, DefinitionKind};
@@ -94,6 +94,13 @@ pub async fn export(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Value> {
     api.read(|_, tables| Ok(automation::to_config(&pushed_definitions(tables)))).await
 }
 
+/// Handles `GET /v1/reactor/warnings`: returns a warning for each rule that has to name its
+/// senders. It reads the reaction files, which is too slow for the cluster's status.
+pub async fn warnings(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<ClusterWarning>> {
+    let definitions = pushed_definitions(api.consensus.tables());
+    Ok(api.answer(api.automations.sender_warnings(&definitions).await))
+}
+
 /// Handles `POST /v1/automations`: replaces all definitions, and returns the changes.
 ///
 /// Fails if a definition is invalid, if the definitions are no longer at `based_on`, or if the
@@ -131,6 +138,9 @@ pub async fn push(
     }
     problems.extend(window_problems);
     problems.extend(api.automations.schedule_warnings(&definitions));
+    for warning in api.automations.sender_warnings(&definitions).await {
+        problems.push(format!("{}: {}; {}", warning.subject, warning.text, warning.remedy));
+    }
 
     let tables = api.consensus.tables();
     let (_, (version, current)) =

@@ -316,6 +316,11 @@ pub(super) fn routes() -> Vec<Route> {
             "Make a schedule continue from the current time",
         ),
         Route::get("/v1/reactor/config", automation::export, "Get the definitions of automations"),
+        Route::get(
+            "/v1/reactor/warnings",
+            automation::warnings,
+            "List the rules that have to name their senders",
+        ),
         Route::post(
             "/v1/reactor/try",
             automation::try_rule,

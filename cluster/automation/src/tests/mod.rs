@@ -9,6 +9,7 @@ mod rollouts;
 mod rules;
 mod runners;
 mod schedules;
+mod senders;
 mod windows;
 
 use crate::context::{Blocked, Renderer};
@@ -127,6 +128,10 @@ impl Renderer for FakeRenderer {
             if text == "load" { Ok(is_high) } else { Err("undefined value".to_owned()) }
         };
         Ok(expressions.iter().map(evaluate).collect())
+    }
+
+    async fn file_for_other_hosts(&self, _: &automation::Definition) -> Option<String> {
+        Some("job.sls".into())
     }
 }
 

@@ -5,11 +5,16 @@ use super::*;
 /// Returns a rule that opens a job once `when` has held for a minute, and then waits.
 fn grow(when: &str) -> Value {
     json!({ "reactor_phases": { "grow": {
-        "values": { "load": { "tag": "load", "key": "1m", "fresh": "30s", "at_least": 2 } },
+        "values": {
+            "load": { "tag": "load", "from": "*", "key": "1m", "fresh": "30s", "at_least": 2 },
+        },
         "phases": {
             "calm": [{ "when": when, "for": "1m", "do": "job.sls", "to": "growing" }],
-            "growing": [{ "event": "grown", "to": "calm" }, { "after": "10m", "to": "stuck" }],
-            "stuck": [{ "event": "reset", "to": "calm" }],
+            "growing": [
+                { "event": "grown", "from": "*", "to": "calm" },
+                { "after": "10m", "to": "stuck" },
+            ],
+            "stuck": [{ "event": "reset", "from": [], "to": "calm" }],
         },
     }}})
 }

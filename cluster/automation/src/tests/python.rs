@@ -42,7 +42,6 @@ async fn returned_calls_run_once_under_the_grant_of_the_rule() {
         "d": "runner.manage.down",
     });
     let plain = world.send("shop/order");
-    let hostile = world.send_as("ann", "shop/order", json!({ "text": "a b" }));
 
     let _leaders = [lead(&world, &calls), lead(&world, &calls)];
     pass(60).await;
@@ -54,7 +53,6 @@ async fn returned_calls_run_once_under_the_grant_of_the_rule() {
     assert_failed(b, "change the reaction file, or the rule's `allow`");
     assert_failed(c, "one reaction file in Python cannot run another; list both in the rule");
     assert!(matches!(d, ActionOutcome::Returned { .. }), "{d:?}");
-    assert_failed(&outcomes(&world, hostile)[1], "contains free text from the event");
 }
 
 #[tokio::test(start_paused = true)]

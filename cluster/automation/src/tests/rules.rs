@@ -13,7 +13,7 @@ use saltern_wire::event::Origin;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogIndex, LogicalTime};
 
-fn event_from(sender: &str, tag: &str) -> Event {
+pub(super) fn event_from(sender: &str, tag: &str) -> Event {
     Event {
         tag: tag.into(),
         revision: LogIndex(7),
@@ -249,7 +249,7 @@ async fn old_events_and_other_senders_are_skipped_with_their_reason() {
     pass(1).await;
     assert_eq!(world.record(old).skipped, Some(SkipReason::MaxAge));
 
-    world.push(&shop("shop/*", json!({ "files": "job.sls", "from": "*" })));
+    world.push(&shop("shop/*", json!({ "files": "job.sls", "from": "web-*" })));
     let from_operator = world.send("shop/order");
     pass(1).await;
     assert_eq!(world.record(from_operator).skipped, Some(SkipReason::Sender));
@@ -335,7 +335,11 @@ impl Renderer for Fixed {
 }
 
 /// Plans the calls of `files` for `event`, and returns the error message of each action.
-async fn errors(world: &World, event: &Event, files: Vec<Vec<RenderedCall>>) -> Vec<String> {
+pub(super) async fn errors(
+    world: &World,
+    event: &Event,
+    files: Vec<Vec<RenderedCall>>,
+) -> Vec<String> {
     let file = |calls| RenderedFile { file: "a.sls".into(), calls: Ok(calls) };
     let reactions = Arc::new(Fixed(files.into_iter().map(file).collect()));
     let context = Context { reactions, ..world.context() };
@@ -348,29 +352,6 @@ async fn errors(world: &World, event: &Event, files: Vec<Vec<RenderedCall>>) -> 
     let actions = reaction::plan(&context, &definition, event, calls.remove(0)).await.unwrap();
     let message = |action| if let Action::Fail(message) = action { message } else { String::new() };
     actions.into_iter().map(|(_, action)| message(action)).collect()
-}
-
-#[tokio::test(start_paused = true)]
-async fn free_text_reaches_only_a_job_for_its_sender_unless_the_rule_trusts_it() {
-    let world = World::new(&shop("shop/*", json!({ "files": "a.sls" })));
-    let text = json!("a; b");
-    let calls = vec![
-        job_call("web-1", &text, true),
-        job_call("web-2", &text, true),
-        job_call("web-*", &text, true),
-        runner_call(json!({ "function": "event.send", "arguments": ["shop"] }), true),
-    ];
-    let mut event = event_from("web-1", "shop/order");
-    let is_refused = |message: &String| message.contains("contains free text from the event");
-
-    let messages = errors(&world, &event, vec![calls.clone()]).await;
-    assert!(messages[0].is_empty() && messages[1..].iter().all(is_refused), "{messages:?}");
-
-    event.origin = Origin::Webhook("web-1".into());
-    assert!(errors(&world, &event, vec![calls.clone()]).await.iter().all(is_refused));
-
-    world.push(&shop("shop/*", json!({ "files": "a.sls", "trust_data": true })));
-    assert!(errors(&world, &event, vec![calls]).await.iter().all(String::is_empty));
 }
 
 #[tokio::test(start_paused = true)]
@@ -394,8 +375,8 @@ async fn a_reaction_always_fits_into_one_log_entry() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reaction_to_a_key_event_accepts_no_other_key() {
-    let world =
-        World::new(&shop("salt/auth", json!({ "files": "a.sls", "allow": { "keys": ["*"] } })));
+    let rule = json!({ "files": "a.sls", "from": "new-*", "allow": { "keys": ["*"] } });
+    let world = World::new(&shop("salt/auth", rule));
     let submit = |name: &str, seed| {
         let public_key = Identity::from_seed([seed; 32]).public_key();
         let minion = minion(name);

@@ -207,7 +207,7 @@ async fn a_batch_that_a_python_file_returns_after_the_window_has_closed_waits() 
 #[tokio::test(start_paused = true)]
 async fn a_rule_with_phases_stays_in_its_phase_until_its_window_opens() {
     let phases = json!({
-        "calm": [{ "event": "shop/a", "to": "busy" }],
+        "calm": [{ "event": "shop/a", "from": [], "to": "busy" }],
         "busy": [{ "after": "30s", "do": "job.sls", "to": "calm" }],
     });
     let rule = json!({ "phases": phases, "window": "night" });

@@ -91,6 +91,14 @@ impl ReactionFile {
         let first_line = self.source.split(|byte| *byte == b'\n').next().unwrap_or_default();
         first_line.strip_prefix(b"#!").is_some_and(|pipe| pipe.trim_ascii() == b"py")
     }
+
+    /// Returns whether the file is a Python program, or has a line with a call on the masters or
+    /// with a fixed target. A target that the template computes may be the sender.
+    pub(super) fn acts_on_other_hosts(&self) -> bool {
+        let source = String::from_utf8_lossy(&self.source);
+        let mut lines = source.lines().filter(|line| !line.trim_start().starts_with('#'));
+        self.is_python() || lines.any(|line| calls_masters(line) || has_fixed_target(line))
+    }
 }
 
 impl ReactionHost {
@@ -188,6 +196,20 @@ impl ReactionHost {
             snapshots.iter().map(move |snapshot| (environment.as_str(), snapshot))
         })
     }
+}
+
+/// Returns whether `line` names a runner or wheel function, such as `wheel.key.accept`.
+fn calls_masters(line: &str) -> bool {
+    let is_name = |character: char| character.is_ascii_alphanumeric() || "._/".contains(character);
+    let mut names = line.split(|character| !is_name(character));
+    names.any(|name| matches!(name.split('.').collect::<Vec<_>>()[..], ["runner" | "wheel", _, _]))
+}
+
+/// Returns whether `line` has a `tgt` whose value is written out.
+fn has_fixed_target(line: &str) -> bool {
+    let Some((before, rest)) = line.split_once("tgt:") else { return false };
+    let value = rest.split(',').next().unwrap_or_default();
+    before.ends_with([' ', '[', '{']) && !value.trim().is_empty() && !value.contains('{')
 }
 
 /// Returns whether the master's runners answer a template's call of `function`.

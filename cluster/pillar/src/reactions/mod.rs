@@ -123,6 +123,17 @@ impl Reactions {
         problems
     }
 
+    /// Returns the name of a reaction file of `definition` that evidently acts on other hosts than
+    /// an event's sender. Returns `None` if there is none, or if the files cannot be read now.
+    pub async fn file_for_other_hosts(&self, definition: &Definition) -> Option<String> {
+        let (files, _) = templates_of(&definition.kind);
+        let find = |_: Arc<ReactionHost>, found: Vec<Found>| {
+            let file = found.into_iter().flatten().find(ReactionFile::acts_on_other_hosts);
+            Ok(file.map(|file| file.reference.name))
+        };
+        self.with_files(&files, None, find).await.ok().flatten()
+    }
+
     /// Runs the reaction file in Python that a call of [`PYTHON_REACTION`] names, in stock Salt.
     /// Returns the data that its `run()` returned, which describes the calls that it asks for.
     ///

@@ -223,3 +223,23 @@ async fn a_check_names_missing_files_and_syntax_errors() {
         assert!(problems.iter().any(|problem| problem.contains(expected)), "{problems:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_file_that_evidently_acts_on_other_hosts_is_named() {
+    let fixture = Fixture::start().await;
+    let config = json!({"reactor": [{"shop/*": ["a.sls", "absent.sls"]}]});
+    let rule = saltern_wire::automation::parse(&config).unwrap().remove(0);
+
+    for (source, expected) in [
+        ("a:\n  local.cmd.run:\n    - tgt: db-1\n    - arg: [{{ data.url }}]", Some("a.sls")),
+        ("a: {local.test.echo: [tgt: 'web-*', arg: [{{ data.id }}]]}", Some("a.sls")),
+        ("a: {wheel.key.accept: [match: {{ data.id }}]}", Some("a.sls")),
+        ("#!py\n", Some("a.sls")),
+        ("a:\n  local.state.apply:\n    - tgt: {{ data['id'] }}\n    - arg: [wheel.conf]", None),
+        ("# runner.manage.up\na: {local.test.ping: [tgt: {{ sender }}]}", None),
+    ] {
+        fixture.cluster.push(TreeKind::Reactor, "base", &[("a.sls", source)]).await;
+        let file = fixture.pillars.reactions().file_for_other_hosts(&rule).await;
+        assert_eq!(file.as_deref(), expected, "{source}");
+    }
+}

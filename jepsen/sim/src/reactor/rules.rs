@@ -108,12 +108,16 @@ pub fn config() -> Value {
     let file = |rule: &str| format!("salt://{rule}.sls");
     let entry = |rule: &str| {
         let tag = if rule == "chained" { "sim/relayed/*" } else { "sim/sent/*" };
-        json!({tag: {"name": rule, "files": [file(rule)], "allow": {"urls": [URL_PREFIX]}}})
+        let allow = json!({"urls": [URL_PREFIX]});
+        json!({tag: {"name": rule, "files": [file(rule)], "from": "*", "allow": allow}})
     };
     let entries: Vec<_> =
         RULES.into_iter().filter(|rule| *rule != PHASED_RULE).map(entry).collect();
 
-    let phase = |next: &str| json!([{"event": "sim/sent/*", "do": file(PHASED_RULE), "to": next}]);
+    let phase = |next: &str| {
+        let files = file(PHASED_RULE);
+        json!([{"event": "sim/sent/*", "from": "*", "do": files, "to": next}])
+    };
     let phased = json!({"phases": {"even": phase("odd"), "odd": phase("even")}});
     json!({"reactor": entries, "reactor_phases": {PHASED_RULE: phased}})
 }

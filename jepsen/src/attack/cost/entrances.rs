@@ -220,6 +220,7 @@ mod tests {
         "POST /v1/automations/{id}/run",
         "POST /v1/automations/{id}/reset",
         "GET /v1/reactor/config",
+        "GET /v1/reactor/warnings",
         "GET /v1/orchestrations",
         "GET /v1/orchestrations/{jid}",
         "GET /v1/orchestrations/{jid}/result",

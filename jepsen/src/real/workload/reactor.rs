@@ -75,7 +75,7 @@ pub async fn set_up(context: &ClientContext, automation: &mut Map) -> anyhow::Re
 
     let rule = |name: &str, tag: &str| {
         let files = [format!("salt://{name}.sls")];
-        json!({tag: {"name": name, "files": files}})
+        json!({tag: {"name": name, "files": files, "from": "*"}})
     };
     let rules = json!([
         rule("direct", "jepsen/sent/*"),

@@ -10,7 +10,7 @@ reactor:
   - 'salt/job/*/ret/minion-1': {name: itself, files: [salt://itself.sls]}
   - 'salt/job/*/ret/minion-2': {name: recursive, files: [salt://recursive.sls], recursive: true}
   - broken: [salt://broken.sls, salt://note.sls]
-  - flood: {files: [salt://note.sls], once_within: 1h}
+  - flood: {files: [salt://note.sls], from: minion-1, once_within: 1h}
   - healthy/*: [salt://note.sls]
 reactor_phases:
   grow:
@@ -24,10 +24,10 @@ reactor_phases:
           do: salt://grow.sls
           to: growing
       growing:
-        - {event: 'salt/minion/minion-*/start', to: cooling}
+        - {event: 'salt/minion/minion-*/start', from: 'minion-*', to: cooling}
         - {after: 1h, do: 'salt://note.sls', to: calm}
       cooling: [{after: 1s, do: 'salt://note.sls', to: done}]
-      done: [{event: reset, to: calm}]
+      done: [{event: reset, from: [], to: calm}]
 "#;
 
 /// Returns a reaction file that answers each return of `test.echo` with another such job.
@@ -53,6 +53,7 @@ async fn loops_broken_files_and_floods_are_bounded_and_phases_outlive_the_leader
 
     scenario.a_rule_that_triggers_itself_stops()?;
     scenario.a_broken_file_fails_alone()?;
+    scenario.a_minion_acts_on_no_other_host_without_from()?;
     scenario.two_busy_servers_are_not_enough()?;
     scenario.a_flood_holds_up_no_other_minion()?;
     scenario.phases_act_once_across_leaders().await?;
@@ -102,6 +103,16 @@ impl Scenario {
         self.wait_for("saltern automation show broken | grep 'last failure'")?;
         self.wait_for("saltern reactor history broken | grep -A 1 broken.sls | grep failed")?;
         Ok(())
+    }
+
+    fn a_minion_acts_on_no_other_host_without_from(&self) -> anyhow::Result<()> {
+        let warning = "any minion can trigger the rule, because it has no .from., so the calls of";
+        self.run(&format!("saltern automation push rules.yaml --dry-run 2>&1 | grep '{warning}'"))?;
+        self.wait_for(&format!("(saltern doctor --no-local || true) | grep 'healthy.*{warning}'"))?;
+
+        self.call("minion-1", "event.send healthy/from-another")?;
+        let refusal = "it may only open jobs for the sender, minion-1";
+        self.wait_for(&format!("saltern reactor history 'healthy/*' | grep '{refusal}'")).map(drop)
     }
 
     fn two_busy_servers_are_not_enough(&self) -> anyhow::Result<()> {

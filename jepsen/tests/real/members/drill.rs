@@ -266,7 +266,7 @@ async fn automations_act_once_in_drills_that_leave_nothing_behind() -> anyhow::R
     std::fs::create_dir(lab.join("tree"))?;
     std::fs::write(lab.join("tree/ping.sls"), "ping: {local.test.ping: [{tgt: minion-1}]}\n")?;
     let own = serde_json::json!({
-        "reactor": [{ "shop/*": ["salt://ping.sls"] }],
+        "reactor": [{ "shop/*": { "files": ["salt://ping.sls"], "from": [] } }],
         "schedule": { "nightly": { "function": "test.ping", "tgt": "*", "cron": "0 3 1 1 *" } },
     });
     std::fs::write(lab.join("automation.yaml"), own.to_string())?;

@@ -31,7 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RULES: &str = "\
 reactor:
   - 'shop/order/*':
-      - /srv/reactor/order.sls
+      files: [/srv/reactor/order.sls]
+      from: []
 ";
 
 /// The reaction file. `LOG` stands for the file in which the reactions are counted.

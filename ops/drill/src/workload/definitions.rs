@@ -36,9 +36,10 @@ impl Workload {
         ]}});
         self.publish(&format!("{reaction:#}")).await?;
 
-        // The rule is named after its tag.
+        // The rule is named after its tag, and ignores the events of minions.
         let rule = json!({ (name.as_str()): {
             "files": [format!("salt://{name}.sls?saltenv={name}")],
+            "from": [],
             "allow": self.permissions(),
         }});
         let mut config = self.current_definitions().await?;

@@ -3,6 +3,9 @@
 //! Salt's reactor may do everything, but a rule needs a permission for minion keys and for URLs.
 //! The conversion therefore reads the reaction files. It does not render them, so it finds only the
 //! functions whose names are written out.
+//!
+//! Salt's reactor also trusts every minion. A rule that minions can trigger gets `from: '*'`, even
+//! if its files seem to act only on the sender, because a template can compute any target.
 
 use super::{Class, Converter, to_text};
 use crate::glob;
@@ -10,6 +13,7 @@ use crate::read::{items, read_text, read_yaml};
 use saltern_config_loader::salt::is_true;
 use saltern_wire::automation::catalog::{self, CallError, Callee};
 use saltern_wire::automation::runner::{Client, RunnerCall};
+use saltern_wire::automation::senders::minions_can_trigger;
 use saltern_wire::{Map, Value, automation};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -59,7 +63,8 @@ impl Converter<'_> {
                 names.push(self.name_in_tree(file, &mut converted));
             }
 
-            let rule = json!({ &tag: needs.to_rule(&names) });
+            let trusts_minions = minions_can_trigger(&tag, &[]);
+            let rule = json!({ &tag: needs.to_rule(&names, trusts_minions) });
             let alone = json!({ "reactor": [&rule], "presence_events": has_presence });
             if let Err(error) = automation::parse(&alone) {
                 let consequence = format!("the rule was left out: {}", error.problem);
@@ -67,6 +72,13 @@ impl Converter<'_> {
                 continue;
             }
 
+            if trusts_minions {
+                converted.security_warnings.push(format!(
+                    "Any minion can trigger the rule for {tag:?}, and so act on other hosts, as \
+                     in Salt. Narrow its `from` in automation.yaml, or remove that key if the \
+                     rule acts only on the sender."
+                ));
+            }
             converted.security_warnings.extend(needs.warnings(&format!("rule for {tag:?}")));
             rules.push(rule);
         }
@@ -273,10 +285,22 @@ impl Needs {
         }
     }
 
-    /// Returns the body of a rule with these permissions and the reaction files `names`.
-    fn to_rule(&self, names: &[String]) -> Value {
+    /// Returns the body of a rule with these permissions and the reaction files `names`. With
+    /// `trusts_minions`, the event of any minion may make it act on other hosts.
+    fn to_rule(&self, names: &[String], trusts_minions: bool) -> Value {
         let allow = self.to_allow();
-        if allow.is_empty() { json!(names) } else { json!({ "files": names, "allow": allow }) }
+        if allow.is_empty() && !trusts_minions {
+            return json!(names);
+        }
+
+        let mut rule = json!({ "files": names });
+        if trusts_minions {
+            rule["from"] = "*".into();
+        }
+        if !allow.is_empty() {
+            rule["allow"] = allow.into();
+        }
+        rule
     }
 
     /// Returns the value of `allow` that grants these permissions.

@@ -2,6 +2,7 @@
 
 use super::definition::{PhasedRule, Rule, Trigger};
 use super::reaction::Request;
+use super::senders::is_no_minion;
 use super::{AutomationId, Definition, DefinitionKind};
 use crate::access::{AccessError, Grant};
 use crate::event_types::{EVENT_TYPES, Source, tag_matches};
@@ -273,7 +274,7 @@ fn check_files(files: &[String]) -> Result<(), String> {
 /// Checks the value of `from`. A minion chooses its own grains, so they cannot decide whose events
 /// are trusted. A node group could be changed to use grains at any time.
 fn check_senders(from: Option<&Target>) -> Result<(), String> {
-    let Some(target) = from else { return Ok(()) };
+    let Some(target) = from.filter(|target| !is_no_minion(target)) else { return Ok(()) };
     let matcher =
         target.precheck(&mut Budget::small()).map_err(|error| format!("in `from`: {error}"))?;
 

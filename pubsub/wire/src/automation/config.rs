@@ -599,7 +599,7 @@ impl<'de> Deserialize<'de> for Senders {
 impl Serialize for Senders {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.0.kind == TargetKind::List {
-            return serializer.collect_seq(self.0.expression.split(','));
+            return serializer.collect_seq(self.0.expression.split_terminator(','));
         }
         serializer.serialize_str(&self.0.expression)
     }
@@ -657,7 +657,10 @@ mod tests {
                 "values": { "load": { "tag": "l", "from": "web-*", "key": "1m", "fresh": "1m" } },
                 "phases": {
                     "quiet": [{ "when": "load|sum > 4", "for": "2m", "do": ["g"], "to": "busy" }],
-                    "busy": [{ "event": "up", "to": "quiet" }, { "after": "1h", "to": "quiet" }],
+                    "busy": [
+                        { "event": "up", "from": [], "to": "quiet" },
+                        { "after": "1h", "to": "quiet" },
+                    ],
                 },
             }},
             "presence_events": true,

@@ -115,7 +115,9 @@ pub struct Rule {
     pub tag: String,
     /// The reaction files: `salt://` URLs, or paths in the reactor tree.
     pub files: Vec<String>,
-    /// The minions whose events the rule handles. `None` means events from any sender.
+    /// The minions whose events the rule handles. The glob `*` also allows all other senders, and
+    /// an empty list allows only those. Without it, the rule handles every sender, but a minion's
+    /// event can cause only jobs for that minion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Target>,
     /// The time in milliseconds within which the rule reacts only once for each sender.
@@ -156,7 +158,7 @@ pub struct PhasedRule {
 pub struct ValueSource {
     /// The glob that the tag of an event must match.
     pub tag: String,
-    /// The minions whose events count. `None` means events from any sender.
+    /// The senders whose events count, as in the `from` of a plain rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Target>,
     /// The path to the number in the event's data, with `:` between keys.
@@ -203,7 +205,7 @@ pub enum Trigger {
     Event {
         /// The glob that the tag must match.
         tag: String,
-        /// The minions whose events count. `None` means events from any sender.
+        /// The senders whose events count, as in the `from` of a plain rule.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         from: Option<Target>,
     },

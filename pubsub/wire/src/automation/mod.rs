@@ -25,6 +25,7 @@ pub mod rollout;
 pub mod runner;
 pub mod salt_states;
 pub mod schedule;
+pub mod senders;
 pub mod step;
 pub mod window;
 pub mod workflow;

@@ -14,6 +14,14 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of actions in the reaction to one event.
 pub const REACTION_ACTIONS_MAX: usize = 64;
 
+/// The function with which a reaction file in Salt checks the signature of a webhook's request.
+pub const SIGNATURE_FUNCTION: &str = "hashutil.github_signature";
+
+/// The message for a reaction file that calls [`SIGNATURE_FUNCTION`].
+pub const REMOVE_SIGNATURE_CHECK: &str = "hashutil.github_signature cannot succeed, because the \
+    event of a webhook has no signature; remove the check, which the master makes itself for a \
+    webhook that you create with `saltern webhook create NAME --kind github`";
+
 /// The result of rendering one reaction file for one event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RenderedFile {

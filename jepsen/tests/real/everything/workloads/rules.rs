@@ -68,8 +68,8 @@ impl Workload for Rules {
         let reaction = REACTION.replace("TTL", &TTL_SECONDS.to_string());
         definitions.files.push(("reaction.sls", reaction.replace("MARK", &definitions.mark)));
 
-        let rules = json!([{"everything/*": {"name": "mark", "files": ["salt://reaction.sls"]}}]);
-        definitions.automation.insert("reactor".into(), rules);
+        let rule = json!({"name": "mark", "files": ["salt://reaction.sls"], "from": "*"});
+        definitions.automation.insert("reactor".into(), json!([{"everything/*": rule}]));
     }
 
     async fn operate(&mut self, operator: &mut Operator, round: usize) -> anyhow::Result<()> {

@@ -169,7 +169,7 @@ fn judge_cluster_time(status: &ClusterStatus) -> Option<Finding> {
 }
 
 /// Converts a warning that the cluster itself reports into a finding.
-fn judge_warning(warning: &ClusterWarning) -> Finding {
+pub fn judge_warning(warning: &ClusterWarning) -> Finding {
     let finding = if warning.is_error { Finding::error } else { Finding::warning };
     finding(&warning.check, &warning.subject, warning.text.clone(), warning.remedy.clone())
 }

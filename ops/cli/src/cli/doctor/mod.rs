@@ -217,6 +217,12 @@ pub(super) async fn examine(
         }
     }
 
+    // An error is ignored, because only admins may learn what the reaction files do.
+    let warnings = client.get::<Vec<saltern_wire::api::ClusterWarning>>("/v1/reactor/warnings", "");
+    if let Ok(warnings) = warnings.await {
+        findings.extend(warnings.value.iter().map(judge::judge_warning));
+    }
+
     // An error is ignored, because an older master has no orchestrations.
     let newest = client.get::<OrchestrationPage>("/v1/orchestrations", "limit=1000");
     if let Ok(newest) = newest.await {

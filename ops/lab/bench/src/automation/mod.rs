@@ -200,7 +200,8 @@ async fn reactor(arguments: &Arguments, dir: &Path) -> anyhow::Result<()> {
 /// `tag`.
 async fn push_rule(cluster: &Cluster, tree: &Path, tag: &str) -> anyhow::Result<()> {
     push_tree(cluster, tree)?;
-    push_config(cluster, json!({"reactor": [{tag: ["salt://echo.sls"]}]})).await
+    let rule = json!({"files": ["salt://echo.sls"], "from": "*"});
+    push_config(cluster, json!({"reactor": [{tag: rule}]})).await
 }
 
 /// Pushes the directory `tree` as the state tree.
