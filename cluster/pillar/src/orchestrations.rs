@@ -6,6 +6,9 @@
 //!   state tree, pinned ───────┘
 //! ```
 //!
+//! A template can print the whole pillar, so only a starter with the permission for it gets that of
+//! the masters. For any other starter, it is not even rendered.
+//!
 //! Compiling has no effect, so it may be repeated. An error in a file is a result, which the caller
 //! records. A problem of this master is [`Unavailable`], and the caller tries again.
 
@@ -139,6 +142,13 @@ impl CompileRequest {
         }
     }
 
+    /// Returns whether the templates see the masters' pillar. The starter must be allowed every
+    /// job, or have the id of the masters among its targets. A glob that matches this id does not
+    /// count, because it was written for minions.
+    fn sees_master_pillar(&self) -> bool {
+        self.grant.allows_any_job() || self.grant.all_targets().iter().any(|id| id == MASTER_ID)
+    }
+
     /// Returns the pillar environment that the call selects, if it selects one.
     fn pillar_environment(&self) -> Option<String> {
         let follows_saltenv = self.revisions.options.contains_key("pillarenv_from_saltenv");
@@ -185,6 +195,10 @@ impl Pillars {
         let id = MinionId::new(MASTER_ID)
             .map_err(|error| RenderError::public_error(error.to_string()))?;
         let grains = self.master.grains_of(&id)?;
+        if !request.sees_master_pillar() {
+            return self.render_without_pillar(request, stage, grains).await;
+        }
+
         let of_pillar = self.pillar_request(&id, &request, grains.clone()).await?;
         let request_id = u64::from_be_bytes(draw(&*self.master.io.entropy));
         let encoded = match self.get_or_render(of_pillar, request_id).await {
@@ -208,6 +222,33 @@ impl Pillars {
         };
         let rendered = self.master.on_thread(&self.master.orchestration_permits, render).await;
         rendered.map_err(RenderError::Later)?
+    }
+
+    /// Renders the orchestration up to `stage`, with only the call's own `pillar`.
+    async fn render_without_pillar<T: DeserializeOwned + Send + 'static>(
+        &self,
+        request: CompileRequest,
+        stage: Stage,
+        grains: Map,
+    ) -> Result<Rendered<T>, RenderError> {
+        let has_pillar_tree = !request.revisions.pillar.is_empty();
+        let master = Arc::clone(&self.master);
+        let render = move || {
+            let empty = Pillar { data: Map::new().into(), ..Pillar::default() };
+            perform::<T>(&master, &request, stage, grains, empty)
+        };
+        let rendered = self.master.on_thread(&self.master.orchestration_permits, render).await;
+        let mut rendered = rendered.map_err(RenderError::Later)??;
+
+        if let Err(errors) = &mut rendered
+            && has_pillar_tree
+        {
+            errors.push(format!(
+                "the templates were rendered without the pillar of {MASTER_ID}; if they need it, \
+                 ask an admin to add {MASTER_ID} to the targets of the token or rule"
+            ));
+        }
+        Ok(rendered)
     }
 
     /// Returns the request for the masters' pillar. As for a job, only an admin's arguments can add

@@ -4,7 +4,7 @@ use super::Fixture;
 use super::reactions::EchoRunners;
 use crate::orchestrations::{CompileRequest, Rendered, Source};
 use saltern_sls::data::to_json;
-use saltern_wire::access::Grant;
+use saltern_wire::access::{Grant, Role};
 use saltern_wire::automation::MASTER_ID;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
@@ -91,7 +91,8 @@ async fn templates_see_the_masters_pillar_and_what_their_starter_may_read() {
         "{{ [grains.id, opts.test, pillar.site, salt.saltutil.runner('manage.up')[3]] | json }}",
     );
     let request = fixture.orchestration(&source).await;
-    let request = CompileRequest { test: true, grant: Grant::viewer(), ..request };
+    let grant = Grant { targets: vec![MASTER_ID.into()], ..Grant::viewer() };
+    let request = CompileRequest { test: true, grant, ..request };
 
     let chunks = fixture.compile(with_pillar(request, &json!({"site": {"size": 2}}))).await;
 
@@ -99,6 +100,46 @@ async fn templates_see_the_masters_pillar_and_what_their_starter_may_read() {
     assert_eq!(chunks.unwrap()[0]["value"], expected);
     let view = fixture.pillars.view(&MinionId::new(MASTER_ID).unwrap(), None, None).await;
     assert_eq!(view.unwrap().value["site"]["size"], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_masters_pillar_needs_a_permission_of_its_own() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("password: hunter2").await;
+    let source = printing("{{ [pillar.given, salt['pillar.get']('password')] | json }}");
+    let files = [("o.sls", source.as_str()), ("a.map", "a: {{ pillar | json }}")];
+    let request = with_pillar(fixture.orchestration_of(&files).await, &json!({"given": "own"}));
+    let operator = |function: &str, target: &str| Grant {
+        functions: vec![function.into()],
+        targets: vec![target.into()],
+        ..Grant::from_role(Role::Operator)
+    };
+
+    for (grant, sees_it) in [
+        (Grant::admin(), true),
+        (operator("*", "*"), true),
+        (operator("test.ping", MASTER_ID), true),
+        (operator("test.ping", "*"), false),
+        (operator("*", "salt*"), false),
+        (Grant::from_role(Role::Operator), false),
+    ] {
+        let request = CompileRequest { grant, ..request.clone() };
+        let map = CompileRequest { source: Source::Map("a.map".into()), ..request.clone() };
+        let reactions = fixture.pillars.reactions();
+        for result in [
+            fixture.compile(request.clone()).await,
+            reactions.show_orchestration(request.clone()).await.unwrap(),
+            reactions.show_orchestration(map).await.unwrap(),
+        ] {
+            let text = result.unwrap().to_string();
+            assert!(text.contains("own"), "{text}");
+            assert_eq!(text.contains("hunter2"), sees_it, "{:?}: {text}", request.grant);
+        }
+    }
+
+    let request = fixture.orchestration(&printing("{{ pillar.password }}")).await;
+    let errors = fixture.errors_of(CompileRequest { grant: operator("a.b", "*"), ..request }).await;
+    assert!(errors.contains("ask an admin to add saltern_master to the targets"), "{errors}");
 }
 
 #[tokio::test(start_paused = true)]
