@@ -361,7 +361,7 @@ fn reactions_that_would_not_work_are_reported() {
                   - salt/presence/present: [salt://caller.sls]\n- not an entry";
     let dir = directory(&[
         ("etc/master", master),
-        ("etc/own.sls", ""),
+        ("etc/own.sls", "{% if salt['hashutil.github_signature'](a, b, c) %}{% endif %}"),
         ("salt/orchestrate.sls", "a: {runner.state.orchestrate: [mods: a]}\nb: runner.survey.diff"),
         ("salt/caller.sls", "a: {caller.cmd.run: [args: [cmd: id]]}"),
     ]);
@@ -372,6 +372,7 @@ fn reactions_that_would_not_work_are_reported() {
     for expected in [
         "the runner survey.diff is not supported",
         "caller.cmd.run is not supported; use local.cmd.run",
+        "the event of a webhook has no signature; remove the check",
         "`reactor:salt://absent.sls`: this host has no such file",
         "own.sls`: its directory cannot become a part of the reactor tree",
         "`reactor:salt/presence/present`: the rule was left out",

@@ -243,3 +243,23 @@ async fn only_a_file_that_evidently_acts_on_other_hosts_is_named() {
         assert_eq!(file.as_deref(), expected, "{source}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_function_that_reactions_lack_fails_with_advice() {
+    let fixture = Fixture::start().await;
+    let data = [json!({"body": "", "headers": {"User-Agent": "GitHub Hookshot"}})];
+
+    for (call, advice) in [
+        (
+            "salt['hashutil.github_signature'](data['body'], 'a secret', data['headers']['Sig'])",
+            "the event of a webhook has no signature; remove the check",
+        ),
+        ("salt['lvm.version']()", "'lvm.version' is not available in reaction files; call it in"),
+    ] {
+        let source = format!("{{% if {call} %}}a: runner.test.arg{{% endif %}}");
+        fixture.cluster.push(TreeKind::Reactor, "base", &[("a.sls", source.as_str())]).await;
+
+        let error = fixture.react(&["a.sls"], &data).await.remove(0).remove(0).calls.unwrap_err();
+        assert!(error.contains(advice), "{error}");
+    }
+}

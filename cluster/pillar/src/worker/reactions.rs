@@ -9,9 +9,11 @@ use lru::LruCache;
 use saltern_sls::data::{from_json, map_of};
 use saltern_sls::reactor::{self, Trigger};
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{Host, Minion, Renderer, TemplateCache, Tree};
+use saltern_sls::{ErrorKind, Feature, Host, Minion, Renderer, TemplateCache, Tree, USE_BRIDGE};
 use saltern_wire::automation::MASTER_ID;
-use saltern_wire::automation::reaction::RenderedCall;
+use saltern_wire::automation::reaction::{
+    REMOVE_SIGNATURE_CHECK, RenderedCall, SIGNATURE_FUNCTION,
+};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::lock::Mutex;
@@ -24,6 +26,12 @@ use std::sync::Arc;
 
 /// The number of environments whose files and compiled templates a worker caches.
 const TREES_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("not zero");
+
+/// The text that follows the name of a function that reaction files lack. The bridge alone, which
+/// is the advice for a minion, is not enough on a master.
+const LACKS_FUNCTION: &str = "is not available in reaction files; call it in a `local` job, or, if \
+    it needs none of Salt's daemons, set `salt_bridge: true` and `pillar_host_access: true` on all \
+    masters";
 
 /// The calls of one reaction file for one event, or the error message.
 pub(crate) type Calls = Result<Vec<RenderedCall>, String>;
@@ -91,7 +99,7 @@ impl ReactionTemplates {
             let trigger = Trigger { tag, data, variables: &task.variables, seed: task.seed };
             let files = task.files.iter().zip(&renderers).map(|((version, path), renderer)| {
                 let calls = reactor::render(renderer, version.environment.as_str(), path, trigger);
-                calls.map(shorten_errors).map_err(|error| shorten(&error.to_string()))
+                calls.map(shorten_errors).map_err(|error| describe(&error))
             });
             results.push(files.collect());
         }
@@ -188,6 +196,19 @@ impl Host for ReactionProxy {
             .map_err(saltern_sls::Error::other)
     }
 
+    // Stock Salt would run this function, but would silently reject every request.
+    fn needs_salt(
+        &self,
+        _minion: &Minion,
+        function: &str,
+        _call: &dyn Fn() -> Invocation,
+    ) -> Result<bool, saltern_sls::Error> {
+        if function == SIGNATURE_FUNCTION {
+            return Err(saltern_sls::Error::other(REMOVE_SIGNATURE_CHECK));
+        }
+        Ok(false)
+    }
+
     fn now(&self) -> ZonedDateTime {
         self.link.now()
     }
@@ -199,6 +220,15 @@ impl Host for ReactionProxy {
     fn log(&self, level: &str, message: &str) {
         self.link.log(level, message, &Secrets::default());
     }
+}
+
+/// Returns the message for a reaction file that does not render.
+fn describe(error: &saltern_sls::Error) -> String {
+    let mut message = error.to_string();
+    if error.kind == ErrorKind::NeedsBridge(Feature::Function) {
+        message = message.replace(USE_BRIDGE, LACKS_FUNCTION);
+    }
+    shorten(&message)
 }
 
 /// Turns a message, which may quote an event, into one short line.

@@ -9,6 +9,7 @@ use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::grains::DifferingGrain;
 use saltern_sls::top::TOP_FILE;
 use saltern_sls::{BASE, Host, Renderer, SourceLocation, pillar};
+use saltern_wire::automation::reaction::{REMOVE_SIGNATURE_CHECK, SIGNATURE_FUNCTION};
 use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unknown, Unreached};
 use std::io;
 
@@ -231,6 +232,14 @@ fn scan_file(
         for used in tag.uses().filter(|used| !host.has_function(used.name)) {
             let location = at(used.line);
             let description = used.description();
+
+            // A file that reads the headers of a request is the reaction to a webhook.
+            if used.name == SIGNATURE_FUNCTION && source.contains("headers") {
+                findings.remove_bridge_finding(tree, &location, &description);
+                findings.add(Refused, tree, &location, REMOVE_SIGNATURE_CHECK);
+                continue;
+            }
+
             // Stock Salt cannot run a function that needs Salt's daemons. It counts as refused if a
             // rendering reached it, and as unreached otherwise.
             if needs_daemons(used.name) {

@@ -12,6 +12,7 @@ use crate::glob;
 use crate::read::{items, read_text, read_yaml};
 use saltern_config_loader::salt::is_true;
 use saltern_wire::automation::catalog::{self, CallError, Callee};
+use saltern_wire::automation::reaction::{REMOVE_SIGNATURE_CHECK, SIGNATURE_FUNCTION};
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::automation::senders::minions_can_trigger;
 use saltern_wire::{Map, Value, automation};
@@ -215,6 +216,10 @@ impl Converter<'_> {
                 self.enable_python(&format!("{file} is written in Python"));
             }
 
+            if uncommented_lines(text).any(|line| line.contains(SIGNATURE_FUNCTION)) {
+                refusals.insert(REMOVE_SIGNATURE_CHECK.to_owned());
+            }
+
             for (client, function) in written_calls(text) {
                 needs.add_call(function, text);
                 refusals.extend(self.check_call(file, client, function));
@@ -353,10 +358,15 @@ pub(super) fn permissions_for(
     (allow.map(Value::from), needs.warnings(&format!("schedule {name:?}")))
 }
 
+/// Returns the lines of `text` that are not comments of YAML or Python.
+fn uncommented_lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().filter(|line| !line.trim_start().starts_with('#'))
+}
+
 /// Returns the client and the function of each `runner`, `wheel` and `caller` call in `text`.
 fn written_calls(text: &str) -> Vec<(&str, &str)> {
     let is_name = |character: char| character.is_ascii_alphanumeric() || "._".contains(character);
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let lines = uncommented_lines(text);
     let words = lines.flat_map(|line| line.split(move |character| !is_name(character)));
     words
         .filter_map(|word| word.split_once('.'))

@@ -235,6 +235,19 @@ b: {module.run: [saltutil.regen_keys: []]}
 }
 
 #[test]
+fn assess_says_that_a_reaction_must_not_check_the_signature_of_a_webhook() {
+    let files = "
+-- hooks/push.sls
+{% if salt['hashutil.github_signature'](data['body'], 'secret', data['headers']['Sig']) %}
+deploy: {local.test.ping: [tgt: web-1]}
+{% endif %}";
+
+    let sandbox = MinionSandbox::new("", files);
+
+    sandbox.assert_shell("saltern assess hooks", 1, &["has no signature; remove the check"]);
+}
+
+#[test]
 fn assess_judges_an_orchestration_as_the_masters_would() {
     let files = "
 -- good/deploy.sls
