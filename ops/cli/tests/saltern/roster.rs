@@ -201,3 +201,18 @@ fn no_outputter_passes_on_a_control_character() {
         assert!(!has_control(&output.out) && !has_control(&output.err), "{command}: {output:?}");
     }
 }
+
+#[test]
+fn an_old_ssh_gets_no_login_with_a_passphrase() {
+    let files = [
+        ("bin/ssh", "#!/bin/sh\n[ \"$1\" = -V ] && echo OpenSSH_8.4p1 >&2 || echo logged in\n"),
+        ("etc/roster", "open: {host: a}\nlocked: {host: b, priv_passwd: sesame}"),
+    ];
+
+    let open = run(&files, "salt-ssh open -r true 2>&1");
+    let locked = run(&files, "salt-ssh locked -r true 2>&1");
+
+    assert!(open.out.contains("logged in"), "{open:?}");
+    assert!(locked.out.contains("need OpenSSH 8.5 or newer, but ssh reports"), "{locked:?}");
+    assert!(!locked.out.contains("logged in"), "{locked:?}");
+}

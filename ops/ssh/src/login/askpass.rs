@@ -135,7 +135,8 @@ fn answer<'a>(host: &'a Host, prompt: &str, is_own_ssh: bool) -> Option<&'a str>
     }
 
     // A server chooses the prompts of keyboard-interactive authentication, but `ssh` puts
-    // "(user@host) " before them. A server therefore cannot ask for the passphrase of the key.
+    // "(user@host) " before them. A server therefore cannot ask for the passphrase of the key. The
+    // module `version` refuses an `ssh` that is too old to do so.
     if prompt.starts_with("Enter passphrase for key ") {
         return host.priv_passwd.as_ref().map(Password::expose);
     }

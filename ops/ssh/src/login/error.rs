@@ -12,6 +12,12 @@ pub enum LoginError {
     /// `ssh` cannot be started on this machine.
     #[error("cannot run ssh: {0}; install OpenSSH's client, version 8.5 or newer")]
     Ssh(String),
+    /// `ssh` is too old to be given a password. The field is the version that it reports.
+    #[error(
+        "passwd and priv_passwd need OpenSSH 8.5 or newer, but ssh reports {0:?}; upgrade it, or \
+         use a key from ssh-agent"
+    )]
+    OldClient(String),
     /// The socket for the prompts of `ssh` cannot be set up.
     #[error("cannot listen for the prompts of ssh: {0}; set TMPDIR to a short, writable path")]
     Askpass(String),

@@ -16,6 +16,7 @@ mod process;
 mod programs;
 mod raw;
 mod script;
+mod version;
 
 pub use error::LoginError;
 pub use process::SshProcess;
@@ -59,7 +60,7 @@ pub async fn connect_with_progress(
     progress: &(dyn Fn(Upload) + Send + Sync),
 ) -> Result<Login, LoginError> {
     let mut askpass = Askpass::new(programs.askpass())?;
-    let (child, pipes) = process::spawn(host, &askpass, &script::remote_command(host))?;
+    let (child, pipes) = process::spawn(host, &askpass, &script::remote_command(host)).await?;
     let ssh_id = child.id();
     let mut ssh = SshProcess::new(child, pipes.stderr);
 

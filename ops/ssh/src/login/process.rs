@@ -2,7 +2,7 @@
 
 use super::askpass::Askpass;
 use super::error::{LoginError, quote};
-use super::options;
+use super::{options, version};
 use crate::roster::Host;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -94,12 +94,14 @@ impl Exit {
 
 /// Starts `ssh`, which runs `command` on `host` and sends its prompts to `askpass`.
 ///
-/// Fails if an option is refused, or if `ssh` cannot be started.
-pub(super) fn spawn(
+/// Fails if an option is refused, or if `ssh` cannot be started or is too old for a password.
+pub(super) async fn spawn(
     host: &Host,
     askpass: &Askpass,
     command: &str,
 ) -> Result<(Child, Pipes), LoginError> {
+    version::check(host).await?;
+
     let mut ssh = Command::new("ssh");
 
     // `ssh` starts a jump host's process through `$SHELL`, which a service account lacks.

@@ -38,7 +38,7 @@ pub async fn raw(host: &Host, programs: &Programs, command: &str) -> Result<RawO
     host.ssh_options.push(format!("LocalCommand=echo {}", LOGGED_IN.trim_end()));
 
     let mut askpass = Askpass::new(programs.askpass())?;
-    let (mut child, pipes) = process::spawn(&host, &askpass, command)?;
+    let (mut child, pipes) = process::spawn(&host, &askpass, command).await?;
     let ssh_id = child.id();
     drop(pipes.stdin);
 
