@@ -131,6 +131,7 @@ impl ConnectionLimiter {
                     evicted,
                     authenticated: AtomicBool::new(false),
                     full_window: AtomicBool::new(false),
+                    may_move: AtomicBool::new(false),
                 });
             }
             Err(refused) => refused,
@@ -287,6 +288,7 @@ pub(crate) struct Permit {
     evicted: CancellationToken,
     authenticated: AtomicBool,
     full_window: AtomicBool,
+    may_move: AtomicBool,
 }
 
 impl Permit {
@@ -299,9 +301,15 @@ impl Permit {
         }
     }
 
-    /// Returns whether [`Self::mark_authenticated`] has been called.
-    pub(crate) fn is_authenticated(&self) -> bool {
-        self.authenticated.load(Relaxed)
+    /// Records that the peer may continue from another address, because it is an accepted minion.
+    /// The peer must have authenticated.
+    pub(crate) fn allow_moves(&self) {
+        self.may_move.store(true, Relaxed);
+    }
+
+    /// Returns whether [`Self::allow_moves`] has been called.
+    pub(crate) fn may_move(&self) -> bool {
+        self.may_move.load(Relaxed)
     }
 
     /// Records that the transport may buffer a full flow-control window from the peer, because its
@@ -318,8 +326,8 @@ impl Permit {
     /// Counts the connection against the limit of `address` from now on, because its peer has moved
     /// there.
     ///
-    /// Returns `false` if that source has no free slot, or if the peer has not authenticated. The
-    /// address is not recorded as an offender, because the peer may have forged it.
+    /// Returns `false` if that source has no free slot, or if the peer may not move. The address is
+    /// not recorded as an offender, because the peer may have forged it.
     pub(crate) fn try_move(&self, address: IpAddr) -> bool {
         let to = source_network(address);
         let mut from = self.source.lock();
@@ -330,8 +338,7 @@ impl Permit {
         let ConnectionLimiter { limits, violation_log, clock, occupancy, .. } = &*self.limiter;
         let mut occupancy = occupancy.lock();
         let destination = occupancy.usage_of(to, clock.monotonic(), limits);
-        if !self.is_authenticated() || destination.connections >= limits.connections_per_address_max
-        {
+        if !self.may_move() || destination.connections >= limits.connections_per_address_max {
             increment(&violation_log.counters.refused_address);
             return false;
         }

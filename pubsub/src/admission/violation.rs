@@ -85,7 +85,8 @@ counters! {
     unpublished,
     /// First packets of QUIC connections whose senders were asked to prove their address.
     quic_retries,
-    /// QUIC handshake packets that were dropped unread, because too many arrived.
+    /// QUIC packets that were dropped unread: handshake packets because too many arrived, and
+    /// packets from a new address of a peer that is not an accepted minion.
     quic_dropped,
     /// Changes of a peer's address or port that a QUIC connection has survived.
     quic_migrations,

@@ -9,8 +9,8 @@ use crate::clock;
 use crate::panic;
 use bytes::{Bytes, BytesMut};
 use quinn_proto::{
-    ConnectionError, ConnectionEvent, Dir, EndpointEvent, Event, ReadError, StreamEvent, StreamId,
-    Transmit, VarInt, WriteError,
+    ConnectionError, ConnectionEvent, Dir, EndpointEvent, Event, FrameStats, ReadError, Side,
+    StreamEvent, StreamId, Transmit, VarInt, WriteError,
 };
 use saltern_wire::lock::Mutex;
 use std::io::{self, ErrorKind, IoSlice};
@@ -23,6 +23,11 @@ const LINGER: Duration = Duration::from_secs(3);
 
 /// The maximum number of packets that a connection sends before other tasks get their turn.
 const PACKETS_PER_TURN_MAX: usize = 16;
+
+/// The number of times that a peer may change its address, or retire a connection id, in one
+/// connection. The library remembers its answer to each change until the peer acknowledges it, so
+/// this limits that memory to some tens of KiB. A minion that moves more often connects again.
+pub(super) const PATH_CHANGES_MAX: u64 = 200;
 
 /// The error of a connection in which the library has panicked.
 pub(super) const PANICKED: &str = "the QUIC library has panicked; this is a bug, please report it";
@@ -53,6 +58,8 @@ pub(super) struct Status {
     pub(super) outgoing: Option<StreamId>,
     /// The peer's stream, once it has sent something.
     incoming: Option<StreamId>,
+    /// The number of times that the peer has changed its address or its port.
+    moves: u64,
     /// The time at which the connection closes, once its stream has been dropped.
     close_at: Option<Instant>,
     /// The kind and the message of the error with which the connection has ended.
@@ -93,7 +100,11 @@ impl Connection {
 
     /// Passes a packet or another `event` from the endpoint to the connection.
     pub(super) fn handle_event(&self, event: ConnectionEvent) {
-        self.change(|quic, _| quic.handle_event(event));
+        self.change(|quic, status| {
+            let address_before = quic.remote_address();
+            quic.handle_event(event);
+            status.moves += u64::from(quic.remote_address() != address_before);
+        });
     }
 
     /// Runs the timers that are due, and returns the packets that can be sent now.
@@ -101,6 +112,7 @@ impl Connection {
         let turn = self.access(|quic, status| {
             let now = clock::instant();
             read_events(quic, status, now);
+            check_path_changes(quic.side(), &quic.stats().frame_rx, status);
             if status.ended.is_some() || status.close_at.is_some_and(|time| time <= now) {
                 quic.close(now, VarInt::from_u32(0), Bytes::new());
             }
@@ -306,6 +318,21 @@ fn read_events(quic: &mut quinn_proto::Connection, status: &mut Status, now: Ins
     }
 }
 
+/// Ends the connection in `status` if its peer misuses the means for changing the path. `side` is
+/// our own side, and `received` counts the peer's frames.
+fn check_path_changes(side: Side, received: &FrameStats, status: &mut Status) {
+    // A minion never probes a path. The answer has 1,200 bytes and goes to the source of the probe,
+    // so a peer that forges that source could use the master to multiply a flood.
+    if side == Side::Server && received.path_challenge > 0 {
+        status.end(ErrorKind::InvalidData, "the peer violated the QUIC protocol: it probed a path");
+    }
+
+    if status.moves.max(received.retire_connection_id) > PATH_CHANGES_MAX {
+        let message = "the peer has changed its address or its connection id too often";
+        status.end(ErrorKind::ConnectionAborted, message);
+    }
+}
+
 /// Returns the kind and the message of the error for a lost connection. `InvalidData` means that
 /// the peer has violated the protocol. The message has no text from the peer.
 fn describe(reason: &ConnectionError) -> (ErrorKind, String) {
@@ -323,5 +350,24 @@ fn describe(reason: &ConnectionError) -> (ErrorKind, String) {
         ConnectionError::VersionMismatch
         | ConnectionError::LocallyClosed
         | ConnectionError::CidsExhausted => (ErrorKind::ConnectionAborted, reason.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_master_may_probe_a_path() {
+        let mut received = FrameStats::default();
+        received.path_challenge = 1;
+        let error_at = |side| {
+            let mut status = Status::default();
+            check_path_changes(side, &received, &mut status);
+            status.error().kind()
+        };
+
+        assert_eq!(error_at(Side::Server), ErrorKind::InvalidData);
+        assert_eq!(error_at(Side::Client), ErrorKind::WouldBlock);
     }
 }

@@ -9,6 +9,10 @@
 //! The source of a first packet may be forged. A few such packets each second are trusted anyway,
 //! which saves an honest minion one round trip. All others get a Retry, which only the owner of the
 //! address can answer.
+//!
+//! The source of a later packet may be forged too, and a connection follows it before the new
+//! address is proved. Only the connection of an accepted minion therefore gets packets from any
+//! other address than its first.
 
 use super::QuicStream;
 use super::config::{self, MASTER_WINDOW_BYTES, ServerSettings};
@@ -22,7 +26,7 @@ use quinn_udp::{RecvMeta, UdpSocketState};
 use saltern_wire::lock::Mutex;
 use std::collections::HashMap;
 use std::io::{self, ErrorKind, IoSliceMut};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::Interest;
@@ -92,9 +96,17 @@ struct Server {
 /// The state that assigns packets to connections. It is replaced after a panic.
 struct Routes {
     endpoint: Endpoint,
-    connections: HashMap<ConnectionHandle, Arc<Connection>>,
+    connections: HashMap<ConnectionHandle, Route>,
     handshake_packets: Allowance,
     unproven_connections: Allowance,
+}
+
+/// A connection, with the data that decides which packets reach it.
+struct Route {
+    connection: Arc<Connection>,
+    permit: Arc<Permit>,
+    /// The address from which the first packet came.
+    first_address: IpAddr,
 }
 
 impl Routes {
@@ -175,7 +187,12 @@ impl Server {
             &mut response,
         )? {
             DatagramEvent::ConnectionEvent(handle, event) => {
-                routes.connections.get(&handle)?.handle_event(event);
+                let route = routes.connections.get(&handle)?;
+                if source.addr.ip() == route.first_address || route.permit.may_move() {
+                    route.connection.handle_event(event);
+                } else {
+                    increment(&self.counters().quic_dropped);
+                }
             }
             DatagramEvent::Response(transmit) => self.send(&transmit, &response),
             DatagramEvent::NewConnection(incoming) => return self.admit(routes, incoming, now),
@@ -223,8 +240,13 @@ impl Server {
             }
         };
         let connection = Arc::new(Connection::new(quic));
-        routes.connections.insert(handle, connection.clone());
         let permit = Arc::new(permit);
+        let route = Route {
+            connection: connection.clone(),
+            permit: permit.clone(),
+            first_address: peer.ip(),
+        };
+        routes.connections.insert(handle, route);
         Some(ConnectionTask { server: self.clone(), connection, handle, permit, peer, is_proven })
     }
 
@@ -235,8 +257,8 @@ impl Server {
         let result = panic::catch(|| call(&mut routes));
         if result.is_none() {
             increment(&self.counters().quic_panics);
-            for connection in routes.connections.values() {
-                connection.abort(ErrorKind::Other, PANICKED);
+            for route in routes.connections.values() {
+                route.connection.abort(ErrorKind::Other, PANICKED);
             }
             *routes = Routes::new(&self.settings);
         }
@@ -357,8 +379,8 @@ impl ConnectionTask {
     fn tell_endpoint(&self, event: EndpointEvent) {
         self.server.with_routes(|routes| {
             // After a panic, the new endpoint may have given our handle to another connection.
-            let routed = routes.connections.get(&self.handle);
-            if !routed.is_some_and(|routed| Arc::ptr_eq(routed, &self.connection)) {
+            let route = routes.connections.get(&self.handle);
+            if !route.is_some_and(|route| Arc::ptr_eq(&route.connection, &self.connection)) {
                 return;
             }
 

@@ -447,6 +447,7 @@ async fn forward_outbound(
         } else if let Some(permit) = &writer.permit {
             permit.mark_authenticated();
             if !writer.link_state.is_stranger.load(Relaxed) {
+                permit.allow_moves();
                 permit.allow_full_window();
                 writer.link_state.authenticated.cancel();
             }

@@ -37,6 +37,7 @@ pub(super) async fn serve(
     let reason = match admitted {
         Ok(admitted) => {
             permit.mark_authenticated();
+            permit.allow_moves();
             send_frames(&hub, &peer_socket, admitted).await
         }
         Err(reason) => reason,

@@ -1,6 +1,7 @@
 //! Attacks a master's session port over UDP, while an honest minion stays connected to it.
 
 use crate::clock;
+use crate::quic::connection::PATH_CHANGES_MAX;
 use crate::quic::server::UNPROVEN_PER_SECOND;
 use crate::quic::{config, connect};
 use crate::zmq::{ConnectionLimits, ZmqTransport};
@@ -379,4 +380,66 @@ async fn the_limit_of_an_address_covers_both_protocols_and_follows_a_peer_that_m
     peer.quic.ping();
     peer.run_until(|_| port.count("refused_address") == 2).await;
     assert!(link.receiver.recv().await.is_err());
+}
+
+#[tokio::test]
+async fn a_stranger_cannot_move_its_connection_to_another_address() {
+    let mut port = Port::open(patient()).await;
+    let mut peer = Peer::new(config::client().unwrap(), port.address, "127.0.0.1");
+    peer.run_until(|quic| quic.stats().frame_rx.handshake_done > 0).await;
+    let mut link = port.listener.accept().await.unwrap();
+    link.receiver.set_stranger(true);
+    for _ in 0..2 {
+        link.sender.send(Bytes::new()).await.unwrap();
+    }
+    peer.run_until(|quic| quic.stats().frame_rx.stream > 0).await;
+    let received_before = peer.quic.stats().udp_rx.datagrams;
+
+    peer.socket = socket_at("127.0.0.2");
+    peer.quic.ping();
+    peer.run_until(|_| port.count("quic_dropped") >= 2).await;
+
+    assert_eq!(port.count("quic_migrations"), 0);
+    assert_eq!(peer.quic.stats().udp_rx.datagrams, received_before);
+}
+
+#[tokio::test]
+async fn a_peer_cannot_change_its_port_without_end() {
+    let mut port = Port::open(patient()).await;
+    let mut peer = Peer::new(config::client().unwrap(), port.address, "127.0.0.1");
+    peer.run_until(|quic| quic.stats().frame_rx.handshake_done > 0).await;
+    let mut link = port.authenticate().await;
+
+    // The master challenges each new port, which shows that it has seen the move.
+    for _ in 0..=PATH_CHANGES_MAX {
+        let challenges = peer.quic.stats().frame_rx.path_challenge;
+        peer.socket = socket_at("127.0.0.1");
+        peer.quic.ping();
+        peer.run_until(|quic| {
+            quic.is_closed() || quic.stats().frame_rx.path_challenge > challenges
+        })
+        .await;
+    }
+
+    peer.run_until(|quic| quic.is_closed()).await;
+    let error = link.receiver.recv().await.unwrap_err().to_string();
+    assert!(error.contains("too often"), "{error}");
+}
+
+#[tokio::test]
+async fn a_peer_cannot_retire_connection_ids_without_end() {
+    let mut port = Port::open(patient()).await;
+    let mut peer = Peer::new(config::client().unwrap(), port.address, "127.0.0.1");
+    peer.run_until(|quic| quic.stats().frame_rx.handshake_done > 0).await;
+    let mut link = port.authenticate().await;
+
+    // Each call retires an id, if the master has sent a spare one.
+    peer.run_until(|quic| {
+        quic.local_address_changed();
+        quic.is_closed()
+    })
+    .await;
+
+    let error = link.receiver.recv().await.unwrap_err().to_string();
+    assert!(error.contains("too often"), "{error}");
 }
