@@ -30,12 +30,15 @@ esac;
 ) || fail write "$directory";
 
 # No other user may be able to replace the program. That depends on the directory itself, and on
-# every directory above it, before and after symbolic links are resolved.
+# every directory above it, before and after symbolic links are resolved. A user who owns a link on
+# the way can change it at any time, so only the resolved path is used after the check. The check
+# also lists the directory by its names, because in /tmp such a user can swap it for a link.
 [ -h "$directory" ] && fail exposed "$directory";
+resolved=$(cd -P "$directory" && pwd -P) || fail exposed "$directory";
 exposed=$(
-    cd -P "$directory" || exit 1;
-    set -- .;
-    for above in "$directory" "$PWD"; do
+    cd -P "$resolved" || exit 1;
+    set -- . "$directory" "$resolved";
+    for above in "$directory" "$resolved"; do
         while above=${above%/*}; [ -n "$above" ]; do set -- "$@" "$above"; done;
     done;
     listing=$(QUOTING_STYLE=literal LC_ALL=C ls -ldn "$@") || exit 1;
@@ -49,7 +52,7 @@ exposed=$(
         case "$owner" in 0|"$user") ;; *) echo "${path%%" -> "*}"; break;; esac;
         case "$user:$group:$mode" in
             *:l*|*:d????????[tT]*) ;;
-            *:d???????w*) echo "$path"; break;;
+            *:d???????w*|0:*:d????w????+) echo "$path"; break;;
             0:0:*) ;;
             0:*:d????w*) echo "$path"; break;;
         esac;
@@ -57,14 +60,14 @@ exposed=$(
 ) || fail exposed "$directory";
 [ -z "$exposed" ] || fail exposed "$exposed";
 
-program=$directory/saltern-minion-$name;
+program=$resolved/saltern-minion-$name;
 [ -s "$program" ] || (
     for tool in mktemp head sha256sum; do
         command -v "$tool" >/dev/null || fail tool "$tool";
     done;
 
     # Each login has a file of its own, and only a complete and verified file gets the final name.
-    upload=$(mktemp "$directory/upload.XXXXXX") || fail write "$directory";
+    upload=$(mktemp "$resolved/upload.XXXXXX") || fail write "$directory";
     discard() { rm -f "$upload"; };
     trap discard EXIT;
     trap exit HUP INT PIPE TERM;
@@ -77,7 +80,7 @@ program=$directory/saltern-minion-$name;
     chmod 700 "$upload" && mv -f "$upload" "$program" || fail write "$directory";
 
     # The previous program stays, because a job or another caller may still use it.
-    cd "$directory" || exit 1;
+    cd "$resolved" || exit 1;
     ls -t | {
         others=;
         while read -r file; do

@@ -36,10 +36,22 @@ impl Setup {
         Programs::in_directory(self.root.path()).unwrap()
     }
 
+    /// Makes the remote command run the shell code `body` in place of the program `name`. The code
+    /// finds the real programs on its path.
+    fn replace_tool(&self, name: &str, body: &str) {
+        let directory = self.root.path().join("bin");
+        std::fs::create_dir_all(&directory).unwrap();
+        let text = format!("#!/bin/sh\nPATH=${{PATH#*:}}\n{body}\n");
+        std::fs::write(directory.join(name), text).unwrap();
+        set_mode(&directory.join(name), 0o700);
+    }
+
     /// Runs the remote command here, and returns the number of bytes that were uploaded.
     async fn log_in(&self, programs: &Programs) -> Result<u64, Interruption> {
+        let path = format!("{}/bin:{}", self.root.path().display(), std::env::var("PATH").unwrap());
         let mut shell = tokio::process::Command::new("/bin/sh")
             .args(["-c", &remote_command(&self.host)])
+            .env("PATH", path)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -133,6 +145,55 @@ async fn a_directory_that_other_users_could_change_is_refused() {
     std::fs::rename(&directory, parent.join("moved")).unwrap();
     std::os::unix::fs::symlink("moved", &directory).unwrap();
     assert_eq!(setup.log_in(&programs).await, exposed(&directory));
+}
+
+#[tokio::test]
+async fn a_link_that_changes_after_the_check_does_not_redirect_the_login() {
+    let mut setup = Setup::new();
+    let root = setup.root.path().to_owned();
+    for name in ["checked", "planted/thin"] {
+        std::fs::create_dir_all(root.join(name)).unwrap();
+    }
+    set_mode(&root.join("checked"), 0o700);
+
+    // The link `middle` is neither in the roster's path nor in the resolved one.
+    std::os::unix::fs::symlink("middle", root.join("first")).unwrap();
+    std::os::unix::fs::symlink("checked", root.join("middle")).unwrap();
+    setup.host.thin_dir = Some(format!("{}/first/thin", root.display()));
+    setup.replace_tool("ls", &format!("ls \"$@\" && ln -sfn planted '{}/middle'", root.display()));
+
+    setup.log_in(&setup.programs(1)).await.unwrap();
+
+    let files_in = |name: &str| std::fs::read_dir(root.join(name)).unwrap().count();
+    assert_eq!(files_in("planted/thin"), 0);
+    assert_eq!(files_in("checked/thin"), 1);
+}
+
+#[tokio::test]
+async fn a_directory_that_another_user_has_swapped_during_the_check_is_refused() {
+    let setup = Setup::new();
+
+    // The script has entered a private directory, but the name now belongs to another user.
+    let listing = r#"for path; do
+        case "$path" in
+            */thin) echo "drwx------ 2 54321 54321 4096 Jan 1 00:00 $path";;
+            .) ls -ldn .;;
+        esac
+    done"#;
+    setup.replace_tool("ls", listing);
+
+    assert_eq!(setup.log_in(&setup.programs(1)).await, exposed(&setup.thin_dir()));
+}
+
+#[tokio::test]
+async fn root_refuses_a_parent_whose_access_list_allows_writing() {
+    let setup = Setup::new();
+    setup.replace_tool("id", "echo 0");
+    let listing = "echo 'drwx------ 2 0 0 4096 Jan 1 00:00 .'\n\
+                   echo 'drwxrwxr-x+ 2 0 0 4096 Jan 1 00:00 /srv'";
+    setup.replace_tool("ls", listing);
+
+    assert_eq!(setup.log_in(&setup.programs(1)).await, exposed(Path::new("/srv")));
 }
 
 #[tokio::test]
