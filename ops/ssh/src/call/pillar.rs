@@ -117,25 +117,28 @@ impl PillarTree {
     }
 }
 
-/// Returns the environment that `question` selects, or `None` if the one in `options` applies.
+/// Returns the environment in which to render the answer to `question`, or `None` for all
+/// environments. A host that names none gets one that the operator has chosen, if there is any.
 ///
-/// Fails unless `options` or the arguments of `call` name that environment.
+/// Fails if the question names an environment that neither `options` nor the arguments of `call`
+/// name.
 fn requested_environment(
     options: &Map,
     call: &Invocation,
     question: &PillarQuestion,
 ) -> Result<Option<String>, String> {
     let follows_saltenv = options.get("pillarenv_from_saltenv") == Some(&true.into());
-    let saltenv = question.saltenv.as_ref().filter(|_| follows_saltenv);
-    let Some(requested) = question.environment.as_ref().or(saltenv) else { return Ok(None) };
+    let mut choices = vec![options.get("pillarenv"), call.keywords.get("pillarenv")];
+    if follows_saltenv {
+        choices.extend([call.keywords.get("saltenv"), options.get("saltenv")]);
+    }
+    let mut chosen = choices.into_iter().flatten().filter_map(environment_name);
 
-    // An environment such as `2024` arrives as a number from the command line.
-    let names_it = |value: &Value| {
-        value.as_str().map_or_else(|| value.to_string(), str::to_owned) == requested.as_str()
+    let saltenv = question.saltenv.as_ref().filter(|_| follows_saltenv);
+    let Some(requested) = question.environment.as_ref().or(saltenv) else {
+        return Ok(chosen.next());
     };
-    let is_chosen =
-        |key: &str| call.keywords.get(key).into_iter().chain(options.get(key)).any(names_it);
-    if is_chosen("pillarenv") || (follows_saltenv && is_chosen("saltenv")) {
+    if chosen.any(|name| name == requested.as_str()) {
         return Ok(Some(requested.to_string()));
     }
 
@@ -143,4 +146,11 @@ fn requested_environment(
         "the host may not choose the pillar environment '{requested}'; pass pillarenv={requested} \
          to the function, or set it in the roster's minion_opts"
     ))
+}
+
+/// Returns the environment that the `value` of an option names, or `None` if it is null or empty.
+fn environment_name(value: &Value) -> Option<String> {
+    // An environment such as `2024` arrives as a number from the command line.
+    let name = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    (!value.is_null() && !name.is_empty()).then_some(name)
 }

@@ -151,6 +151,28 @@ fn a_host_gets_only_a_pillar_environment_that_the_operator_has_chosen() {
     assert!(error.starts_with("the host may not choose the pillar environment 'prod'"), "{error}");
 }
 
+#[test]
+fn a_host_that_names_no_pillar_environment_gets_the_chosen_one_and_not_all() {
+    let follows = json!({"pillarenv_from_saltenv": true});
+    for (options, keywords, expected) in [
+        (json!({}), json!({"pillarenv": "dev"}), Some("dev")),
+        (json!({"pillarenv": 2024}), json!({}), Some("2024")),
+        (json!({"pillarenv_from_saltenv": true, "saltenv": "dev"}), json!({}), Some("dev")),
+        (follows.clone(), json!({"saltenv": "dev"}), Some("dev")),
+        (follows, json!({"pillarenv": null}), None),
+        (json!({"saltenv": "dev"}), json!({"saltenv": "dev"}), None),
+    ] {
+        let host = Host { minion_opts: map(&options), ..host() };
+        let call = Invocation { keywords: map(&keywords), ..Invocation::default() };
+
+        let trees = trees(TreeSettings::default());
+        let task = trees.pillar.task(&host, &call, PillarQuestion::default()).unwrap();
+
+        let environment = task.options.get("pillarenv").and_then(Value::as_str);
+        assert_eq!(environment, expected, "{options} {keywords}");
+    }
+}
+
 /// Runs a call on a host that asks for its pillar `count` times, and reports the last refusal.
 /// Returns what the host was told, and what the operator is told.
 async fn refusals_of_pillar(settings: TreeSettings, count: usize) -> (String, String) {
