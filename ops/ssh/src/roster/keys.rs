@@ -207,8 +207,8 @@ fn mapping(key: &str, value: &Value) -> Result<Map, String> {
     }
 }
 
-/// Returns the values for `ssh -o`.
-fn ssh_options(value: &Value) -> Result<Vec<String>, String> {
+/// Returns the values for `ssh -o`. Fails unless `value` is a text or a list of texts.
+pub(super) fn ssh_options(value: &Value) -> Result<Vec<String>, String> {
     let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
 
     let mut options = Vec::new();

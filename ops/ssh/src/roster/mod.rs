@@ -32,6 +32,8 @@ pub struct Roster {
     /// The file, if there is one.
     path: Option<PathBuf>,
     entries: Vec<Entry>,
+    /// The files of a configuration of `ssh`, and the private keys that they name.
+    other_files: Vec<PathBuf>,
     /// Whether the configuration of `ssh` chooses the user, instead of Salt's default.
     leaves_user_to_ssh: bool,
     /// The file that `ssh` has to read instead of its usual ones.
@@ -126,10 +128,21 @@ impl Roster {
     /// selected.
     pub fn private_files(&self, defaults: &Defaults) -> Vec<PathBuf> {
         let settings = self.entries.iter().flat_map(|entry| &entry.settings);
-        let keys = settings.chain(&defaults.settings).filter(|setting| setting.key == "priv");
-        let paths =
-            keys.filter_map(|setting| setting.value.as_str()).filter(|path| !path.is_empty());
-        paths.map(PathBuf::from).chain(self.path.clone()).collect()
+        let mut files = self.other_files.clone();
+        for setting in settings.chain(&defaults.settings) {
+            if setting.key == "priv" {
+                let path = setting.value.as_str().filter(|path| !path.is_empty());
+                files.extend(path.map(PathBuf::from));
+            } else if setting.key == "ssh_options" {
+                let options = keys::ssh_options(&setting.value).unwrap_or_default();
+                files.extend(
+                    options.iter().map(String::as_str).filter_map(ssh_config::identity_file),
+                );
+            }
+        }
+
+        files.extend(self.path.clone());
+        files
     }
 
     /// Returns the id and the address of every host, without checking any other key.

@@ -1,7 +1,8 @@
 //! The roster `sshconfig`, whose hosts are the aliases in the `Host` lines of `ssh`'s
 //! configuration.
 //!
-//! Only the aliases are read here. `ssh` reads the same file, and applies all other settings.
+//! Only the aliases and the paths of the private keys are read here. `ssh` reads the same file, and
+//! applies all settings.
 
 use super::{Entry, Roster, RosterError};
 use crate::template::read_text;
@@ -16,6 +17,7 @@ struct Reader<'a> {
     files: BTreeSet<PathBuf>,
     ids: BTreeSet<MinionId>,
     entries: Vec<Entry>,
+    identity_files: Vec<PathBuf>,
 }
 
 impl Roster {
@@ -25,13 +27,19 @@ impl Roster {
     /// Fails if the file, or one that it includes, cannot be read.
     pub fn ssh_config(file: Option<&Path>, home: &Path) -> Result<Self, RosterError> {
         let path = file.map_or_else(|| home.join(".ssh/config"), Path::to_path_buf);
-        let mut reader =
-            Reader { home, files: BTreeSet::new(), ids: BTreeSet::new(), entries: Vec::new() };
+        let mut reader = Reader {
+            home,
+            files: BTreeSet::new(),
+            ids: BTreeSet::new(),
+            entries: Vec::new(),
+            identity_files: Vec::new(),
+        };
         reader.read(&path)?;
 
         Ok(Self {
             path: Some(path),
             entries: reader.entries,
+            other_files: reader.files.into_iter().chain(reader.identity_files).collect(),
             leaves_user_to_ssh: true,
             ssh_config_file: file.map(Path::to_path_buf),
         })
@@ -46,9 +54,8 @@ impl Reader<'_> {
         }
 
         for (index, line) in read_text(path).map_err(unreadable)?.lines().enumerate() {
-            // A keyword ends at white space or at an equals sign.
-            let Some((keyword, rest)) = line.trim().split_once([' ', '\t', '=']) else { continue };
-            let words = shlex::split(rest.trim_start_matches([' ', '\t', '='])).unwrap_or_default();
+            self.identity_files.extend(identity_file(line));
+            let Some((keyword, words)) = split_option(line) else { continue };
 
             if keyword.eq_ignore_ascii_case("host") {
                 self.add_aliases(words, &format!("{}:{}", path.display(), index + 1));
@@ -79,4 +86,18 @@ impl Reader<'_> {
         paths.sort();
         paths.iter().filter(|path| path.is_file()).try_for_each(|path| self.read(path))
     }
+}
+
+/// Returns the private key that `option`, a line of the configuration of `ssh`, names. Returns
+/// `None` for any other option than `IdentityFile`.
+pub(super) fn identity_file(option: &str) -> Option<PathBuf> {
+    let (keyword, words) = split_option(option)?;
+    words.first().filter(|_| keyword.eq_ignore_ascii_case("identityfile")).map(PathBuf::from)
+}
+
+/// Splits `option` into its keyword and its arguments. Returns `None` if it is only one word.
+fn split_option(option: &str) -> Option<(&str, Vec<String>)> {
+    // A keyword ends at white space or at an equals sign.
+    let (keyword, rest) = option.trim().split_once([' ', '\t', '='])?;
+    Some((keyword, shlex::split(rest.trim_start_matches([' ', '\t', '='])).unwrap_or_default()))
 }

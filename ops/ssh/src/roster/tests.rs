@@ -222,3 +222,29 @@ fn the_aliases_of_the_ssh_configuration_are_hosts() {
     assert_eq!(hosts[2], Host::new(MinionId::new("web-1").unwrap(), "web-1"));
     assert_eq!(select(Some(&dir.join("config")))[0].ssh_config_file, Some(dir.join("config")));
 }
+
+#[test]
+fn a_key_is_private_however_the_roster_names_it() {
+    let text = "a: {priv: keys/a}\nb: {ssh_options: [Port=22, IdentityFile=keys/b]}\n";
+    let setting = Setting::new("--ssh-option", "ssh_options", "identityfile \"keys/c d\"");
+    let defaults = Defaults { settings: vec![setting], ..Defaults::default() };
+
+    let files = flat(text).unwrap().private_files(&defaults);
+
+    assert_eq!(files[..3], ["keys/a", "keys/b", "keys/c d"].map(PathBuf::from));
+}
+
+#[test]
+fn the_keys_and_the_included_files_of_the_ssh_configuration_are_private() {
+    let home = tempfile::tempdir().unwrap();
+    let config = home.path().join("config");
+    let included = home.path().join("more");
+    std::fs::write(&config, "Include ~/more\n").unwrap();
+    std::fs::write(&included, "Host db\n  IdentityFile keys/db\n").unwrap();
+
+    let roster = Roster::ssh_config(Some(&config), home.path()).unwrap();
+    let files = roster.private_files(&Defaults::default());
+
+    assert!(files.contains(&PathBuf::from("keys/db")), "{files:?}");
+    assert!(files.contains(&included.canonicalize().unwrap()), "{files:?}");
+}
