@@ -162,6 +162,33 @@ fn a_saltfile_of_another_user_is_read_only_if_it_is_named() {
 }
 
 #[test]
+fn a_saltfile_in_a_place_of_another_user_is_refused() {
+    // Only root can give a file away.
+    saltern_skip::unless_root();
+    let files = [("project/Saltfile", "salt-ssh: {config_dir: etc}")];
+
+    for (change, expected) in [
+        ("chown -h 12345 Saltfile", "the link belongs to another user"),
+        ("chown 12345 .", "its directory belongs to another user"),
+    ] {
+        run(&files, &format!("ln -s project/Saltfile && {change} && salt-ssh web -r true"))
+            .assert_code_and_stdout(78, "")
+            .assert_stderr_contains(expected);
+    }
+}
+
+#[test]
+fn a_saltfile_that_every_user_can_change_is_refused() {
+    let files = [("Saltfile", "salt-ssh: {ssh_user: named}")];
+
+    for (path, expected) in [("Saltfile", "it can be"), (".", "its directory can be")] {
+        run(&files, &format!("chmod o+w {path} && salt-ssh web -r true"))
+            .assert_code_and_stdout(78, "")
+            .assert_stderr_contains(&format!("{expected} changed by every user"));
+    }
+}
+
+#[test]
 fn each_mistake_on_the_command_line_has_its_exit_code() {
     for (line, code, expected) in [
         ("salt-ssh '*' test.ping", 2, "there is no roster in which to look for"),

@@ -13,6 +13,7 @@ use saltern_salt_config::{
 use saltern_wire::migration::Roots;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -282,20 +283,42 @@ fn read_master(dir: Option<PathBuf>) -> Result<SaltConfig, CliError> {
 
 /// Returns the Saltfile in the working directory, or else the user's own, if there is one.
 ///
-/// Fails if the file belongs to another user than root, who could run commands as this user
+/// Fails if another user than root controls the file, and so could run commands as this user
 /// through `ssh_options`.
 fn find_saltfile() -> Result<Option<PathBuf>, CliError> {
-    for path in [PathBuf::from("Saltfile"), expand_home("~/.salt/Saltfile")] {
-        let Some(metadata) = path.metadata().ok().filter(std::fs::Metadata::is_file) else {
-            continue;
-        };
-        if ![0, rustix::process::geteuid().as_raw()].contains(&metadata.uid()) {
-            let cause = "it belongs to another user; if you trust it, name it with --saltfile";
-            return Err(invalid_file(path, cause.into()));
+    let dirs = [PathBuf::new(), expand_home("~/.salt")];
+    let Some(dir) = dirs.into_iter().find(|dir| dir.join("Saltfile").is_file()) else {
+        return Ok(None);
+    };
+    let path = dir.join("Saltfile");
+
+    // The owner of the directory or of a link can replace the file after this check. That user also
+    // decides where the relative paths in the file lead.
+    let parts = [
+        ("it", path.metadata()),
+        ("the link", path.symlink_metadata()),
+        ("its directory", dir.join(".").metadata()),
+    ];
+    for (name, metadata) in parts {
+        let metadata = metadata.map_err(|error| invalid_file(path.clone(), error.to_string()))?;
+        if let Some(exposure) = describe_exposure(&metadata) {
+            let cause = format!("{name} {exposure}; if you trust it, name it with --saltfile");
+            return Err(invalid_file(path, cause));
         }
-        return Ok(Some(path));
     }
-    Ok(None)
+    Ok(Some(path))
+}
+
+/// Returns the reason why another user than root can change the file with `metadata`, or `None` if
+/// only its owner and its group can. The group is the owner's choice.
+fn describe_exposure(metadata: &Metadata) -> Option<&'static str> {
+    if ![0, rustix::process::geteuid().as_raw()].contains(&metadata.uid()) {
+        return Some("belongs to another user");
+    }
+
+    // The mode of a symbolic link has no effect.
+    let is_writable_by_all = !metadata.is_symlink() && metadata.mode() & 0o002 != 0;
+    is_writable_by_all.then_some("can be changed by every user")
 }
 
 /// Returns the section `salt-ssh` of the Saltfile at `path`. Fails if it has an unsupported key.
