@@ -10,15 +10,19 @@ use saltern_cli::cli::Cli;
 use saltern_modules::{Args, all_states, find_state};
 use saltern_reference::{Kind, split_page};
 use saltern_sls::data::{load, to_json};
-use saltern_wire::catalog::{self, Entry, Flag, Parameter, ParameterKind};
+use saltern_wire::catalog::{self, Accepts, Entry, Flag, Parameter, ParameterKind};
 use saltern_wire::cloud::driver;
 use saltern_wire::function::Invocation;
+use saltern_wire::stock::MinionKind;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// The width in columns at which a signature is wrapped. It fits the site's code blocks.
 const SIGNATURE_COLUMNS: usize = 80;
+
+/// The width in columns at which the text of a list item is wrapped.
+const ITEM_COLUMNS: usize = 98;
 
 /// The label of the generated part that ends a section.
 const PROPERTIES: &str = "**Properties**";
@@ -59,10 +63,8 @@ fn functions_by_module(kind: Kind) -> BTreeMap<&'static str, Vec<Function>> {
     modules
 }
 
-/// Describes those flags of an execution function that matter to an operator.
+/// Describes those flags and declarations of an execution function that matter to an operator.
 fn properties(entry: &Entry) -> Vec<String> {
-    const NEEDS_CMD_RUN: &str = "needs unrestricted permission for `cmd.run`";
-
     let mut sentences = Vec::new();
     if entry.has(Flag::StrictlyReadOnly) {
         sentences.push("It does not change the host.".to_owned());
@@ -76,16 +78,6 @@ fn properties(entry: &Entry) -> Vec<String> {
             Flag::AllowedInShadowWithTest => {
                 "A minion in shadow mode runs it only with `test=True`.".to_owned()
             }
-            Flag::RunsCode => format!("It can run any command, so the caller {NEEDS_CMD_RUN}."),
-            Flag::RunsCodeIn(parameter) => {
-                format!("A caller who passes `{parameter}` {NEEDS_CMD_RUN}.")
-            }
-            Flag::RevealsSecrets => {
-                format!("It can reveal secrets, so the caller {NEEDS_CMD_RUN}.")
-            }
-            Flag::SetsGrain => {
-                format!("A caller who sets more than a plain word {NEEDS_CMD_RUN}.")
-            }
             Flag::NoShellWhenIndirect => {
                 "In a template, a state or the mine, `python_shell` defaults to `False`.".to_owned()
             }
@@ -95,12 +87,79 @@ fn properties(entry: &Entry) -> Vec<String> {
             | Flag::ReadOnly
             | Flag::Idempotent
             | Flag::AllowedInShadow
+            | Flag::ForLimitedCallers
+            | Flag::ForLimitedCallersIfNative
             | Flag::NeedsRevisions
             | Flag::SyncsGrains
             | Flag::ReturnsStates => continue,
         });
     }
+    sentences.extend(declarations(entry));
     sentences
+}
+
+/// Describes the calls of an execution function that its row declares for limited callers.
+fn declarations(entry: &Entry) -> Vec<String> {
+    const LIMITED: &str = "[limited caller](../permissions.md#limited-callers)";
+
+    if !entry.is_open(MinionKind::Native) {
+        return vec![format!("A {LIMITED} may not call it.")];
+    }
+
+    let native = |parameter: &Parameter| parameter.accepts(MinionKind::Native);
+    let (undeclared, declared): (Vec<&Parameter>, Vec<&Parameter>) =
+        entry.parameters.iter().partition(|parameter| native(parameter) == Accepts::Nothing);
+    let mut sentences = vec![if declared.is_empty() {
+        format!("A {LIMITED} may call it.")
+    } else {
+        format!("A {LIMITED} may pass {}.", accepted_values(&declared, MinionKind::Native))
+    }];
+    if !undeclared.is_empty() {
+        sentences.push(format!(
+            "Such a caller may pass {}.",
+            accepted_values(&undeclared, MinionKind::Native)
+        ));
+    }
+
+    let differs =
+        |parameter: &&Parameter| parameter.accepts(MinionKind::Stock) != native(parameter);
+    let different: Vec<&Parameter> = entry.parameters.iter().filter(differs).collect();
+    if !entry.is_open(MinionKind::Stock) {
+        sentences.push("On a stock minion, a limited caller may not call it.".to_owned());
+    } else if !different.is_empty() {
+        let values = accepted_values(&different, MinionKind::Stock);
+        sentences.push(format!("On a stock minion, a limited caller may pass {values}."));
+    }
+    sentences.iter().map(|sentence| wrap_item(sentence)).collect()
+}
+
+/// Groups `parameters` by what they accept on a minion of `kind`, as in "a word for `a`, `b`".
+fn accepted_values(parameters: &[&Parameter], kind: MinionKind) -> String {
+    let mut groups: Vec<(Accepts, Vec<String>)> = Vec::new();
+    for parameter in parameters {
+        let accepts = parameter.accepts(kind);
+        let name = format!("`{}`", parameter.name);
+        match groups.iter_mut().find(|(other, _)| *other == accepts) {
+            Some((_, names)) => names.push(name),
+            None => groups.push((accepts, vec![name])),
+        }
+    }
+
+    let groups =
+        groups.iter().map(|(accepts, names)| format!("{accepts} for {}", names.join(", ")));
+    groups.collect::<Vec<_>>().join("; ")
+}
+
+/// Wraps the text of a list item at [`ITEM_COLUMNS`], and indents its further lines.
+fn wrap_item(text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut().filter(|line| line.len() + word.len() < ITEM_COLUMNS) {
+            Some(line) => *line = format!("{line} {word}"),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines.join("\n  ")
 }
 
 /// Returns the directory of the pages of `kind`, relative to `ops/docs`.

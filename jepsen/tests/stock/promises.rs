@@ -22,6 +22,33 @@ async fn features_are_kept_or_refused_by_name() -> anyhow::Result<()> {
     check_limited_token(&fleet)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_for_events_cannot_speak_as_the_minion() -> anyhow::Result<()> {
+    let mut fleet = start().await?;
+    let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
+    let shell = &fleet.shell;
+    let token = shell.run(
+        "saltern token create events --role operator --target web --function event.send \
+         --function event.fire_master --function mine.send",
+    )?;
+    let limited = format!("SALTERN_TOKEN={token} saltern run -t 120 web");
+    shell.run(&format!("{limited} event.send a/b '{{version: 1.5 beta}}'"))?;
+
+    // Salt merges `preload` into its request to the master.
+    let preload = r#"'preload={"cmd": "_mine", "data": {"address": "forged"}, "clear": false}'"#;
+    for call in ["event.fire_master 'data={}'", "event.send", "mine.send event.send"] {
+        let line = format!("{limited} {call} tag=a/b {preload}");
+        shell.check_output(&line, 77, &[r#"is not allowed to pass "preload" to event."#])?;
+    }
+    let mine = "saltern run -t 120 web mine.get web address";
+    ensure!(!shell.run(mine)?.contains("forged"), "a limited token has written the mine");
+
+    // The same call works for an admin, so the refusal is what has protected the mine.
+    shell
+        .run(&format!("saltern run -t 120 web event.fire_master 'data={{}}' tag=a/b {preload}"))?;
+    shell.retry(&format!("{mine} | grep forged")).map(drop)
+}
+
 /// Makes the checks of this module with `release`, including those that need a second minion or
 /// wait for the gateway to look up a job.
 pub async fn check(release: Release) -> anyhow::Result<()> {
@@ -85,13 +112,18 @@ fn check_limited_token(fleet: &StockFleet) -> anyhow::Result<()> {
         let line = format!("saltern token create {name} --role operator --target web {functions}");
         anyhow::Ok(format!("SALTERN_TOKEN={} saltern run -t 120 web", shell.run(&line)?))
     };
-    let limited = run_with("limited", "--function 'state.*' --function 'test.*'")?;
+    let limited =
+        run_with("limited", "--function 'state.*' --function 'test.*' --function 'config.*'")?;
     let unlimited = run_with("unlimited", "--function '*'")?;
 
     // `state.low` runs any command, and only Salt has it. Its exit code is unreliable.
     let low = r#"state.low "{__id__: a, state: cmd, fun: run, name: touch $LAB/mark}""#;
-    for call in [low, "state.apply mark localconfig=/dev/null"] {
-        shell.check_output(&format!("{limited} {call}"), 1, &["permission for cmd.run"])?;
+    for (call, code, reason) in [
+        (low, 77, "state.low, which is not built in"),
+        ("state.apply mark localconfig=/dev/null", 77, r#""localconfig" to state.apply"#),
+        ("config.items", 1, "on a stock minion, the caller is not allowed to run config.items"),
+    ] {
+        shell.check_output(&format!("{limited} {call}"), code, &[reason])?;
     }
     ensure!(!fleet.dir().join("mark").exists(), "a limited token has run a command");
     shell.run(&format!("{unlimited} {low}; rm $LAB/mark"))?;

@@ -6,7 +6,14 @@
 
 use crate::settings::SaltSettings;
 use saltern_modules::{Args, Invocation};
-use saltern_wire::catalog::{self, Flag};
+use saltern_wire::authoriser::{self, Excess};
+use saltern_wire::catalog::{self, Accepts, Flag};
+use saltern_wire::stock::MinionKind;
+
+/// The modules whose functions can do more in Salt than their built-in namesakes, such as running a
+/// command or revealing secrets of the host.
+const SENSITIVE_MODULES: [&str; 8] =
+    ["config", "cp", "git", "http", "lxc", "pillar", "test", "virt"];
 
 /// Returns whether a job that calls `function` is passed to stock Salt through the bridge.
 ///
@@ -22,7 +29,9 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
 /// about Salt's version. In the same way, the permission for a function in a sensitive module
 /// covers only its built-in version.
 pub fn may_fall_back_on_salt(settings: &SaltSettings, function: &str) -> bool {
-    !settings.shadow && !catalog::is_in_sensitive_module(function) && can_run_in_salt(function)
+    let is_sensitive =
+        function.split_once('.').is_some_and(|(module, _)| SENSITIVE_MODULES.contains(&module));
+    !settings.shadow && !is_sensitive && can_run_in_salt(function)
 }
 
 /// Returns whether the bridge can run `function` as a job.
@@ -52,9 +61,14 @@ pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<Stri
 pub(crate) fn is_allowed_in_shadow(call: &Invocation) -> bool {
     let Some(entry) = catalog::find(&call.function) else { return false };
 
-    // Reject a call whose arguments contain another call. That may be any command, and `test=True`
-    // does not stop it.
-    if !call.nested().is_empty() {
+    // An undeclared argument may be any command, and `test=True` does not stop it.
+    let is_undeclared = |excess: &Excess| match excess {
+        Excess::Argument { name, accepts } => {
+            *accepts == Accepts::Nothing && !name.starts_with("__")
+        }
+        Excess::Function | Excess::Custom { .. } => true,
+    };
+    if authoriser::excesses(&[call], MinionKind::Native).iter().flatten().any(is_undeclared) {
         return false;
     }
 

@@ -7,10 +7,12 @@
 //!
 //! Clients and minions send an [`Invocation`], which has no place for any of this.
 
+use crate::authoriser::{self, Excess};
 use crate::function::Invocation;
 use crate::plan::deployment_scope;
 use crate::state_call::StateCall;
-use crate::{JobId, catalog};
+use crate::stock::MinionKind;
+use crate::{JobId, Map, catalog};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -20,6 +22,10 @@ pub struct Excerpt {
     /// The parameters of the job's own call and of its nested calls.
     #[serde(default, skip_serializing_if = "ParameterNames::is_empty")]
     pub parameters: ParameterNames,
+    /// The excesses of the job's own call and of each nested call, in that order. The list is empty
+    /// if no call has any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excesses: Vec<Vec<Excess>>,
     /// The job that this job kills on its minions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub killed_job: Option<JobId>,
@@ -38,7 +44,7 @@ pub struct Excerpt {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParameterNames(BTreeMap<String, Vec<String>>);
 
-/// A call together with the names of its parameters. Permissions are checked for this type, so
+/// A call together with what the catalog says about it. Permissions are checked for this type, so
 /// that a check needs no catalog.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DescribedCall {
@@ -46,6 +52,8 @@ pub struct DescribedCall {
     pub call: Invocation,
     /// The function's list from [`ParameterNames`].
     pub(crate) parameters: Vec<String>,
+    /// The parts of the call that are not declared for limited callers on a native minion.
+    pub(crate) excesses: Vec<Excess>,
 }
 
 impl Excerpt {
@@ -54,12 +62,28 @@ impl Excerpt {
         // The scope contains the job's pillar, which may be large.
         let hash = |scope: String| hex::encode(blake3::hash(scope.as_bytes()).as_bytes());
 
+        let calls: Vec<&Invocation> = [call].into_iter().chain(nested).collect();
+        let mut excesses = authoriser::excesses(&calls, MinionKind::Native);
+        if excesses.iter().all(Vec::is_empty) {
+            excesses.clear();
+        }
+
         Self {
-            parameters: ParameterNames::look_up([call].into_iter().chain(nested)),
+            parameters: ParameterNames::look_up(calls),
+            excesses,
             killed_job: call.killed_job().and_then(|jid| jid.parse().ok()),
             state_call: StateCall::of(call),
             deployment_scope: deployment_scope(call).map(hash),
         }
+    }
+
+    /// Describes `call` and, after it, the calls `nested`. They must be those that were looked up.
+    pub(crate) fn describe(&self, call: Invocation, nested: &[Invocation]) -> Vec<DescribedCall> {
+        let calls = [call].into_iter().chain(nested.iter().cloned());
+        let describe = |(position, call): (usize, Invocation)| {
+            self.parameters.describe(call, self.excesses.get(position).cloned().unwrap_or_default())
+        };
+        calls.enumerate().map(describe).collect()
     }
 
     /// Returns whether the catalog had nothing to say about the job, as for `test.ping`.
@@ -86,10 +110,11 @@ impl ParameterNames {
         self.0.get(function).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// Adds these names to `call`, which should be one of the calls that were looked up.
-    pub fn describe(&self, call: Invocation) -> DescribedCall {
+    /// Adds these names and `excesses` to `call`, which should be one of the calls that were looked
+    /// up.
+    pub(crate) fn describe(&self, call: Invocation, excesses: Vec<Excess>) -> DescribedCall {
         let parameters = self.of(&call.function).to_vec();
-        DescribedCall { call, parameters }
+        DescribedCall { call, parameters, excesses }
     }
 
     /// Returns whether no function has any names.
@@ -99,20 +124,26 @@ impl ParameterNames {
 }
 
 impl DescribedCall {
-    /// Looks up the parameters of `call` in the catalog of this build. The state machine must use
-    /// [`ParameterNames::describe`] instead.
+    /// Looks up `call` in the catalog of this build, without its nested calls. The state machine
+    /// must use the job's excerpt instead.
     pub fn look_up(call: &Invocation) -> Self {
-        Self { call: call.clone(), parameters: passed_parameters(call) }
+        let has_nested_call = call.inner_call().is_some();
+        let excesses = authoriser::excesses_of(call, has_nested_call, MinionKind::Native);
+        Self { call: call.clone(), parameters: passed_parameters(call), excesses }
     }
 
     /// Looks up `call` and, after it, the calls that it implies.
     pub fn look_up_with_nested(call: &Invocation) -> Vec<Self> {
-        [call].into_iter().chain(&call.nested()).map(Self::look_up).collect()
+        let nested = call.nested();
+        Excerpt::look_up(call, &nested).describe(call.clone(), &nested)
     }
 
-    /// Returns [`Invocation::any_command`]. It passes no parameter, so it needs no catalog.
+    /// Returns the placeholder for an arbitrary command. No argument pattern allows its keyword, so
+    /// the permission for it is full control of a minion.
     pub fn any_command() -> Self {
-        Self { call: Invocation::any_command(), parameters: Vec::new() }
+        let keywords = Map::from_iter([("any command".into(), true.into())]);
+        let call = Invocation { function: "cmd.run".into(), keywords, ..Invocation::default() };
+        Self { call, parameters: Vec::new(), excesses: Vec::new() }
     }
 }
 
@@ -168,7 +199,7 @@ mod tests {
     fn the_fixed_calls_have_the_parameters_that_the_catalog_gives_them() {
         let [disable, enable] = [false, true].map(crate::freeze::permission);
 
-        for fixed in [DescribedCall::any_command(), disable, enable] {
+        for fixed in [disable, enable] {
             assert_eq!(DescribedCall::look_up(&fixed.call), fixed);
         }
     }

@@ -142,7 +142,7 @@ pub fn permission(overrides_others: bool) -> DescribedCall {
     let call = Invocation { function: function.into(), arguments, ..Invocation::default() };
 
     // The state machine checks this call, so the parameter's name cannot come from the catalog.
-    DescribedCall { call, parameters: vec!["states".into()] }
+    DescribedCall { call, parameters: vec!["states".into()], excesses: Vec::new() }
 }
 
 /// Joins the first [`NAMED_MAX`] of `items` with commas, and appends the number of the others.

@@ -11,7 +11,7 @@
 use crate::build_table::assert_outside_state_machine;
 use crate::catalog::{self, Flag, Parameter, ParameterKind};
 use crate::mine::{ALLOW, ALLOW_KIND};
-use crate::word::{WordKind, check_word};
+use crate::schedule::Timing;
 use crate::{Decoder, Map, Value, value};
 use serde::{Deserialize, Serialize};
 
@@ -34,9 +34,28 @@ const MINE_FUNCTION: &str = "mine_function";
 /// runs.
 const MINE_SEND_KEYWORDS: [&str; 4] = ["name", MINE_FUNCTION, ALLOW, ALLOW_KIND];
 
-/// The maximum number of schedules within each other whose calls are listed. Each listed call has
-/// a copy of the arguments of all further ones. A longer chain counts as an arbitrary command.
-const NESTED_SCHEDULES_MAX: usize = 2;
+/// The keywords of `schedule.add` and `schedule.modify` other than those of a [`Timing`]. Only
+/// `function`, `job_args` and `job_kwargs` among them affect the scheduled call.
+const SCHEDULE_KEYWORDS: [&str; 14] = [
+    "name",
+    "function",
+    "job_args",
+    "job_kwargs",
+    "test",
+    "persist",
+    "offline",
+    "enabled",
+    "maxrunning",
+    "jid_include",
+    "return_job",
+    "returner",
+    "metadata",
+    "saved",
+];
+
+/// The maximum number of nested calls that are listed. Each listed call has a copy of the arguments
+/// of all further ones. A longer chain needs full control of the minion.
+const NESTED_CALLS_MAX: usize = 3;
 
 /// Checks the name of an execution function.
 ///
@@ -57,23 +76,6 @@ pub fn check_name(function: &str) -> Result<(), String> {
     }
     Ok(())
 }
-
-/// The built-in beacons that report neither the content of a file nor the result of foreign code.
-/// A user who adds any other beacon needs the permission for any command.
-const HARMLESS_BEACONS: [&str; 12] = [
-    "cert_info",
-    "diskusage",
-    "inotify",
-    "load",
-    "memusage",
-    "network_settings",
-    "pkg",
-    "ps",
-    "service",
-    "statistic",
-    "status",
-    "swapusage",
-];
 
 /// A call of a Salt execution function, with its arguments.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -150,37 +152,24 @@ impl Invocation {
         Ok(call)
     }
 
-    /// Returns the further calls that this call's arguments imply, so that they can be authorized
-    /// too.
-    ///
-    /// These are the function that `mine.send` runs, the function that `schedule.add` schedules
-    /// with its own further calls, and a placeholder `cmd.run` if the arguments could make the
-    /// minion run an arbitrary command.
+    /// Returns the call that this call makes, followed by the call that that one makes, and so on.
+    /// Each of them is authorised too.
     pub fn nested(&self) -> Vec<Self> {
-        self.nested_within(NESTED_SCHEDULES_MAX)
+        assert_outside_state_machine("the list of functions that call another");
+
+        std::iter::successors(self.inner_call(), Self::inner_call).take(NESTED_CALLS_MAX).collect()
     }
 
-    /// Returns the calls of [`Self::nested`], and follows at most `schedules_max` schedules.
-    fn nested_within(&self, schedules_max: usize) -> Vec<Self> {
-        if let Some(scheduled) = self.scheduled_call() {
-            let Some(schedules_left) = schedules_max.checked_sub(1) else {
-                return vec![Self::any_command()];
-            };
-            let further = scheduled.nested_within(schedules_left);
-            return [scheduled].into_iter().chain(further).collect();
-        }
-
-        let runs_any_command = self.can_run_any_command()
-            || self.mine_send_inner_call().is_some_and(|call| call.can_run_any_command());
-        let any_command = runs_any_command.then(Self::any_command);
-        self.mine_send_inner_call().into_iter().chain(any_command).collect()
-    }
-
-    /// Returns the placeholder for an arbitrary command. No argument pattern allows its keyword, so
-    /// only a caller who may run `cmd.run` with any arguments is authorized for it.
-    pub fn any_command() -> Self {
-        let keywords = Map::from_iter([("any command".into(), true.into())]);
-        Self { function: "cmd.run".into(), keywords, ..Self::default() }
+    /// Returns the call that `mine.send` runs, or that `schedule.add` or `schedule.modify`
+    /// schedules.
+    ///
+    /// Returns `None` for other functions, and if the arguments do not describe a call that can be
+    /// authorised on its own. For example, the permission to kill a job depends on that job.
+    pub(crate) fn inner_call(&self) -> Option<Self> {
+        let inner = self.mine_send_inner_call().or_else(|| self.scheduled_call())?;
+        let has_arguments = !inner.arguments.is_empty() || !inner.keywords.is_empty();
+        let kills_job = has_arguments && KILL_FUNCTIONS.contains(&inner.function.as_str());
+        (!kills_job).then_some(inner)
     }
 
     /// Removes the positional arguments that are written as `name=value`, and returns them as
@@ -232,109 +221,27 @@ impl Invocation {
         self
     }
 
-    /// Returns whether the arguments of this call could make the minion run any command, or reveal
-    /// what otherwise only such a command could.
-    fn can_run_any_command(&self) -> bool {
-        catalog::has(&self.function, Flag::RunsCode)
-            || catalog::has(&self.function, Flag::RevealsSecrets)
-            || self.passes_code_argument()
-            || self.passes_undeclared_keyword()
-            || (catalog::is_in_sensitive_module(&self.function)
-                && catalog::find(&self.function).is_none())
-            || self.sets_grain_with_syntax()
-            || (self.sets_schedule() && self.scheduled_call().is_none())
-            || self.sets_powerful_beacon()
-    }
-
-    fn sets_schedule(&self) -> bool {
-        matches!(self.function.as_str(), "schedule.add" | "schedule.modify")
-    }
-
     /// Returns the call that this `schedule.add` or `schedule.modify` makes the minion run later.
     ///
     /// Returns `None` for other functions, and if the arguments do not describe the call in full.
-    /// For example, `schedule.modify` can pass new arguments to whatever function a schedule has,
-    /// and the permission for `saltutil.kill_job` depends on the job that it will kill.
+    /// For example, `schedule.modify` can pass new arguments to whatever function a schedule has.
     fn scheduled_call(&self) -> Option<Self> {
-        if !self.sets_schedule() {
+        let is_known =
+            |name: &str| SCHEDULE_KEYWORDS.contains(&name) || Timing::KEYS.contains(&name);
+        if !matches!(self.function.as_str(), "schedule.add" | "schedule.modify")
+            || !self.keywords.keys().all(|name| is_known(name))
+        {
             return None;
         }
 
         let keyword = |name: &str| self.keywords.get(name).filter(|value| !value.is_null());
         let arguments = keyword("job_args").map(|value| value.as_array().cloned());
         let keywords = keyword("job_kwargs").map(|value| value.as_object().cloned());
-        let function = keyword("function")?.as_str();
         Some(Self {
-            function: function.filter(|name| !KILL_FUNCTIONS.contains(name))?.to_owned(),
+            function: keyword("function")?.as_str()?.to_owned(),
             arguments: arguments.unwrap_or(Some(Vec::new()))?,
             keywords: keywords.unwrap_or(Some(Map::new()))?,
         })
-    }
-
-    /// Returns whether this call configures a beacon that is not one of [`HARMLESS_BEACONS`].
-    fn sets_powerful_beacon(&self) -> bool {
-        if !matches!(self.function.as_str(), "beacons.add" | "beacons.modify") {
-            return false;
-        }
-
-        let config = self.keywords.get("beacon_data").or(self.arguments.get(1));
-        let items = config.and_then(Value::as_array).into_iter().flatten();
-        let mut modules: Vec<&Value> = items.filter_map(|item| item.get("beacon_module")).collect();
-        if modules.is_empty() {
-            modules.extend(self.first_argument("name"));
-        }
-
-        let is_harmless =
-            |module: &Value| module.as_str().is_some_and(|name| HARMLESS_BEACONS.contains(&name));
-        !modules.into_iter().all(is_harmless)
-    }
-
-    /// Returns whether this call passes an argument for a parameter that the function catalog marks
-    /// as code to run ([`Flag::RunsCodeIn`]).
-    fn passes_code_argument(&self) -> bool {
-        let Some(entry) = catalog::find(&self.function) else { return false };
-
-        let positions = 0..self.arguments.len();
-        let by_position = positions.filter_map(|at| catalog::by_position(entry.parameters, at));
-        let names = self.keywords.keys();
-        let by_name = names.filter_map(|name| catalog::by_name(entry.parameters, name));
-
-        by_position.chain(by_name).any(|parameter| entry.has(Flag::RunsCodeIn(parameter.name)))
-    }
-
-    /// Returns whether this call passes a keyword that its module function does not declare.
-    ///
-    /// The bridge may give such a call to stock Salt, whose functions often pass their `**kwargs`
-    /// on to a program. A keyword such as `prepend_path` then chooses which program runs.
-    fn passes_undeclared_keyword(&self) -> bool {
-        let Some(entry) = catalog::find(&self.function) else { return false };
-        let is_undeclared = |name: &String| {
-            !name.starts_with("__") && catalog::by_name(entry.parameters, name).is_none()
-        };
-
-        // Only a function with a limit goes to Salt, and a pure one has no limits.
-        entry.runner == catalog::Runner::Module
-            && !entry.has(Flag::Pure)
-            && self.keywords.keys().any(is_undeclared)
-    }
-
-    /// Returns whether this call sets a grain to a value that could inject syntax.
-    ///
-    /// Salt states render grains into YAML, `__slot__` expressions, templates and command lines.
-    /// Only plain words, numbers, booleans, null and lists of these are harmless in all of them.
-    fn sets_grain_with_syntax(&self) -> bool {
-        fn is_plain(value: &Value) -> bool {
-            match value {
-                Value::Null | Value::Bool(_) | Value::Number(_) => true,
-                Value::String(text) => text.is_empty() || check_word(WordKind::Grain, text).is_ok(),
-                Value::Array(items) => items.iter().all(is_plain),
-                // A map that is rendered among the arguments of a state would add arguments.
-                Value::Object(_) => false,
-            }
-        }
-
-        catalog::has(&self.function, Flag::SetsGrain)
-            && !self.arguments.iter().chain(self.keywords.values()).all(is_plain)
     }
 
     /// Returns the call whose result `mine.send` stores in the mine.
@@ -345,7 +252,7 @@ impl Invocation {
             return None;
         }
 
-        let named = self.keywords.get(MINE_FUNCTION).or_else(|| self.first_argument("name"));
+        let named = self.keywords.get(MINE_FUNCTION).or_else(|| self.name_argument());
         let function = named?.as_str()?.to_owned();
         let mut keywords = self.keywords.clone();
         keywords.retain(|name, _| !MINE_SEND_KEYWORDS.contains(&name.as_str()));
@@ -366,6 +273,11 @@ impl Invocation {
             return None;
         }
         self.first_argument("jid")?.as_str()
+    }
+
+    /// Returns the argument for a first parameter that is called `name`.
+    pub(crate) fn name_argument(&self) -> Option<&Value> {
+        self.first_argument("name")
     }
 
     /// Returns the keyword argument `name` if present, and otherwise the first positional argument.
@@ -654,20 +566,23 @@ mod tests {
         let add = |words: &[&str]| nested_functions("schedule.add", words);
         assert_eq!(add(&["a", "function=test.ping", "hours=1"]), ["test.ping"]);
         assert_eq!(
-            add(&["a", "function=state.apply", "job_kwargs={pillar: {a: 1}}"]),
-            ["state.apply", "cmd.run"]
-        );
-        assert_eq!(
             add(&["a", "function=schedule.add", "job_kwargs={function: file.remove}"]),
             ["schedule.add", "file.remove"]
         );
 
-        // The function of the existing schedule is not known here.
-        assert_eq!(nested_functions("schedule.modify", &["a", "job_args=[id]"]), ["cmd.run"]);
-        assert_eq!(add(&["a", "function=test.arg", "job_args=id"]), ["cmd.run"]);
-        assert_eq!(add(&["a", "function=saltutil.kill_job"]), ["cmd.run"]);
-        assert_eq!(add(&["a", "function=saltutil.signal_job"]), ["cmd.run"]);
-        assert_eq!(add(&["a", "function=saltutil.term_job"]), ["cmd.run"]);
+        // These arguments do not describe a call that can be authorised on its own.
+        assert!(nested_functions("schedule.modify", &["a", "job_args=[id]"]).is_empty());
+        assert!(add(&["a", "function=test.arg", "job_args=id"]).is_empty());
+        for kill in KILL_FUNCTIONS {
+            assert!(add(&["a", &format!("function={kill}"), "job_args=[1]"]).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_schedule_that_the_mine_adds_is_followed_to_its_function() {
+        let words = ["x", "mine_function=schedule.add", "a", "function=cmd.run"];
+
+        assert_eq!(nested_functions("mine.send", &words), ["schedule.add", "cmd.run"]);
     }
 
     #[test]
@@ -677,16 +592,6 @@ mod tests {
 
         let nested = nested_functions("schedule.add", &["a", "function=schedule.add", &chain]);
 
-        assert_eq!(nested, ["schedule.add", "schedule.add", "cmd.run"]);
-    }
-
-    #[test]
-    fn a_beacon_that_reads_files_or_runs_python_needs_the_grant_for_any_command() {
-        let needs_grant = |words: &[&str]| !nested_functions("beacons.add", words).is_empty();
-        assert!(!needs_grant(&["load", "[{interval: 5}]"]));
-        assert!(!needs_grant(&["mine", "beacon_data=[{beacon_module: load}]"]));
-        assert!(needs_grant(&["log", "[{file: /etc/shadow}]"]));
-        assert!(needs_grant(&["custom", "[]"]));
-        assert!(needs_grant(&["load", "[{beacon_module: load}, {beacon_module: sh}]"]));
+        assert_eq!(nested, ["schedule.add"; NESTED_CALLS_MAX]);
     }
 }

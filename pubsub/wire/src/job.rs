@@ -76,8 +76,8 @@ pub struct Job {
     /// the plan's arguments. Only an admin's arguments can give a minion additional pillar data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_admin: bool,
-    /// Whether the caller may run any command on the job's minions. Salt's functions accept more
-    /// than the built-in ones, so a stock minion gets other callers' jobs only after more checks.
+    /// Whether the caller may run any command on the job's minions. A stock minion gets the job
+    /// of any other caller only if it passes [`crate::authoriser::check_for_stock`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_run_anything: bool,
     /// The time at which the master accepted the job.
@@ -146,8 +146,7 @@ impl Job {
 
     /// Returns the calls that need a permission: the job's own, followed by the nested ones.
     pub fn calls(&self) -> Vec<DescribedCall> {
-        let calls = [self.invocation()].into_iter().chain(self.nested.iter().cloned());
-        calls.map(|call| self.excerpt.parameters.describe(call)).collect()
+        self.excerpt.describe(self.invocation(), &self.nested)
     }
 
     /// Returns whether the job targets the minion with this `ordinal` (its sequential number in the

@@ -69,6 +69,7 @@ pub mod api;
 pub mod archive;
 pub mod args;
 pub mod audit;
+pub mod authoriser;
 pub mod automation;
 pub mod batch;
 pub mod binary;

@@ -37,6 +37,7 @@ mod marks;
 mod minion_events;
 mod opaque;
 mod orchestrations;
+mod origins;
 mod properties;
 mod quotas;
 mod recorded_log;

@@ -21,7 +21,7 @@ use saltern_wire::automation::rollout::RolloutControl;
 use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::{self, AutomationId, Step};
-use saltern_wire::catalog::{self, Entry, Flag, Parameter, value};
+use saltern_wire::catalog::{self, Entry, Parameter, value};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::function::Invocation;
@@ -45,8 +45,8 @@ const PERMISSIONS: &str = "targets: ['web*'], runners: [state.orchestrate, files
     {function: state.disable, kwargs: {states: '[*]'}}]";
 
 /// A master that proposes commands, and keeps the encoded log.
-struct Recorder {
-    replica: TestReplica,
+pub struct Recorder {
+    pub replica: TestReplica,
     log: Vec<Vec<u8>>,
 }
 
@@ -63,7 +63,7 @@ struct Replay {
 
 impl Recorder {
     /// Creates a cluster with the minions `web1` and `web2`.
-    fn new(storage: &TestStorage) -> Self {
+    pub fn new(storage: &TestStorage) -> Self {
         let mut recorder = Self { replica: TestReplica::new(storage), log: Vec::new() };
         recorder.propose(None, bootstrap()).unwrap();
         for name in ["web1", "web2"] {
@@ -74,24 +74,24 @@ impl Recorder {
     }
 
     /// Appends `command` to the log, and applies it.
-    fn propose(&mut self, actor: Option<&Actor>, command: Command) -> Applied {
+    pub fn propose(&mut self, actor: Option<&Actor>, command: Command) -> Applied {
         let entry = self.replica.entry_as(actor.cloned(), None, command);
         let Payload::Proposal(proposal) = &entry.payload else { panic!("not a proposal") };
         self.log.push(saltern_wire::encode::<Proposal>(proposal));
         self.replica.tables.apply(&[entry]).unwrap().remove(0).applied
     }
 
-    fn automate(&mut self, actor: Option<&Actor>, command: AutomationCommand) -> Applied {
+    pub fn automate(&mut self, actor: Option<&Actor>, command: AutomationCommand) -> Applied {
         self.propose(actor, Command::Automation(command))
     }
 
-    fn new_jid(&mut self) -> JobId {
+    pub fn new_jid(&mut self) -> JobId {
         self.replica.advance_seconds(1);
         JobId::mint(self.replica.now, 1)
     }
 
     /// Builds a job for both minions from the command `line`.
-    fn job(&mut self, line: &str) -> Job {
+    pub fn job(&mut self, line: &str) -> Job {
         self.replica.advance_seconds(1);
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let call = Invocation::from_words(&words[0], &words[1..]).unwrap();
@@ -101,14 +101,14 @@ impl Recorder {
     }
 
     /// Proposes the job with the command `line`. Returns its id, or `None` if it was refused.
-    fn open(&mut self, actor: &Actor, line: &str) -> Option<JobId> {
+    pub fn open(&mut self, actor: &Actor, line: &str) -> Option<JobId> {
         let job = self.job(line);
         let opened = self.propose(Some(actor), Command::Job(JobCommand::Open { job: sign(&job) }));
         opened.ok().map(|_| job.jid)
     }
 
     /// Proposes a step of the automation `id` that takes `actions`.
-    fn step(&mut self, id: &AutomationId, cause: Cause, actions: Vec<Action>) {
+    pub fn step(&mut self, id: &AutomationId, cause: Cause, actions: Vec<Action>) {
         let actions = actions.into_iter().map(|action| (ActionSource::default(), action)).collect();
         let step = Step {
             id: id.clone(),
@@ -129,17 +129,17 @@ impl Recorder {
         Actor { name: "ci".into(), role: Role::Operator, token }
     }
 
-    fn is_waiting(&self, jid: JobId) -> bool {
+    pub fn is_waiting(&self, jid: JobId) -> bool {
         self.replica.tables.open_jobs_for(Ordinal(WEB[0])).iter().any(|open| open.jid == jid)
     }
 }
 
-fn user() -> Identity {
+pub fn user() -> Identity {
     Identity { provider: Provider::Ldap, user: "ann".into(), groups: BTreeSet::new() }
 }
 
 /// Returns the rules that give `permissions` to [`user`].
-fn access_rules(permissions: &str) -> AccessRules {
+pub fn access_rules(permissions: &str) -> AccessRules {
     let rule = format!("{{provider: ldap, users: [ann], role: operator, {permissions}}}");
     AccessRules::from_yaml(&format!("{{token_expire: 1h, rules: [{rule}]}}")).unwrap()
 }
@@ -210,7 +210,9 @@ fn record_state_runs(recorder: &mut Recorder, ci: &Actor) {
 fn record_changed_access_rules(recorder: &mut Recorder) {
     let set_rules =
         |permissions| Command::Access(AccessCommand::SetRules { rules: access_rules(permissions) });
-    recorder.propose(None, set_rules("functions: ['*.echo'], targets: ['*']")).unwrap();
+    recorder
+        .propose(None, set_rules("functions: [test.echo, later.echo], targets: ['*']"))
+        .unwrap();
     let log_in = AccessCommand::LogIn { owner: LoginOwner::User(user()), login: None };
     recorder.propose(None, Command::Access(log_in)).unwrap();
 
@@ -317,13 +319,13 @@ fn replay(log: &[Vec<u8>]) -> Replay {
 /// Runs `test` with the tables of an imagined later version.
 ///
 /// Its catalog has `later.echo`, lacks `test.echo`, and gives all other functions their parameters
-/// in reverse order and the flag [`Flag::RunsCode`] alone. Each of its runners only sleeps.
+/// in reverse order and no flags. Each of its runners only sleeps.
 fn with_other_catalog<R>(test: impl FnOnce() -> R) -> R {
     const TEXT: &[Parameter] = &[value("text")];
 
     let change = |entry: &Entry| {
         let parameters: Vec<Parameter> = entry.parameters.iter().rev().copied().collect();
-        Entry { parameters: parameters.leak(), flags: &[Flag::RunsCode], ..*entry }
+        Entry { parameters: parameters.leak(), flags: &[], ..*entry }
     };
     let kept = catalog::all().filter(|entry| entry.name != "test.echo");
     let mut rows: Vec<Entry> = kept.map(change).collect();

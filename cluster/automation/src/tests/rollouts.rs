@@ -668,7 +668,7 @@ async fn a_plan_whose_pillar_can_run_commands_is_refused_before_it_holds_a_minio
     let functions = ["state.apply_plan", "state.check"];
     let actor = fleet.token(json!({ "functions": functions, "targets": ["web-*"] }));
 
-    assert_has(&fleet.refusal(actor, json!({})).await, "is not allowed to run cmd.run");
+    assert_has(&fleet.refusal(actor, json!({})).await, "is not allowed to pass \"pillar\"");
 }
 
 #[tokio::test(start_paused = true)]

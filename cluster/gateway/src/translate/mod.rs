@@ -4,14 +4,13 @@
 //! gateway applies them just before it claims the job:
 //!
 //! - `unsupported` refuses the functions and arguments that Salt lacks or would ignore.
-//! - `restricted` keeps a caller with limited permissions from gaining more through Salt.
+//! - The [`authoriser`] applies what the catalog declares differently for stock minions.
 //! - `arguments` makes Salt bind the arguments in the way in which they were authorized.
 //! - This module keeps state runs off a minion that is frozen, or that a rollout holds.
 //!
 //! A blackout, the test mode and `cmd_blacklist_glob` are Salt's own features, and are left to it.
 
 mod arguments;
-mod restricted;
 #[cfg(test)]
 mod tests;
 mod unsupported;
@@ -19,6 +18,7 @@ mod unsupported;
 use crate::context::{Context, Minion};
 use saltern_delivery::inbox::unreadable_table_error;
 use saltern_wire::api::changes::StateStatus;
+use saltern_wire::authoriser;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::function::Invocation;
 use saltern_wire::hold::RunSource;
@@ -113,9 +113,8 @@ pub(crate) fn check_outcome(
 fn call_for_salt(mut call: Invocation, may_run_anything: bool) -> Result<Invocation, String> {
     unsupported::check_function(&call)?;
 
-    // A job that implies an arbitrary command was opened only if the caller may run one.
-    if !may_run_anything && !call.nested().contains(&Invocation::any_command()) {
-        restricted::check(&call)?;
+    if !may_run_anything {
+        authoriser::check_for_stock(&call).map_err(|denied| denied.to_string())?;
     }
 
     arguments::make_unambiguous(&mut call)?;

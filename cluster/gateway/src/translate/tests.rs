@@ -102,21 +102,14 @@ fn what_salt_lacks_or_would_ignore_is_refused_by_name() {
 #[test]
 fn only_a_caller_who_may_run_anything_gets_more_than_on_a_native_minion() {
     for line in [
-        "state.apply localconfig=/tmp/minion",
-        "state.low {}",
-        "saltutil.cmd * cmd.run",
-        "saltutil.sync_all base True more",
-        "mine.update mine_functions={}",
-        "mine.send state.apply localconfig=/tmp/minion",
-        "mine.send service.start {}",
+        "mine.send service.start nginx",
         "schedule.add a function=test.ping returner=smtp",
         "archive.tar xIf /tmp/program",
-        "pkg.install vim,-oDPkg::Pre-Invoke::=id",
-        "pkg.install pkgs=[/tmp/own.deb]",
-        "service.status a;id",
+        "git.pull /srv/app opts=--upload-pack=id",
+        "config.items",
     ] {
         let reason = call_for_salt(typed(line), false).expect_err(line);
-        assert!(reason.contains("needs the permission for cmd.run"), "{line}: {reason}");
+        assert!(reason.contains("without the permission for cmd.run"), "{line}: {reason}");
         call_for_salt(typed(line), true).expect(line);
     }
 }

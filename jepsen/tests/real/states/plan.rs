@@ -418,7 +418,7 @@ impl PlanScenario {
         self.check_output(
             &format!("{limited} apply {with_code}"),
             77,
-            &["is not allowed to run cmd.run"],
+            &["is not allowed to pass \"pillar\""],
         )?;
         self.check_output(
             &format!("{limited} deploy minion-4"),

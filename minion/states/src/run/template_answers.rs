@@ -10,11 +10,12 @@ use parking_lot::Mutex;
 use saltern_modules::{Args, FunctionResult, Invocation};
 use saltern_sls::data::unpack;
 use saltern_sls::secrets::{Secrets, scalar_texts};
-use saltern_wire::catalog::{self, Flag, Runner};
+use saltern_wire::catalog::{self, Entry, Runner};
 use saltern_wire::limits::{SECRET_CHARS_MIN, TEMPLATE_ANSWERS_BYTES_MAX};
 use saltern_wire::pillar::Pillar;
 use saltern_wire::rollback::AT_KEYWORD;
 use saltern_wire::session::Call;
+use saltern_wire::stock::MinionKind;
 use saltern_wire::template_answers::{CallDigest, TemplateAnswers, is_public_option};
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, Value, encode};
@@ -90,9 +91,11 @@ pub(super) fn record_call(
     let result = run();
     recorder.is_in_call.set(was_in_call);
 
+    // A function that is closed to limited callers may reveal secrets of the host.
+    let is_recorded =
+        |entry: &Entry| entry.runner == Runner::Module && entry.is_open(MinionKind::Native);
     let is_reusable = recorder.dependencies.get() == dependencies
-        && catalog::runner_of(&call.function) == Some(Runner::Module)
-        && !catalog::has(&call.function, Flag::RevealsSecrets)
+        && catalog::find(&call.function).is_some_and(is_recorded)
         && !call.function.starts_with("shadow.");
     let answer = result.as_ref().ok().filter(|_| is_reusable);
     recording.lock().add_call(call, answer.map(|returned| &returned.value));

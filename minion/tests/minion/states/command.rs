@@ -3,7 +3,6 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_wire::Value;
-use saltern_wire::function::Invocation;
 use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
@@ -635,41 +634,5 @@ fn conditions_evaluated_without_a_shell_agree_with_the_shell() {
         let shell_succeeds =
             Command::new("sh").args(["-c", line]).output().expect("ran").status.success();
         assert_eq!(comments[index] == "Success!", shell_succeeds, "{line}: {}", comments[index]);
-    }
-}
-
-/// Some arguments let a caller run arbitrary code through a harmless-looking function.
-/// `Invocation::nested` must then list `cmd.run`, so that the caller needs permission for it too.
-#[test]
-fn arguments_that_can_inject_code_require_permission_for_cmd_run() {
-    // Each case gives a call and whether it counts as containing a nested `cmd.run`.
-    for (line, can_inject_code) in [
-        ("state.apply web test=True", false),
-        ("state.apply web pillar={}", true),
-        ("state.show_top base base {}", true),
-        ("pillar.items a b c", false),
-        ("pillar.items pillar={}", true),
-        ("state.single test.nop x", true),
-        ("mine.send x mine_function=state.high {}", true),
-        ("state.high {}", true),
-        ("pkg.install nginx", false),
-        ("pkg.install sources=[]", true),
-        ("git.config_set core.sshCommand id global=True", true),
-        ("state.template_str x", true),
-        ("grains.setval role web", false),
-        ("grains.setval roles '[web-1.eu, 80, true]'", false),
-        ("grains.setval role 'x\n    - unless: id'", true),
-        ("grains.setval role '__slot__:salt:cmd.run(id)'", true),
-        ("grains.setval key=role 'val=x; id'", true),
-        ("grains.setval packages '[{vim: [{unless: id}]}]'", true),
-        ("grains.append roles '$(id)'", true),
-        ("grains.set packagesXunless id delimiter=X", true),
-        ("mine.send x mine_function=grains.setval role 'x; id'", true),
-        ("grains.get 'a:b c'", false),
-    ] {
-        let arguments = shlex::split(line).expect("words");
-        let nested =
-            Invocation::from_words(&arguments[0], &arguments[1..]).expect("a call").nested();
-        assert_eq!(nested.iter().any(|call| call.function == "cmd.run"), can_inject_code, "{line}");
     }
 }

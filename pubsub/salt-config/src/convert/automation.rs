@@ -105,7 +105,8 @@ impl Converter<'_> {
 
             if config.contains_key(key) {
                 let consequence = "it moves to automation.yaml, where a pattern must match a whole \
-                                   id or function; append `.*` to one that is meant as a prefix";
+                                   id or function; append `.*` to one that is meant as a prefix, \
+                                   and name a custom function in full to allow its arguments";
                 self.report(key, Class::Converted, consequence);
             }
         }

@@ -4,6 +4,8 @@
 //! Two rules are stricter than in Salt. A pattern must match the whole argument, or else `uptime`
 //! would allow `uptime; id`. An argument without a pattern is rejected, or else `env=` or `shell=`
 //! could turn an allowed command into a different one.
+//!
+//! A pattern narrows what the catalog declares. It widens that only for a value that it spells out.
 
 use super::PatternList;
 use super::{AccessError, PATTERNS_MAX, excerpt};
@@ -98,7 +100,7 @@ impl CallPattern {
         described: &DescribedCall,
         budget: &mut Budget,
     ) -> Result<bool, OverBudget> {
-        let DescribedCall { call, parameters } = described;
+        let DescribedCall { call, parameters, .. } = described;
 
         // Key both sides by parameter, so that an argument meets its pattern whether it is passed
         // by position or by name.
@@ -114,11 +116,7 @@ impl CallPattern {
         for (key, pattern) in &patterns {
             let mut values =
                 given.iter().filter(|(other_key, _)| other_key == key).map(|(_, value)| *value);
-            let text = match values.next() {
-                None | Some(Value::Null) => String::new(),
-                Some(Value::String(text)) => text.clone(),
-                Some(other) => other.to_string(),
-            };
+            let text = matched_text(values.next());
 
             // Reject an argument that is passed both by position and by name.
             if values.next().is_some() {
@@ -139,6 +137,50 @@ impl CallPattern {
 
         Ok(true)
     }
+
+    /// Returns the names of the arguments whose values these patterns spell out. The patterns must
+    /// [allow](Self::allows) the call.
+    pub(crate) fn pinned(&self, described: &DescribedCall) -> Vec<String> {
+        let DescribedCall { call, parameters, .. } = described;
+        let patterns = key_by_parameter(parameters, &self.args, &self.kwargs);
+
+        let mut names = Vec::new();
+        for (key, value) in key_by_parameter(parameters, &call.arguments, &call.keywords) {
+            let ArgumentKey::Named(name) = key else { continue };
+            let text = matched_text(Some(value));
+            if patterns.iter().any(|(other, pattern)| *other == key && spells_out(pattern, &text)) {
+                names.push(name.to_owned());
+            }
+        }
+        names
+    }
+}
+
+/// Returns the text of an argument that its pattern must match.
+fn matched_text(value: Option<&Value>) -> String {
+    match value {
+        None | Some(Value::Null) => String::new(),
+        Some(Value::String(text)) => text.clone(),
+        Some(other) => other.to_string(),
+    }
+}
+
+/// Returns whether the regular expression `pattern`, read without its escapes, is `text` or has
+/// `text` as one of its alternatives. Its author has then chosen that text, and not a caller.
+pub(crate) fn spells_out(pattern: &str, text: &str) -> bool {
+    let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
+    let mut characters = pattern.strip_suffix('$').unwrap_or(pattern).chars();
+
+    let mut alternative = String::new();
+    while let Some(character) = characters.next() {
+        match character {
+            '|' if alternative == text => return true,
+            '|' => alternative.clear(),
+            '\\' => alternative.extend(characters.next()),
+            _ => alternative.push(character),
+        }
+    }
+    alternative == text
 }
 
 /// The error for a text that is not a [`CallPattern`] in YAML. It holds the parser's message.

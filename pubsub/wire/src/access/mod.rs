@@ -13,7 +13,8 @@
 //! An empty list never gives an operator permission. An operator without function patterns or
 //! without target patterns can run nothing, and no operator may submit a job that targets no
 //! minion. A job is authorized by checking each minion that it targets, never by comparing its
-//! target expression with a pattern.
+//! target expression with a pattern. The [authoriser](crate::authoriser) decides which arguments a
+//! permission for a function covers.
 //!
 //! A user who signs in has an [`Identity`], to which the [`AccessRules`] give a grant. The user is
 //! then stored as a token without a key, so that all checks treat users and tokens alike.
@@ -27,8 +28,8 @@ mod push;
 mod rules;
 mod union;
 
-pub(crate) use call::compile_anchored;
 pub use call::{CallPattern, CallPatternError};
+pub(crate) use call::{compile_anchored, spells_out};
 pub use codes::{MasterAction, NameKind, PatternList};
 pub use identity::{Identity, Provider, user_token_id};
 pub(crate) use masters::masked_url;
@@ -37,6 +38,7 @@ pub use rules::{AccessRule, AccessRules, RulesError};
 pub use union::JobPermissions;
 
 use crate::access::proof::public_key_of;
+use crate::authoriser::{Excess, Verdict};
 use crate::crypto::PublicKey;
 use crate::excerpt::DescribedCall;
 use crate::function::Invocation;
@@ -283,6 +285,16 @@ pub enum Denied {
         /// The caller's argument patterns for the function.
         allowed: String,
     },
+    /// The caller may run the function, but the call goes beyond what the catalog declares.
+    #[error("{who} is not allowed to {}", excess.explain(function))]
+    Excess {
+        /// The name of the caller.
+        who: String,
+        /// The requested function.
+        function: String,
+        /// The part of the call that is not declared.
+        excess: Excess,
+    },
     /// A targeted minion matches none of the caller's target patterns.
     #[error(
         "{who} is not allowed to access {} (allowed targets: {}); narrow the target, or ask an \
@@ -355,6 +367,11 @@ pub enum Denied {
 }
 
 impl Denied {
+    fn for_excess(caller: &str, described: &DescribedCall, excess: &Excess) -> Self {
+        let function = excerpt(&described.call.function);
+        Self::Excess { who: caller.into(), function, excess: excess.clone() }
+    }
+
     /// Returns the message without its remedy, for a caller that has a better one.
     pub(crate) fn problem(&self) -> String {
         let message = self.to_string();
@@ -474,7 +491,20 @@ impl Grant {
         if self.role == Role::Admin {
             return Ok(ReadScope(None));
         }
-        Ok(ReadScope::of(&self.targets_for(caller, call, &mut Budget::full())?))
+
+        let Verdict { targets, despite } = self.verdict(caller, call, &mut Budget::full())?;
+        let Some((excess, despite)) = despite else { return Ok(ReadScope::of(&join(&targets))) };
+
+        // A scope is one list of globs, so it gets only those that are certain to meet both lists.
+        let lists = [join(&targets), join(&despite)];
+        let is_in_both = |glob: &&String| {
+            lists.iter().all(|list| list.iter().any(|other| other == *glob || other == "*"))
+        };
+        let globs = union::distinct(lists.iter().flatten().filter(is_in_both));
+        if globs.is_empty() {
+            return Err(Denied::for_excess(caller, call, excess));
+        }
+        Ok(ReadScope::of(&globs))
     }
 
     /// Checks that this grant has at least the role `needs`. `caller` is the name of the grant's
@@ -509,27 +539,36 @@ impl Grant {
         }
 
         let mut budget = Budget::full();
-        let targets = self.targets_for(caller, call, &mut budget)?;
+        let Verdict { targets, despite } = self.verdict(caller, call, &mut budget)?;
+        let targets = join(&targets);
 
-        // Every targeted minion must match at least one target pattern.
-        let globs: Vec<Glob> = targets.iter().map(|pattern| Glob::new(pattern)).collect();
+        let compile = |globs: &[String]| -> Vec<Glob> {
+            globs.iter().map(|pattern| Glob::new(pattern)).collect()
+        };
+        let globs = compile(&targets);
+        let despite = despite.map(|(excess, targets)| (excess, compile(&join(&targets))));
+        let mut is_among = |globs: &[Glob], minion: Option<&MinionId>| {
+            let Some(minion) = minion else { return Ok(false) };
+            let results =
+                globs.iter().map(|glob| glob.matches_within(minion.as_str(), &mut budget));
+            any_match_within_budget(caller, results)
+        };
+
+        // Every targeted minion must match at least one pattern of each list.
         let mut is_empty = true;
         for minion in minions {
             is_empty = false;
-            let is_allowed = match minion {
-                Some(minion) => any_match_within_budget(
-                    caller,
-                    globs.iter().map(|glob| glob.matches_within(minion.as_str(), &mut budget)),
-                )?,
-                None => false,
-            };
-
-            if !is_allowed {
+            if !is_among(&globs, minion)? {
                 return Err(Denied::Target {
                     who: caller.into(),
                     minion: minion.cloned(),
                     allowed: format_patterns(&targets),
                 });
+            }
+            if let Some((excess, globs)) = &despite
+                && !is_among(globs, minion)?
+            {
+                return Err(Denied::for_excess(caller, call, excess));
             }
         }
 
@@ -546,7 +585,8 @@ impl Grant {
     /// The answer was never in a job's return, so the permission to read returns is not enough. The
     /// holder must be allowed to get the same answer by running the call on that minion.
     pub fn may_read_answer(&self, minion: &MinionId, call: &Invocation) -> bool {
-        self.may_run("", &DescribedCall::look_up(call), std::iter::once(Some(minion))).is_ok()
+        let calls = DescribedCall::look_up_with_nested(call);
+        calls.iter().all(|call| self.may_run("", call, std::iter::once(Some(minion))).is_ok())
     }
 
     /// Returns the functions that this grant allows on at least some minions, for display.
@@ -669,6 +709,11 @@ impl fmt::Display for ReadScope {
         let texts: Vec<String> = patterns.iter().map(|(text, _)| text.clone()).collect();
         out.pad(or_none(&format_patterns(&texts)))
     }
+}
+
+/// Returns the globs of all `lists`, without repetitions.
+fn join(lists: &[Vec<String>]) -> Vec<String> {
+    union::distinct(lists.iter().flatten())
 }
 
 /// Joins patterns with commas, for a field of [`Denied`].

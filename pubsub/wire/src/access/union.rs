@@ -4,9 +4,10 @@
 //! `test.*` on `web-*` and `cmd.run` on `db-*` must not add up to `cmd.run` on `web-*`. A union
 //! therefore keeps one set of [`JobPermissions`] for each of its grants.
 
-use super::{CallPattern, Denied, Grant, Role, any_match_within_budget, excerpt, format_patterns};
+use super::{CallPattern, Denied, Grant, Role, excerpt, format_patterns};
+use crate::authoriser::{Permit, Verdict, authorise};
 use crate::excerpt::DescribedCall;
-use crate::target::{Budget, Glob};
+use crate::target::{Budget, Glob, OverBudget};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -17,7 +18,8 @@ use std::collections::BTreeSet;
     Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 pub struct JobPermissions {
-    /// Globs of the functions that may run with any arguments.
+    /// Globs of the functions that may run with the arguments that they accept from a limited
+    /// caller.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub functions: Vec<String>,
     /// The functions that may run only with certain arguments.
@@ -31,6 +33,42 @@ impl JobPermissions {
     /// Returns the function globs, followed by the functions with argument patterns, for display.
     pub fn allowed_functions(&self) -> Vec<String> {
         self.functions.iter().cloned().chain(self.calls.iter().map(ToString::to_string)).collect()
+    }
+
+    /// Returns the permissions of this set that match a call. Fails if matching exceeds `budget`.
+    ///
+    /// If the set has argument patterns for the function, its function globs do not count.
+    fn permits(
+        &self,
+        described: &DescribedCall,
+        budget: &mut Budget,
+    ) -> Result<Vec<Permit<Vec<String>>>, OverBudget> {
+        let function = &described.call.function;
+        let permit = |glob: &String, pinned| Permit {
+            names_function: glob == function,
+            pinned,
+            targets: self.targets.clone(),
+        };
+
+        let patterns: Vec<&CallPattern> =
+            self.calls.iter().filter(|pattern| pattern.covers(function)).collect();
+        if patterns.is_empty() {
+            let globs = self.functions.iter().filter(|glob| Glob::new(glob).matches(function));
+            return Ok(globs.map(|glob| permit(glob, Vec::new())).collect());
+        }
+
+        let mut permits = Vec::new();
+        for pattern in patterns {
+            if pattern.allows(described, budget)? {
+                permits.push(permit(&pattern.function, pattern.pinned(described)));
+
+                // A further pattern could only cover an excess.
+                if described.excesses.is_empty() {
+                    break;
+                }
+            }
+        }
+        Ok(permits)
     }
 
     /// Describes the set like `(test.* pkg.* on web-*)` or `(read db-*)`.
@@ -108,50 +146,49 @@ impl Grant {
         distinct(self.targets.iter().chain(self.sets.iter().flat_map(|set| &set.targets)))
     }
 
-    /// Returns the globs of the minions on which this operator's grant allows a call.
+    /// Returns the lists of globs of the minions on which this operator's grant allows a call.
     ///
-    /// If a set has argument patterns for the function, one of them must match, even if a function
-    /// glob of the same set also allows the function. Fails if no set allows the call, or if
-    /// matching exceeds `budget`.
-    pub(super) fn targets_for(
+    /// Fails if no set allows the call, or if matching exceeds `budget`.
+    pub(super) fn verdict<'a>(
         &self,
         caller: &str,
-        described: &DescribedCall,
+        described: &'a DescribedCall,
         budget: &mut Budget,
-    ) -> Result<Vec<String>, Denied> {
-        let call = &described.call;
+    ) -> Result<Verdict<'a, Vec<String>>, Denied> {
         let sets = self.job_permissions();
-        let mut allowing_sets = Vec::new();
-        let mut tried_patterns = Vec::new();
-        for set in &sets {
-            let patterns: Vec<&CallPattern> =
-                set.calls.iter().filter(|pattern| pattern.covers(&call.function)).collect();
-            let is_allowed = if patterns.is_empty() {
-                set.functions.iter().any(|glob| Glob::new(glob).matches(&call.function))
-            } else {
-                let results = patterns.iter().map(|pattern| pattern.allows(described, budget));
-                any_match_within_budget(caller, results)?
-            };
-
-            if is_allowed {
-                allowing_sets.push(set);
+        let mut permits_for = |described: &DescribedCall| -> Result<_, Denied> {
+            let mut permits = Vec::new();
+            for set in &sets {
+                let found = set.permits(described, budget);
+                permits.extend(found.map_err(|over| Denied::Cost { who: caller.into(), over })?);
             }
-            tried_patterns.extend(patterns);
-        }
+            Ok(permits)
+        };
 
-        if !allowing_sets.is_empty() {
-            return Ok(distinct(allowing_sets.iter().flat_map(|set| &set.targets)));
+        let permits = permits_for(described)?;
+        if permits.is_empty() {
+            return Err(self.denial(caller, &described.call.function));
         }
+        authorise(&described.excesses, permits, || {
+            let full_control = permits_for(&DescribedCall::any_command())?;
+            Ok(full_control.into_iter().map(|permit| permit.targets).collect())
+        })
+    }
+
+    /// Returns the error for a call of `function` that no set allows.
+    fn denial(&self, caller: &str, function: &str) -> Denied {
+        let sets = self.job_permissions();
+        let patterns = sets.iter().flat_map(|set| &set.calls);
+        let tried: Vec<String> =
+            patterns.filter(|pattern| pattern.covers(function)).map(ToString::to_string).collect();
 
         let who = caller.to_owned();
-        let function = excerpt(&call.function);
-        if tried_patterns.is_empty() {
+        let function = excerpt(function);
+        if tried.is_empty() {
             let allowed = format_patterns(&self.allowed_functions());
-            return Err(Denied::Function { who, function, allowed });
+            return Denied::Function { who, function, allowed };
         }
-
-        let allowed: Vec<String> = tried_patterns.iter().map(ToString::to_string).collect();
-        Err(Denied::Arguments { who, function, allowed: format_patterns(&allowed) })
+        Denied::Arguments { who, function, allowed: format_patterns(&tried) }
     }
 }
 

@@ -17,7 +17,8 @@
 use super::catalog::{RUNNERS, Work};
 use super::check::{DefinitionError, uses_only_ids_and_labels};
 use super::{AutomationId, Definition, DefinitionKind};
-use crate::access::{CallPattern, Grant, compile_anchored};
+use crate::access::{CallPattern, Grant, compile_anchored, spells_out};
+use crate::authoriser::{Excess, Permit, Verdict, authorise};
 use crate::excerpt::DescribedCall;
 use crate::function::Invocation;
 use crate::plan::{APPLY_PLAN, DEPLOY, PLAN};
@@ -69,7 +70,8 @@ pub struct PeerPermission {
     /// The compound target of the minions that may be called. `None` means all minions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub targets: Option<String>,
-    /// The patterns for the arguments. `None` allows any arguments.
+    /// The patterns for the arguments. `None` allows all that the function accepts from a
+    /// limited caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arguments: Option<ArgumentPatterns>,
 }
@@ -113,6 +115,16 @@ pub enum PeerDenied {
         caller: MinionId,
         /// The function of the implied call.
         nested: String,
+    },
+    /// The caller may call the function, but the call goes beyond what the catalog declares.
+    #[error("minion {caller} is not allowed to {}", excess.explain(function))]
+    Excess {
+        /// The calling minion.
+        caller: MinionId,
+        /// The requested function.
+        function: String,
+        /// The part of the call that is not declared.
+        excess: Excess,
     },
     /// The target includes a minion that the caller may not call.
     #[error(
@@ -161,13 +173,8 @@ impl Peers {
             let call = &described.call;
             check_publishable(call)?;
 
-            let mut allowed = Vec::new();
-            for permission in &permissions {
-                if permission.allows(described, budget)? {
-                    allowed.push(permission.target());
-                }
-            }
-            if allowed.is_empty() {
+            let permits = permits_for(&permissions, described, budget)?;
+            if permits.is_empty() {
                 let caller = caller.clone();
                 let function = call.function.clone();
                 return Err(match position {
@@ -176,10 +183,28 @@ impl Peers {
                 });
             }
 
+            let full_control = || -> Result<_, OverBudget> {
+                let permits = permits_for(&permissions, &DescribedCall::any_command(), budget)?;
+                Ok(permits.into_iter().map(|permit| permit.targets).collect())
+            };
+            let Verdict { targets, despite } =
+                authorise(&described.excesses, permits, full_control)?;
+            if let Some((excess, targets)) = &despite
+                && targets.is_empty()
+            {
+                return Err(PeerDenied::Excess {
+                    caller: caller.clone(),
+                    function: format!("{:.128}", call.function),
+                    excess: Excess::clone(excess),
+                });
+            }
+
             // A push has validated the targets. One that does not compile allows nothing.
-            if let Some(targets) = allowed.into_iter().collect::<Option<Vec<Target>>>() {
-                let compiled = targets.iter().filter_map(|target| target.precheck(budget).ok());
-                restrictions.push(compiled.collect());
+            for allowed in [targets].into_iter().chain(despite.map(|(_, targets)| targets)) {
+                if let Some(targets) = allowed.into_iter().collect::<Option<Vec<Target>>>() {
+                    let compiled = targets.iter().filter_map(|target| target.precheck(budget).ok());
+                    restrictions.push(compiled.collect());
+                }
             }
         }
         Ok(Callees(restrictions))
@@ -471,6 +496,26 @@ fn permissions_of<'a>(
     Ok(permissions)
 }
 
+/// Returns those of `permissions` that match a call. Their targets are `None` for all minions.
+fn permits_for(
+    permissions: &[&PeerPermission],
+    described: &DescribedCall,
+    budget: &mut Budget,
+) -> Result<Vec<Permit<Option<Target>>>, OverBudget> {
+    let mut permits = Vec::new();
+    for permission in permissions {
+        if permission.allows(described, budget)? {
+            let pinned = permission.call_pattern().map(|pattern| pattern.pinned(described));
+            permits.push(Permit {
+                names_function: spells_out(&permission.function, &described.call.function),
+                pinned: pinned.unwrap_or_default(),
+                targets: permission.target(),
+            });
+        }
+    }
+    Ok(permits)
+}
+
 /// Checks the rules that hold for a peer call whatever `peer` allows.
 fn check_publishable(call: &Invocation) -> Result<(), PeerDenied> {
     // A callee must not use its own permissions on behalf of a caller. Plans and deployments are
@@ -580,7 +625,7 @@ mod tests {
             ("web-1", "state.apply_all", not_allowed),
             ("web-1", "cmd.run uptime;id", not_allowed),
             ("web-1", "cmd.run uptime runas=www", not_allowed),
-            ("web-1", "state.apply web pillar={}", "need the permission for cmd.run as well"),
+            ("web-1", "state.apply web pillar={}", "pass \"pillar\" to state.apply without"),
             ("web-1", "mine.send grains.items", "need the permission for grains.items as well"),
             ("admin", "publish.runner manage.up", "a minion cannot publish publish.runner"),
             ("admin", "state.apply_plan 1", "a minion cannot publish state.apply_plan"),

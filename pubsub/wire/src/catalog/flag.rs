@@ -39,34 +39,22 @@ pub enum Flag {
     Idempotent,
 
     /// A minion in shadow mode (which must not change its host) runs the function, unless the
-    /// call's arguments name a further function to run.
+    /// call has an argument that the row does not declare for limited callers.
     ///
     /// This does not imply [`Flag::ReadOnly`]. For example, `saltutil.kill_job` ends a job, and
     /// `saltutil.sync_all` runs the state tree's Python.
     AllowedInShadow,
 
     /// A minion in shadow mode (which must not change its host) runs the function if the call has
-    /// `test=True` and its arguments name no further function to run.
+    /// `test=True` and no argument that the row does not declare for limited callers.
     AllowedInShadowWithTest,
 
-    /// The function's arguments can run any command, so the caller also needs unrestricted
-    /// permission for `cmd.run`. For example, states can run commands through `unless`, and git can
-    /// through its configuration.
-    RunsCode,
+    /// A limited caller may call the function although its row declares no parameter. Without this
+    /// flag, such a function needs full control of the minion, because it may reveal secrets.
+    ForLimitedCallers,
 
-    /// The named parameter can run any command, so a caller that passes it also needs unrestricted
-    /// permission for `cmd.run`. Examples are pillar data, which templates write into states, and a
-    /// package file that no repository vouches for. A parameter that reveals secrets of the host
-    /// needs the same permission, and has this flag too.
-    RunsCodeIn(&'static str),
-
-    /// The function returns secrets of the host, which permission for its module is not meant to
-    /// reveal. The caller also needs unrestricted permission for `cmd.run`.
-    RevealsSecrets,
-
-    /// The function sets a grain. Templates write grains into states, so a value that is more than
-    /// a plain word counts as code, as with [`Flag::RunsCode`].
-    SetsGrain,
+    /// The same as [`Flag::ForLimitedCallers`], but only on a native minion.
+    ForLimitedCallersIfNative,
 
     /// A call from a template, a state or the mine has `python_shell=False`, unless it sets that
     /// argument.
@@ -95,13 +83,11 @@ impl Flag {
             Self::Pure => &[Self::StrictlyReadOnly],
             Self::StrictlyReadOnly => &[Self::ReadOnly, Self::AllowedInShadow],
             Self::ReadOnly => &[Self::Idempotent],
+            Self::ForLimitedCallers => &[Self::ForLimitedCallersIfNative],
             Self::Idempotent
             | Self::AllowedInShadow
             | Self::AllowedInShadowWithTest
-            | Self::RunsCode
-            | Self::RunsCodeIn(_)
-            | Self::RevealsSecrets
-            | Self::SetsGrain
+            | Self::ForLimitedCallersIfNative
             | Self::NoShellWhenIndirect
             | Self::NeedsRevisions
             | Self::SyncsGrains

@@ -5,6 +5,9 @@
 //! read it to decide where a function runs, whether it may run twice, and whether shadow mode
 //! allows it. Each function is documented in `ops/docs/reference/functions/`.
 //!
+//! Each parameter declares what it [`Accepts`] from a limited caller, and the
+//! [authoriser](crate::authoriser) allows nothing else.
+//!
 //! A job may also name a function that has no row: one from the tree's own Python modules, or one
 //! that only stock Salt has. Such a function has no flags, so it never counts as harmless. For some
 //! properties it is safer to assume that the function has them. Use [`needs_revisions`] and
@@ -13,6 +16,7 @@
 //! Rows may be added and changed without a new feature level, because the state machine never reads
 //! them. It gets an [`Excerpt`](crate::excerpt::Excerpt) with each job instead.
 
+mod accepts;
 mod flag;
 pub mod notation;
 mod parameter;
@@ -20,19 +24,17 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
+pub use accepts::Accepts;
+pub(crate) use accepts::is_harmless_beacon;
 pub use flag::Flag;
 pub use parameter::{ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value};
 
 use crate::build_table::BuildTable;
+use crate::stock::MinionKind;
 
 /// The rows of the catalog, with one slice for each module.
 pub const MODULES: BuildTable<&[Entry]> =
     BuildTable::new("the catalog of functions", rows::BY_MODULE);
-
-/// The modules in which Salt has further functions that can run any function or command, or reveal
-/// secrets of the host. A permission such as `test.*` or `virt.list*` is not meant to allow that.
-const SENSITIVE_MODULES: [&str; 8] =
-    ["config", "cp", "git", "http", "lxc", "pillar", "test", "virt"];
 
 /// A row of the catalog, which describes one built-in execution function.
 #[derive(Debug)]
@@ -63,6 +65,17 @@ impl Entry {
     /// Returns whether this function has `flag`, directly or through a flag that implies it.
     pub fn has(&self, flag: Flag) -> bool {
         self.flags.iter().any(|listed| listed.implies(flag))
+    }
+
+    /// Returns whether the row declares any call that a limited caller may make on a minion of
+    /// `kind`.
+    pub fn is_open(&self, kind: MinionKind) -> bool {
+        let flag = match kind {
+            MinionKind::Native => Flag::ForLimitedCallersIfNative,
+            MinionKind::Stock => Flag::ForLimitedCallers,
+        };
+        self.has(flag)
+            || self.parameters.iter().any(|parameter| parameter.accepts(kind) != Accepts::Nothing)
     }
 
     /// Returns whether the function has a parameter called `name`.
@@ -108,11 +121,10 @@ pub fn is_in_state_module(function: &str) -> bool {
     function.starts_with("state.")
 }
 
-/// Returns whether `function` belongs to a module whose built-in functions are less powerful than
-/// Salt's. A caller of a function in it that is not built in also needs unrestricted permission for
-/// `cmd.run`.
-pub fn is_in_sensitive_module(function: &str) -> bool {
-    function.split_once('.').is_some_and(|(module, _)| SENSITIVE_MODULES.contains(&module))
+/// Returns whether the module of `function` has any built-in function.
+pub fn has_module_of(function: &str) -> bool {
+    let module = function.split('.').next();
+    all().any(|entry| entry.name.split('.').next() == module)
 }
 
 /// Returns whether every job of `function` must name the revisions (git commits) of the files and

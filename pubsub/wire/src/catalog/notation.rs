@@ -1,12 +1,16 @@
 //! A compile-time parser for parameter lists that are written like a Python signature.
 
-use super::{Parameter, ParameterKind, text};
+use super::{Accepts, Parameter, text};
 
 /// Parses a Python-style parameter list into a `&'static [Parameter]` at compile time. An example
 /// is `"path, mode=None, recurse=False, env: any=None, *args, **kwargs"`.
 ///
 /// A parameter takes text, unless it is marked `: any`, is `**kwargs`, or has a boolean or a number
 /// as its default.
+///
+/// A parameter may end with what it [`Accepts`] from a limited caller, as in `name @word`. If
+/// Salt's function is safe with less, that follows, as in `path @text stock:path` or
+/// `opts='' @text stock:none`.
 #[macro_export]
 macro_rules! parameters {
     ($list:expr) => {
@@ -39,19 +43,45 @@ pub const fn parse<const N: usize>(mut list: &'static str) -> [Parameter; N] {
     parameters
 }
 
-/// Parses one parameter, such as `path`, `env: any=None` or `*args`.
+/// Parses one parameter, such as `path @text`, `env: any=None` or `*args`.
 const fn parse_parameter(source: &'static str) -> Parameter {
+    let (source, declaration) = split_unquoted(source, b'@');
     let (declared, default) = split_unquoted(source, b'=');
     let (name, annotation) = split_unquoted(declared, b':');
     let takes_text = annotation.is_empty()
         && !matches!(default.as_bytes(), b"True" | b"False" | [b'0'..=b'9' | b'-', ..]);
+
+    let (native, stock) = split_unquoted(declaration, b' ');
+    let on_native = parse_accepts(native);
+    let on_stock =
+        if stock.is_empty() { on_native } else { parse_accepts(split_unquoted(stock, b':').1) };
+
+    let parameter = Parameter { takes_text, on_native, on_stock, ..text(name) };
     match name.as_bytes() {
         [b'*', b'*', ..] => {
-            Parameter { name: name.split_at(2).1, form: ParameterKind::Keywords, takes_text: false }
+            Parameter { name: name.split_at(2).1, takes_text: false, ..parameter }.keywords()
         }
-        [b'*', ..] => Parameter { name: name.split_at(1).1, form: ParameterKind::Rest, takes_text },
-        _ if default.is_empty() => Parameter { name, form: ParameterKind::Required, takes_text },
-        _ => Parameter { name, form: ParameterKind::Optional(default), takes_text },
+        [b'*', ..] => Parameter { name: name.split_at(1).1, ..parameter }.rest(),
+        _ if default.is_empty() => parameter,
+        _ => parameter.or(default),
+    }
+}
+
+/// Parses the name of a variant of [`Accepts`]. An unknown name fails the compilation.
+const fn parse_accepts(name: &str) -> Accepts {
+    match name.as_bytes() {
+        b"" | b"none" => Accepts::Nothing,
+        b"flag" => Accepts::Flag,
+        b"number" => Accepts::Number,
+        b"word" => Accepts::Word,
+        b"path" => Accepts::Path,
+        b"phrase" => Accepts::Phrase,
+        b"grain" => Accepts::Grain,
+        b"text" => Accepts::Text,
+        b"data" => Accepts::Data,
+        b"call" => Accepts::Call,
+        b"beacon" => Accepts::Beacon,
+        _ => panic!("a parameter has an unknown declaration after its @"),
     }
 }
 

@@ -3,6 +3,8 @@
 //! Masters use them to parse the arguments that a user typed, and minions use them to bind the
 //! arguments.
 
+use super::Accepts;
+use crate::stock::MinionKind;
 use std::fmt;
 
 /// The parameters of a function that takes any arguments. They are also used for the unknown
@@ -19,6 +21,10 @@ pub struct Parameter {
     /// Whether an argument that a user typed stays a string. Otherwise it may be parsed as a
     /// number, boolean, list or mapping.
     pub takes_text: bool,
+    /// The values that a limited caller may pass on a native minion.
+    pub(super) on_native: Accepts,
+    /// The values that a limited caller may pass on a stock minion.
+    pub(super) on_stock: Accepts,
 }
 
 /// The kind of a parameter, as in a Python signature: required, optional, `*args` or `**kwargs`.
@@ -36,7 +42,13 @@ pub enum ParameterKind {
 
 /// Creates a required parameter whose argument stays a string.
 pub const fn text(name: &'static str) -> Parameter {
-    Parameter { name, form: ParameterKind::Required, takes_text: true }
+    Parameter {
+        name,
+        form: ParameterKind::Required,
+        takes_text: true,
+        on_native: Accepts::Nothing,
+        on_stock: Accepts::Nothing,
+    }
 }
 
 /// Creates a required parameter that takes a value of any type.
@@ -53,6 +65,14 @@ impl Parameter {
     /// Returns whether the parameter takes exactly one argument, unlike `*args` and `**kwargs`.
     pub fn is_single(&self) -> bool {
         matches!(self.form, ParameterKind::Required | ParameterKind::Optional(_))
+    }
+
+    /// Returns the values that a limited caller may pass on a minion of `kind`.
+    pub fn accepts(&self, kind: MinionKind) -> Accepts {
+        match kind {
+            MinionKind::Native => self.on_native,
+            MinionKind::Stock => self.on_stock,
+        }
     }
 
     /// Makes the parameter take all further positional arguments.

@@ -169,139 +169,43 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 }
 
 #[test]
-fn these_functions_always_need_the_grant_for_any_command() {
+fn these_functions_declare_nothing_for_limited_callers() {
     let expected = "
-        agent.upgrade
-        machine.change machine.inspect
-        publish.full_data publish.publish publish.runner
-        schedule.copy schedule.move
-        cp.get_template git.config_set slsutil.renderer state.high state.single state.template
-        state.template_str test.cross_test
-        lxc.clone lxc.create lxc.run
-        virt.define_xml_str
+        agent.upgrade cp.get_template file.check_file_meta file.check_managed_changes
+        file.get_managed file.manage_file git.config_set grains.setvals http.query lxc.clone
+        lxc.create lxc.run machine.change machine.inspect match.compound match.filter_by
+        match.ifelse match.pillar match.pillar_pcre match.search_by pillar.filter_by
+        publish.full_data publish.publish publish.runner schedule.copy schedule.move
+        slsutil.renderer ssh.host_keys ssh.user_keys state.high state.single state.template
+        state.template_str test.cross_test test.get_opts virt.define_xml_str
     ";
-    assert_eq!(with_flag(Flag::RunsCode), names(expected));
+    let closed = all().filter(|entry| !entry.is_open(MinionKind::Native));
+    assert_eq!(closed.map(|entry| entry.name).collect::<BTreeSet<_>>(), names(expected));
 }
 
 #[test]
-fn the_options_of_a_minion_need_the_grant_for_any_command() {
-    let call = crate::function::Invocation::from_words("test.get_opts", &[]).expect("a call");
-    assert_eq!(call.nested()[0].function, "cmd.run");
-}
-
-#[test]
-fn these_functions_reveal_secrets() {
-    let expected = "
-        http.query match.compound match.filter_by match.ifelse match.pillar match.pillar_pcre
-        match.search_by pillar.filter_by ssh.host_keys test.get_opts
-    ";
-    assert_eq!(with_flag(Flag::RevealsSecrets), names(expected));
-}
-
-#[test]
-fn salts_further_functions_of_sensitive_modules_need_the_grant_for_any_command() {
-    let needs_grant = |function: &str| {
-        !crate::function::Invocation::from_words(function, &[]).expect("a call").nested().is_empty()
-    };
-    assert!(
-        names("config.custom cp.custom pillar.custom test.custom").into_iter().all(needs_grant)
-    );
-
-    // Their built-in counterparts need the grant, always or for arguments such as `connection`.
-    let twins = "git.remote_refs http.wait_for_successful_query lxc.run_all virt.list_inactive_vms";
-    assert!(names(twins).into_iter().all(needs_grant));
-    assert!(!names("test.ping pillar.ls lvm.version").into_iter().any(needs_grant));
-}
-
-#[test]
-fn an_argument_that_only_salt_could_take_needs_the_grant_for_any_command() {
-    let needs_grant = |function: &str, keyword: &str| {
-        let keywords = crate::Map::from_iter([(keyword.into(), "/tmp".into())]);
-        let call =
-            crate::function::Invocation { function: function.into(), keywords, arguments: vec![] };
-        !call.nested().is_empty()
-    };
-
-    assert!(needs_grant("pkg.install", "prepend_path"));
-    assert!(!needs_grant("pkg.install", "fromrepo"));
-    assert!(!needs_grant("state.apply", "Test"));
-}
-
-#[test]
-fn these_parameters_need_the_grant_for_any_command() {
-    let mut marked = Vec::new();
+fn no_row_declares_a_parameter_that_is_known_to_carry_code() {
+    let carry_code = names("connection git_opts gnupghome keyring pillar preload template");
     for entry in all() {
-        for parameter in entry.parameters {
-            if entry.has(Flag::RunsCodeIn(parameter.name)) {
-                marked.push(format!("{}:{}", entry.name, parameter.name));
-            }
-        }
-    }
-
-    let expected = "
-        event.send:with_env event.send:with_pillar
-        mount.fstab:config mount.rm_fstab:config
-        mount.mount:device mount.remount:device mount.set_fstab:device
-        archive.cmd_unzip:template archive.cmd_zip:template archive.gunzip:template
-        archive.gzip:template archive.tar:template archive.unzip:template archive.zip:template
-        cmd.retcode:template cmd.run:template cmd.run_all:template cmd.run_bg:template
-        cmd.run_stderr:template cmd.run_stdout:template cmd.shell:template cp.get_dir:template
-        cp.get_file:template file.check_managed_changes:template file.get_managed:template
-        file.get_managed:gnupghome file.get_managed:keyring file.get_source_sum:gnupghome
-        file.get_source_sum:keyring
-        git.add:git_opts git.archive:git_opts git.branch:git_opts git.checkout:git_opts
-        git.clone:git_opts git.commit:git_opts git.diff:git_opts git.fetch:git_opts
-        git.init:git_opts git.init:template git.ls_remote:git_opts git.merge:git_opts
-        git.merge_base:git_opts git.pull:git_opts git.push:git_opts git.rebase:git_opts
-        git.reset:git_opts git.rev_parse:git_opts git.rm:git_opts git.stash:git_opts
-        git.submodule:git_opts git.symbolic_ref:git_opts git.tag:git_opts git.worktree_add:git_opts
-        git.worktree_prune:git_opts grains.append:delimiter grains.set:delimiter pillar.data:pillar
-        pillar.items:pillar pkg.install:sources state.apply:pillar state.apply_plan:pillar
-        state.deploy:pillar state.high:pillar state.highstate:pillar state.plan:pillar
-        state.request:pillar state.run_request:pillar state.show_highstate:pillar
-        state.show_low_sls:pillar state.show_lowstate:pillar state.show_sls:pillar
-        state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
-        state.sls_id:pillar state.template:pillar state.template_str:pillar state.test:pillar
-        state.top:pillar state.check:pillar
-        lxc.destroy:path lxc.exists:path lxc.freeze:path lxc.info:path lxc.list:path
-        lxc.start:lxc_config lxc.start:path lxc.state:path lxc.stop:path lxc.unfreeze:path
-        virt.get_xml:connection virt.list_active_vms:connection virt.list_domains:connection
-        virt.node_info:connection virt.pause:connection virt.purge:connection virt.reboot:connection
-        virt.resume:connection virt.revert_snapshot:connection virt.shutdown:connection
-        virt.snapshot:connection virt.start:connection virt.stop:connection virt.vm_info:connection
-        virt.vm_state:connection
-    ";
-    let marked: BTreeSet<&str> = marked.iter().map(String::as_str).collect();
-    assert_eq!(marked, names(expected));
-}
-
-#[test]
-fn every_parameter_for_pillar_data_is_marked_as_code() {
-    // The parameter of `pillar.filter_by` is a key, and not data.
-    for entry in
-        all().filter(|entry| entry.has_parameter("pillar") && entry.name != "pillar.filter_by")
-    {
-        assert!(entry.has(Flag::RunsCodeIn("pillar")), "{}", entry.name);
-    }
-}
-
-#[test]
-fn a_flag_names_only_parameters_that_its_function_has() {
-    for entry in all() {
-        for flag in entry.flags {
-            if let Flag::RunsCodeIn(name) = flag {
-                assert!(entry.has_parameter(name), "{} has no parameter {name}", entry.name);
-            }
+        for parameter in entry.parameters.iter().filter(|each| carry_code.contains(each.name)) {
+            assert_eq!(parameter.on_native, Accepts::Nothing, "{}", entry.name);
         }
     }
 }
 
+/// The state machine checks only the declarations for native minions, and the gateway adds the
+/// difference. A declaration for stock minions therefore cannot allow more.
 #[test]
-fn these_functions_set_grains() {
-    let expected = "
-        grains.append grains.delkey grains.delval grains.set grains.setval grains.setvals
-    ";
-    assert_eq!(with_flag(Flag::SetsGrain), names(expected));
+fn a_stock_minion_accepts_at_most_what_a_native_minion_does() {
+    for entry in all() {
+        for Parameter { name, on_native, on_stock, .. } in entry.parameters {
+            let is_narrower = on_native == on_stock
+                || *on_stock == Accepts::Nothing
+                || (*on_native == Accepts::Text
+                    && [Accepts::Word, Accepts::Path].contains(on_stock));
+            assert!(is_narrower, "{name} of {}", entry.name);
+        }
+    }
 }
 
 #[test]

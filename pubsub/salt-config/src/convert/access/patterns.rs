@@ -3,7 +3,7 @@
 
 use saltern_wire::access::{CallPattern, Grant, Role};
 use saltern_wire::excerpt::DescribedCall;
-use saltern_wire::function::Invocation;
+use saltern_wire::function::{Invocation, check_name};
 use saltern_wire::target::Glob;
 use saltern_wire::{MinionId, Value};
 use std::collections::BTreeMap;
@@ -39,6 +39,12 @@ pub(super) fn to_glob(regex: &str) -> Result<String, String> {
         glob.push('*');
     }
     Ok(glob)
+}
+
+/// Returns the function that `regex` spells out, or `None` if it has a wildcard or is only the name
+/// of a module.
+pub(super) fn exact_name(regex: &str) -> Option<String> {
+    to_glob(&format!("{regex}$")).ok().filter(|name| check_name(name).is_ok())
 }
 
 /// Returns the globs of minion ids for the compound `target`.

@@ -1,10 +1,11 @@
 //! Collects the permissions in the list of one user or group, and turns them into grants.
 
-use super::patterns::{call_pattern, may_overlap, target_globs, to_glob};
+use super::patterns::{call_pattern, exact_name, may_overlap, target_globs, to_glob};
 use crate::read::items;
 use saltern_wire::Value;
 use saltern_wire::access::{CallPattern, Grant, Role};
 use saltern_wire::automation::catalog::{RUNNERS, Runner};
+use saltern_wire::catalog;
 use saltern_wire::target::Glob;
 use std::collections::BTreeMap;
 
@@ -19,6 +20,8 @@ pub(super) struct Permissions {
     /// The functions with limited arguments, by the globs of their targets. They get grants of
     /// their own, because within one grant they would also limit `functions`.
     calls: BTreeMap<Vec<String>, Vec<CallPattern>>,
+    /// The globs that match no built-in function, and do not come with an exact name.
+    custom_globs: Vec<String>,
     /// The globs of runners.
     runners: Vec<String>,
     /// The globs of wheel functions.
@@ -79,7 +82,8 @@ impl Permissions {
     /// Adds `entry`, unless it could allow a function in `blacklist`. Fails with the reason why the
     /// entry is left out.
     pub(super) fn add(&mut self, entry: &Entry, blacklist: &[String]) -> Result<(), String> {
-        let glob = to_glob(entry.regex().ok_or(MALFORMED)?)?;
+        let regex = entry.regex().ok_or(MALFORMED)?;
+        let glob = to_glob(regex)?;
         let conditions = only_pair(&entry.function).map(|(_, conditions)| items(conditions));
 
         if let Some(module) = entry.scope.strip_prefix('@') {
@@ -99,13 +103,25 @@ impl Permissions {
         }
 
         let targets = target_globs(&entry.scope)?;
+        let name = exact_name(regex);
+        let matcher = Glob::new(&glob);
+        if name.is_none() && !catalog::all().any(|function| matcher.matches(function.name)) {
+            self.custom_globs.push(glob.clone());
+        }
+
+        // Only an exact name allows the arguments of a custom function, or pins an argument.
+        let name = name.filter(|name| *name != glob);
+        let name = name.filter(|name| conditions.is_some() || catalog::find(name).is_none());
+        let globs: Vec<String> = name.into_iter().chain([glob.clone()]).collect();
         let Some(conditions) = conditions else {
-            self.functions.entry(targets).or_default().push(glob);
+            self.functions.entry(targets).or_default().extend(globs);
             return Ok(());
         };
 
         // Check the patterns now, so that an invalid one does not take others with it.
-        let calls = conditions.iter().map(|condition| call_pattern(&glob, condition));
+        let calls = globs
+            .iter()
+            .flat_map(|glob| conditions.iter().map(move |condition| call_pattern(glob, condition)));
         let grant = Grant { calls: calls.collect::<Result<_, _>>()?, targets, ..operator() };
         grant.check().map_err(|error| error.to_string())?;
         self.calls.entry(grant.targets).or_default().extend(grant.calls);
@@ -123,6 +139,15 @@ impl Permissions {
             grants.push(Grant { calls, targets, ..operator() });
         }
         grants.extend(Some(self.master_grant(losses)).filter(|grant| *grant != operator()));
+
+        if !self.custom_globs.is_empty() {
+            let consequence = format!(
+                "a glob does not allow the arguments of a function that is not built in; list the \
+                 functions of {} by their full names",
+                self.custom_globs.join(", ")
+            );
+            losses.push(("arguments", consequence));
+        }
 
         // A viewer reads every return, so that role is only for users who can do so in Salt.
         let reads_all = grants.iter().any(|grant| grant.targets.iter().any(|glob| glob == "*"));

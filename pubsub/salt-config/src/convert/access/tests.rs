@@ -43,6 +43,14 @@ fn functions_targets_and_arguments_keep_their_limits() {
     for (list, allowed, refused) in [
         ("cmd.run", "web cmd.run_all id", "web cmd.shell id"),
         (r"'^cmd\.run$'", "web cmd.run id", "web cmd.run_all id"),
+        ("shop.deploy", "web shop.deploy 1.5 force=True", "web shop.remove 1.5"),
+        ("pkg.mod_repo", "web pkg.mod_repo main", "web pkg.del_repo main"),
+        ("'*': [shop.deploy: {args: ['[a-z]+']}]", "web shop.deploy a", "web shop.deploy 1"),
+        (
+            "'*': [http.query: {args: ['http://a/']}]",
+            "web http.query http://a/",
+            "web http.query b",
+        ),
         (pair, "db cmd.run id", "web cmd.run id"),
         (pair, "web test.ping", "db test.ping"),
         ("'L@a,b or E@db.+': ['.*']", "db1 test.ping", "ab test.ping"),
@@ -57,6 +65,14 @@ fn functions_targets_and_arguments_keep_their_limits() {
         assert!(may_run(&conversion, "a", allowed), "{list}: {allowed}");
         assert!(!may_run(&conversion, "a", refused), "{list}: {refused}");
     }
+}
+
+#[test]
+fn a_glob_of_custom_functions_is_reported_because_it_allows_no_arguments() {
+    let conversion = convert_list("shop.*");
+
+    assert!(may_run(&conversion, "a", "web shop.status"));
+    assert!(losses(&conversion).contains("list the functions of shop* by their full names"));
 }
 
 #[test]

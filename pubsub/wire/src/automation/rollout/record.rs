@@ -7,6 +7,7 @@
 use super::view::{JobPurpose, RollbackTarget, RolloutStatus, Stop, StopReason};
 use super::{HEALTH_KEYWORD, RolloutRequest};
 use crate::access::Actor;
+use crate::authoriser::Excess;
 use crate::batch::{BatchPolicy, BatchSize, OFFER_CUTOFF_MS};
 use crate::crypto::Signed;
 use crate::excerpt::{DescribedCall, ParameterNames};
@@ -58,10 +59,10 @@ pub struct RolloutSpec {
 /// [`RolloutSpec::with_excerpt`] looks them up.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct RolloutExcerpt {
-    /// The parameters of the plan, of the calls of all jobs, and of their nested calls.
+    /// The parameters of the plan, and of the calls of all jobs.
     parameters: ParameterNames,
-    /// The calls that the arguments of the jobs imply, each with the purpose of its job.
-    nested: Vec<(JobPurpose, Invocation)>,
+    /// The excesses of the calls of the jobs, each with the purpose of its job.
+    excesses: Vec<(JobPurpose, Excess)>,
 }
 
 /// One wave of a rollout.
@@ -191,25 +192,24 @@ impl RolloutSpec {
         self.excerpt.parameters = ParameterNames::look_up([&plan]);
 
         let mut calls = vec![plan];
-        let mut nested = Vec::new();
+        let mut excesses = Vec::new();
         for purpose in [JobPurpose::Apply, JobPurpose::Check, JobPurpose::Rollback] {
             let call = self.call(purpose);
-            nested.extend(call.nested().into_iter().map(|implied| (purpose, implied)));
+            let found = DescribedCall::look_up(&call).excesses;
+            excesses.extend(found.into_iter().map(|excess| (purpose, excess)));
             calls.push(call);
         }
 
-        let all_calls = calls.iter().chain(nested.iter().map(|(_, call)| call));
-        let parameters = ParameterNames::look_up(all_calls);
-        Self { excerpt: RolloutExcerpt { parameters, nested }, ..self }
+        let parameters = ParameterNames::look_up(&calls);
+        Self { excerpt: RolloutExcerpt { parameters, excesses }, ..self }
     }
 
-    /// Returns the calls for which a job with this `purpose` needs a permission: its own, followed
-    /// by the nested ones.
-    pub fn calls(&self, purpose: JobPurpose) -> Vec<DescribedCall> {
-        let RolloutExcerpt { parameters, nested } = &self.excerpt;
-        let implied = nested.iter().filter(|(of, _)| *of == purpose).map(|(_, call)| call.clone());
-        let calls = [self.call(purpose)].into_iter().chain(implied);
-        calls.map(|call| parameters.describe(call)).collect()
+    /// Returns the call for which a job with this `purpose` needs a permission. No such call has
+    /// nested calls.
+    pub fn described_call(&self, purpose: JobPurpose) -> DescribedCall {
+        let RolloutExcerpt { parameters, excesses } = &self.excerpt;
+        let own = excesses.iter().filter(|(of, _)| *of == purpose);
+        parameters.describe(self.call(purpose), own.map(|(_, excess)| excess.clone()).collect())
     }
 
     /// Returns the call that a job with this `purpose` makes.

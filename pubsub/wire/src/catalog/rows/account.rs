@@ -6,143 +6,147 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "group.add",
-        parameters: parameters!("name, gid=None, system=False, non_unique=False"),
+        parameters: parameters!(
+            "name @word, gid=None @word, system=False @flag, non_unique=False @flag"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "group.adduser",
-        parameters: parameters!("name, username"),
+        parameters: parameters!("name @word, username @word"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "group.chgid",
-        parameters: parameters!("name, gid, non_unique=False"),
+        parameters: parameters!("name @word, gid @word, non_unique=False @flag"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "group.delete",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "group.deluser",
-        parameters: parameters!("name, username"),
+        parameters: parameters!("name @word, username @word"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "group.getent",
-        parameters: parameters!("refresh=False"),
+        parameters: parameters!("refresh=False @flag"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "group.info",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "group.members",
-        parameters: parameters!("name, members_list: any"),
+        parameters: parameters!("name @word, members_list: any @word"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.add",
         parameters: parameters!(
-            "name, uid=None, gid=None, groups: any=None, home=None, shell=None, unique=True, \
-             system=False, fullname='', roomnumber='', workphone='', homephone='', other='', \
-             createhome=True, loginclass=None, nologinit=False, usergroup: any=None"
+            "name @word, uid=None @number, gid=None @word, groups: any=None @word, \
+             home=None @path, shell=None @path, unique=True @flag, system=False @flag, \
+             fullname='' @text, roomnumber='' @text, workphone='' @text, homephone='' @text, \
+             other='' @text, createhome=True @flag, loginclass=None @word, nologinit=False @flag, \
+             usergroup: any=None @flag"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chfullname",
-        parameters: parameters!("name, fullname"),
+        parameters: parameters!("name @word, fullname @text"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chgid",
-        parameters: parameters!("name, gid"),
+        parameters: parameters!("name @word, gid @word"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chgroups",
-        parameters: parameters!("name, groups: any, append=False"),
+        parameters: parameters!("name @word, groups: any @word, append=False @flag"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chhome",
-        parameters: parameters!("name, home, persist=False"),
+        parameters: parameters!("name @word, home @path, persist=False @flag"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chhomephone",
-        parameters: parameters!("name, homephone"),
+        parameters: parameters!("name @word, homephone @text"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chother",
-        parameters: parameters!("name, other"),
+        parameters: parameters!("name @word, other @text"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chroomnumber",
-        parameters: parameters!("name, roomnumber"),
+        parameters: parameters!("name @word, roomnumber @text"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chshell",
-        parameters: parameters!("name, shell"),
+        parameters: parameters!("name @word, shell @path"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chuid",
-        parameters: parameters!("name, uid"),
+        parameters: parameters!("name @word, uid @number"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.chworkphone",
-        parameters: parameters!("name, workphone"),
+        parameters: parameters!("name @word, workphone @text"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.delete",
-        parameters: parameters!("name, remove=False, force=False"),
+        parameters: parameters!("name @word, remove=False @flag, force=False @flag"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "user.getent",
-        parameters: parameters!("refresh=False"),
+        parameters: parameters!("refresh=False @flag"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "user.info",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "user.list_groups",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -150,17 +154,17 @@ pub(super) const ROWS: &[Entry] = &[
         name: "user.list_users",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "user.primary_group",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "user.rename",
-        parameters: parameters!("name, new_name"),
+        parameters: parameters!("name @word, new_name @word"),
         runner: Runner::Module,
         flags: &[],
     },

@@ -7,5 +7,5 @@ pub(super) const ROWS: &[Entry] = &[Entry {
     name: "agent.upgrade",
     parameters: parameters!("sha256, timeout=45"),
     runner: Runner::Engine,
-    flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+    flags: &[Flag::NeedsRevisions],
 }];

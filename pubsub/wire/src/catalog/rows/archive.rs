@@ -7,35 +7,46 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "archive.cmd_unzip",
         parameters: parameters!(
-            "zip_file, dest, excludes: any=None, options=None, template=None, runas=None, \
-             trim_output=False, password=None"
+            "zip_file @text stock:path, dest @text stock:path, \
+             excludes: any=None @text stock:path, options=None @text stock:none, template=None, \
+             runas=None @word, trim_output=False @number, password=None @text stock:word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template")],
+        flags: &[],
     },
     Entry {
         name: "archive.cmd_zip",
-        parameters: parameters!("zip_file, sources: any, template=None, cwd=None, runas=None"),
+        parameters: parameters!(
+            "zip_file @text stock:path, sources: any @text stock:path, template=None, \
+             cwd=None @text stock:path, runas=None @word"
+        ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template")],
+        flags: &[],
     },
     Entry {
         name: "archive.gunzip",
-        parameters: parameters!("gzipfile, template=None, runas=None, options=None"),
+        parameters: parameters!(
+            "gzipfile @text stock:path, template=None, runas=None @word, \
+             options=None @text stock:none"
+        ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template")],
+        flags: &[],
     },
     Entry {
         name: "archive.gzip",
-        parameters: parameters!("sourcefile, template=None, runas=None, options=None"),
+        parameters: parameters!(
+            "sourcefile @text stock:path, template=None, runas=None @word, \
+             options=None @text stock:none"
+        ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template")],
+        flags: &[],
     },
     Entry {
         name: "archive.list",
         parameters: parameters!(
-            "name, archive_format=None, options=None, strip_components=None, clean=False, \
-             verbose=False, saltenv='base', source_hash=None, use_etag=False"
+            "name @text stock:none, archive_format=None @word, options=None, \
+             strip_components=None @number, clean=False, verbose=False @flag, \
+             saltenv='base' @path, source_hash=None @path, use_etag=False @flag"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -43,26 +54,31 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "archive.tar",
         parameters: parameters!(
-            "options, tarfile, sources: any=None, dest=None, cwd=None, template=None, runas=None"
+            "options @text stock:none, tarfile @text stock:path, \
+             sources: any=None @text stock:path, dest=None @text stock:path, \
+             cwd=None @text stock:path, template=None, runas=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template")],
+        flags: &[],
     },
     Entry {
         name: "archive.unzip",
         parameters: parameters!(
-            "zip_file, dest, excludes: any=None, options=None, template=None, runas=None, \
-             trim_output=False, password=None, extract_perms=True"
+            "zip_file @text stock:path, dest @text stock:path, \
+             excludes: any=None @text stock:path, options=None @text stock:none, template=None, \
+             runas=None @word, trim_output=False @number, password=None @text stock:word, \
+             extract_perms=True @flag"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template")],
+        flags: &[],
     },
     Entry {
         name: "archive.zip",
         parameters: parameters!(
-            "zip_file, sources: any, template=None, cwd=None, runas=None, zip64=False"
+            "zip_file @text stock:path, sources: any @text stock:path, template=None, \
+             cwd=None @text stock:path, runas=None @word, zip64=False @flag"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template")],
+        flags: &[],
     },
 ];

@@ -7,13 +7,14 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cmd.exec_code",
         parameters: parameters!(
-            "lang, code, cwd=None, args: any=None, stdin=None, runas=None, group=None, env: \
-             any=None, clean_env=False, rstrip=True, umask='022', output_encoding=None, \
-             output_loglevel='debug', hide_output=False, timeout: any=None, \
-             reset_system_locale=True, ignore_retcode=False, use_vt=False, \
-             redirect_stderr=False, password=None, prepend_path=None, success_retcodes: \
-             any=None, success_stdout: any=None, success_stderr: any=None, \
-             stdin_raw_newlines=False"
+            "lang @text, code @text, cwd=None @text, args: any=None @text, stdin=None @text, \
+             runas=None @word, group=None @word, env: any=None @data, clean_env=False @flag, \
+             rstrip=True @flag, umask='022' @word, output_encoding=None @word, \
+             output_loglevel='debug' @word, hide_output=False @flag, timeout: any=None @number, \
+             reset_system_locale=True @flag, ignore_retcode=False @flag, use_vt=False @flag, \
+             redirect_stderr=False @flag, password=None @text, prepend_path=None @text, \
+             success_retcodes: any=None @number, success_stdout: any=None @text, \
+             success_stderr: any=None @text, stdin_raw_newlines=False @flag"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -21,114 +22,131 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cmd.exec_code_all",
         parameters: parameters!(
-            "lang, code, cwd=None, args: any=None, stdin=None, runas=None, group=None, env: \
-             any=None, clean_env=False, rstrip=True, umask='022', output_encoding=None, \
-             output_loglevel='debug', hide_output=False, timeout: any=None, \
-             reset_system_locale=True, ignore_retcode=False, use_vt=False, \
-             redirect_stderr=False, password=None, prepend_path=None, success_retcodes: \
-             any=None, success_stdout: any=None, success_stderr: any=None, \
-             stdin_raw_newlines=False"
+            "lang @text, code @text, cwd=None @text, args: any=None @text, stdin=None @text, \
+             runas=None @word, group=None @word, env: any=None @data, clean_env=False @flag, \
+             rstrip=True @flag, umask='022' @word, output_encoding=None @word, \
+             output_loglevel='debug' @word, hide_output=False @flag, timeout: any=None @number, \
+             reset_system_locale=True @flag, ignore_retcode=False @flag, use_vt=False @flag, \
+             redirect_stderr=False @flag, password=None @text, prepend_path=None @text, \
+             success_retcodes: any=None @number, success_stdout: any=None @text, \
+             success_stderr: any=None @text, stdin_raw_newlines=False @flag"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "cmd.has_exec",
-        parameters: parameters!("cmd"),
+        parameters: parameters!("cmd @text"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "cmd.retcode",
         parameters: parameters!(
-            "cmd, cwd=None, stdin=None, runas=None, group=None, shell: any=None, \
-             python_shell=True, env: any=None, clean_env=False, template=None, umask='022', \
-             output_encoding=None, output_loglevel='debug', timeout: any=None, \
-             reset_system_locale=True, ignore_retcode=False, saltenv=None, use_vt=False, \
-             password=None, prepend_path=None, success_retcodes: any=None, success_stdout: \
-             any=None, success_stderr: any=None, stdin_raw_newlines=False"
+            "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
+             shell: any=None @text, python_shell=True @flag, env: any=None @data, \
+             clean_env=False @flag, template=None, umask='022' @word, output_encoding=None @word, \
+             output_loglevel='debug' @word, timeout: any=None @number, \
+             reset_system_locale=True @flag, ignore_retcode=False @flag, saltenv=None @text, \
+             use_vt=False @flag, password=None @text, prepend_path=None @text, \
+             success_retcodes: any=None @number, success_stdout: any=None @text, \
+             success_stderr: any=None @text, stdin_raw_newlines=False @flag"
         ),
         runner: Runner::Module,
-        flags: &[Flag::NoShellWhenIndirect, Flag::RunsCodeIn("template")],
+        flags: &[Flag::NoShellWhenIndirect],
     },
     Entry {
         name: "cmd.run",
         parameters: parameters!(
-            "cmd, cwd=None, stdin=None, runas=None, group=None, shell: any=None, \
-             python_shell=True, env: any=None, clean_env=False, template=None, rstrip=True, \
-             umask='022', output_encoding=None, output_loglevel='debug', hide_output=False, \
-             timeout: any=None, reset_system_locale=True, ignore_retcode=False, saltenv=None, \
-             use_vt=False, redirect_stderr=True, bg=False, password=None, raise_err=False, \
-             prepend_path=None, success_retcodes: any=None, success_stdout: any=None, \
-             success_stderr: any=None, stdin_raw_newlines=False"
+            "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
+             shell: any=None @text, python_shell=True @flag, env: any=None @data, \
+             clean_env=False @flag, template=None, rstrip=True @flag, umask='022' @word, \
+             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
+             timeout: any=None @number, reset_system_locale=True @flag, \
+             ignore_retcode=False @flag, saltenv=None @text, use_vt=False @flag, \
+             redirect_stderr=True @flag, bg=False @flag, password=None @text, \
+             raise_err=False @flag, prepend_path=None @text, success_retcodes: any=None @number, \
+             success_stdout: any=None @text, success_stderr: any=None @text, \
+             stdin_raw_newlines=False @flag"
         ),
         runner: Runner::Module,
-        flags: &[Flag::NoShellWhenIndirect, Flag::RunsCodeIn("template")],
+        flags: &[Flag::NoShellWhenIndirect],
     },
     Entry {
         name: "cmd.run_all",
         parameters: parameters!(
-            "cmd, cwd=None, stdin=None, runas=None, group=None, shell: any=None, \
-             python_shell=True, env: any=None, clean_env=False, template=None, rstrip=True, \
-             umask='022', output_encoding=None, output_loglevel='debug', hide_output=False, \
-             timeout: any=None, reset_system_locale=True, ignore_retcode=False, saltenv=None, \
-             use_vt=False, redirect_stderr=False, password=None, prepend_path=None, \
-             success_retcodes: any=None, success_stdout: any=None, success_stderr: any=None, \
-             stdin_raw_newlines=False, bg=False"
+            "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
+             shell: any=None @text, python_shell=True @flag, env: any=None @data, \
+             clean_env=False @flag, template=None, rstrip=True @flag, umask='022' @word, \
+             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
+             timeout: any=None @number, reset_system_locale=True @flag, \
+             ignore_retcode=False @flag, saltenv=None @text, use_vt=False @flag, \
+             redirect_stderr=False @flag, password=None @text, prepend_path=None @text, \
+             success_retcodes: any=None @number, success_stdout: any=None @text, \
+             success_stderr: any=None @text, stdin_raw_newlines=False @flag, bg=False @flag"
         ),
         runner: Runner::Module,
-        flags: &[Flag::NoShellWhenIndirect, Flag::RunsCodeIn("template")],
+        flags: &[Flag::NoShellWhenIndirect],
     },
     Entry {
         name: "cmd.run_bg",
         parameters: parameters!(
-            "cmd, cwd=None, runas=None, group=None, shell: any=None, python_shell=True, env: \
-             any=None, clean_env=False, template=None, umask='022', timeout: any=None, \
-             output_encoding=None, output_loglevel='debug', reset_system_locale=True, \
-             ignore_retcode=False, saltenv=None, password=None, prepend_path=None, \
-             success_retcodes: any=None, success_stdout: any=None, success_stderr: any=None, \
-             stdin=None"
+            "cmd @text, cwd=None @text, runas=None @word, group=None @word, shell: any=None @text, \
+             python_shell=True @flag, env: any=None @data, clean_env=False @flag, template=None, \
+             umask='022' @word, timeout: any=None @number, output_encoding=None @word, \
+             output_loglevel='debug' @word, reset_system_locale=True @flag, \
+             ignore_retcode=False @flag, saltenv=None @text, password=None @text, \
+             prepend_path=None @text, success_retcodes: any=None @number, \
+             success_stdout: any=None @text, success_stderr: any=None @text, stdin=None @text"
         ),
         runner: Runner::Module,
-        flags: &[Flag::NoShellWhenIndirect, Flag::RunsCodeIn("template")],
+        flags: &[Flag::NoShellWhenIndirect],
     },
     Entry {
         name: "cmd.run_stderr",
         parameters: parameters!(
-            "cmd, cwd=None, stdin=None, runas=None, group=None, shell: any=None, \
-             python_shell=True, env: any=None, clean_env=False, template=None, rstrip=True, \
-             umask='022', output_encoding=None, output_loglevel='debug', hide_output=False, \
-             timeout: any=None, reset_system_locale=True, ignore_retcode=False, saltenv=None, \
-             use_vt=False, password=None, prepend_path=None, success_retcodes: any=None, \
-             success_stdout: any=None, success_stderr: any=None, stdin_raw_newlines=False"
+            "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
+             shell: any=None @text, python_shell=True @flag, env: any=None @data, \
+             clean_env=False @flag, template=None, rstrip=True @flag, umask='022' @word, \
+             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
+             timeout: any=None @number, reset_system_locale=True @flag, \
+             ignore_retcode=False @flag, saltenv=None @text, use_vt=False @flag, \
+             password=None @text, prepend_path=None @text, success_retcodes: any=None @number, \
+             success_stdout: any=None @text, success_stderr: any=None @text, \
+             stdin_raw_newlines=False @flag"
         ),
         runner: Runner::Module,
-        flags: &[Flag::NoShellWhenIndirect, Flag::RunsCodeIn("template")],
+        flags: &[Flag::NoShellWhenIndirect],
     },
     Entry {
         name: "cmd.run_stdout",
         parameters: parameters!(
-            "cmd, cwd=None, stdin=None, runas=None, group=None, shell: any=None, \
-             python_shell=True, env: any=None, clean_env=False, template=None, rstrip=True, \
-             umask='022', output_encoding=None, output_loglevel='debug', hide_output=False, \
-             timeout: any=None, reset_system_locale=True, ignore_retcode=False, saltenv=None, \
-             use_vt=False, password=None, prepend_path=None, success_retcodes: any=None, \
-             success_stdout: any=None, success_stderr: any=None, stdin_raw_newlines=False"
+            "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
+             shell: any=None @text, python_shell=True @flag, env: any=None @data, \
+             clean_env=False @flag, template=None, rstrip=True @flag, umask='022' @word, \
+             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
+             timeout: any=None @number, reset_system_locale=True @flag, \
+             ignore_retcode=False @flag, saltenv=None @text, use_vt=False @flag, \
+             password=None @text, prepend_path=None @text, success_retcodes: any=None @number, \
+             success_stdout: any=None @text, success_stderr: any=None @text, \
+             stdin_raw_newlines=False @flag"
         ),
         runner: Runner::Module,
-        flags: &[Flag::NoShellWhenIndirect, Flag::RunsCodeIn("template")],
+        flags: &[Flag::NoShellWhenIndirect],
     },
     Entry {
         name: "cmd.script",
         parameters: parameters!(
-            "source, args: any=None, cwd=None, stdin=None, runas=None, group=None, shell=None, \
-             python_shell=False, env: any=None, template=None, umask=None, \
-             output_encoding=None, output_loglevel='debug', hide_output=False, timeout: \
-             any=None, reset_system_locale=True, saltenv=None, use_vt=False, bg=False, \
-             password=None, success_retcodes: any=None, success_stdout: any=None, \
-             success_stderr: any=None, stdin_raw_newlines=False, clean_env=False, \
-             prepend_path=None, rstrip=True, ignore_retcode=False, source_hash=None, context: \
-             any=None"
+            "source @text stock:path, args: any=None @text stock:path, cwd=None @text, \
+             stdin=None @text, runas=None @word, group=None @word, shell=None @text, \
+             python_shell=False @flag, env: any=None @data, template=None, umask=None @word, \
+             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
+             timeout: any=None @number, reset_system_locale=True @flag, saltenv=None @text, \
+             use_vt=False @flag, bg=False @flag, password=None @text, \
+             success_retcodes: any=None @number, success_stdout: any=None @text, \
+             success_stderr: any=None @text, stdin_raw_newlines=False @flag, \
+             clean_env=False @flag, prepend_path=None @text, rstrip=True @flag, \
+             ignore_retcode=False @flag, source_hash=None @text, context: any=None"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -136,13 +154,16 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cmd.script_retcode",
         parameters: parameters!(
-            "source, args: any=None, cwd=None, stdin=None, runas=None, group=None, shell=None, \
-             python_shell=False, env: any=None, template='jinja', umask=None, timeout: \
-             any=None, reset_system_locale=True, saltenv=None, output_encoding=None, \
-             output_loglevel='debug', use_vt=False, password=None, success_retcodes: any=None, \
-             success_stdout: any=None, success_stderr: any=None, stdin_raw_newlines=False, \
-             clean_env=False, prepend_path=None, rstrip=True, ignore_retcode=False, \
-             source_hash=None, context: any=None"
+            "source @text stock:path, args: any=None @text stock:path, cwd=None @text, \
+             stdin=None @text, runas=None @word, group=None @word, shell=None @text, \
+             python_shell=False @flag, env: any=None @data, template='jinja', umask=None @word, \
+             timeout: any=None @number, reset_system_locale=True @flag, saltenv=None @text, \
+             output_encoding=None @word, output_loglevel='debug' @word, use_vt=False @flag, \
+             password=None @text, success_retcodes: any=None @number, \
+             success_stdout: any=None @text, success_stderr: any=None @text, \
+             stdin_raw_newlines=False @flag, clean_env=False @flag, prepend_path=None @text, \
+             rstrip=True @flag, ignore_retcode=False @flag, source_hash=None @text, \
+             context: any=None"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -150,26 +171,28 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cmd.shell",
         parameters: parameters!(
-            "cmd, cwd=None, stdin=None, runas=None, group=None, shell: any=None, env: any=None, \
-             clean_env=False, template=None, rstrip=True, umask='022', output_encoding=None, \
-             output_loglevel='debug', hide_output=False, timeout: any=None, \
-             reset_system_locale=True, ignore_retcode=False, saltenv=None, use_vt=False, \
-             bg=False, password=None, prepend_path=None, success_retcodes: any=None, \
-             success_stdout: any=None, success_stderr: any=None, stdin_raw_newlines=False, \
-             python_shell=True, redirect_stderr=True, raise_err=False"
+            "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
+             shell: any=None @text, env: any=None @data, clean_env=False @flag, template=None, \
+             rstrip=True @flag, umask='022' @word, output_encoding=None @word, \
+             output_loglevel='debug' @word, hide_output=False @flag, timeout: any=None @number, \
+             reset_system_locale=True @flag, ignore_retcode=False @flag, saltenv=None @text, \
+             use_vt=False @flag, bg=False @flag, password=None @text, prepend_path=None @text, \
+             success_retcodes: any=None @number, success_stdout: any=None @text, \
+             success_stderr: any=None @text, stdin_raw_newlines=False @flag, \
+             python_shell=True @flag, redirect_stderr=True @flag, raise_err=False @flag"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template")],
+        flags: &[],
     },
     Entry {
         name: "cmd.which",
-        parameters: parameters!("cmd"),
+        parameters: parameters!("cmd @text"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "cmd.which_bin",
-        parameters: parameters!("cmds: any"),
+        parameters: parameters!("cmds: any @text"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },

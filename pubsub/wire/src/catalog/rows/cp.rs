@@ -7,7 +7,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cp.cache_dir",
         parameters: parameters!(
-            "path, saltenv=None, include_empty=False, include_pat=None, exclude_pat=None"
+            "path @text, saltenv=None @path, include_empty=False @flag, include_pat=None @text, \
+             exclude_pat=None @text"
         ),
         runner: Runner::Module,
         flags: &[Flag::NeedsRevisions],
@@ -15,42 +16,46 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cp.cache_file",
         parameters: parameters!(
-            "path, saltenv=None, source_hash=None, verify_ssl=True, use_etag=False"
+            "path @text, saltenv=None @path, source_hash=None @text, verify_ssl=True @flag, \
+             use_etag=False @flag"
         ),
         runner: Runner::Module,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.cache_files",
-        parameters: parameters!("paths: any, saltenv=None"),
+        parameters: parameters!("paths: any @text, saltenv=None @path"),
         runner: Runner::Module,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.cache_local_file",
-        parameters: parameters!("path"),
+        parameters: parameters!("path @text"),
         runner: Runner::Module,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.cache_master",
-        parameters: parameters!("saltenv=None"),
+        parameters: parameters!("saltenv=None @path"),
         runner: Runner::Module,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.get_dir",
-        parameters: parameters!("path, dest, saltenv=None, template=None, gzip: any=None"),
+        parameters: parameters!(
+            "path @text, dest @text, saltenv=None @path, template=None, gzip: any=None @number"
+        ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template"), Flag::NeedsRevisions],
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.get_file",
         parameters: parameters!(
-            "path, dest, saltenv=None, makedirs=False, template=None, gzip: any=None"
+            "path @text, dest @text, saltenv=None @path, makedirs=False @flag, template=None, \
+             gzip: any=None @number"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template"), Flag::NeedsRevisions],
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.get_template",
@@ -58,38 +63,40 @@ pub(super) const ROWS: &[Entry] = &[
             "path, dest, template='jinja', saltenv=None, makedirs=False, **kwargs"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.get_url",
         parameters: parameters!(
-            "path, dest: any='', saltenv=None, makedirs=False, source_hash=None"
+            "path @text, dest: any='' @text, saltenv=None @path, makedirs=False @flag, \
+             source_hash=None @text"
         ),
         runner: Runner::Module,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.hash_file",
-        parameters: parameters!("path, saltenv=None"),
+        parameters: parameters!("path @text, saltenv=None @path"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.is_cached",
-        parameters: parameters!("path, saltenv=None"),
+        parameters: parameters!("path @text, saltenv=None @path"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.list_minion",
-        parameters: parameters!("saltenv=None"),
+        parameters: parameters!("saltenv=None @path"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.recv_chunked",
         parameters: parameters!(
-            "dest, chunk=None, append=False, name=None, mode: any=None, sha256=None"
+            "dest @text, chunk=None @text, append=False @flag, name=None @text, \
+             mode: any=None @word, sha256=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::NeedsRevisions],

@@ -6,25 +6,25 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "disk.blkid",
-        parameters: parameters!("device=None, token=None"),
+        parameters: parameters!("device=None @path, token=None @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "disk.inodeusage",
-        parameters: parameters!("args=None"),
+        parameters: parameters!("args=None @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "disk.percent",
-        parameters: parameters!("args=None"),
+        parameters: parameters!("args=None @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "disk.usage",
-        parameters: parameters!("args=None"),
+        parameters: parameters!("args=None @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },

@@ -6,13 +6,13 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "dnsutil.A",
-        parameters: parameters!("host, nameserver=None"),
+        parameters: parameters!("host @word, nameserver=None @word"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "dnsutil.AAAA",
-        parameters: parameters!("host, nameserver=None"),
+        parameters: parameters!("host @word, nameserver=None @word"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },

@@ -1,5 +1,8 @@
 //! The rows of the functions that the state engine runs: `config.*`, `event.*`, `pillar.*`,
 //! `state.*`, and some of `cp.*` and `saltutil.*`.
+//!
+//! `pillar` is undeclared, because templates write its values into states. So is `preload`, which
+//! Salt merges into its request to the master, and with which a caller could send any request.
 
 use crate::catalog::{Entry, Flag, Runner};
 use crate::parameters;
@@ -8,8 +11,9 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "config.get",
         parameters: parameters!(
-            "key, default: any='', delimiter=':', merge=None, omit_opts=False, omit_pillar=False, \
-             omit_master=False, omit_grains=False"
+            "key @text, default: any='' @data, delimiter=':' @text, merge=None @word, \
+             omit_opts=False @flag, omit_pillar=False @flag, omit_master=False @flag, \
+             omit_grains=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
@@ -18,62 +22,63 @@ pub(super) const ROWS: &[Entry] = &[
         name: "cp.envs",
         parameters: &[],
         runner: Runner::Engine,
-        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallers],
     },
     Entry {
         name: "cp.get_file_str",
-        parameters: parameters!("path, saltenv=None"),
+        parameters: parameters!("path @text, saltenv=None @path"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.list_master",
-        parameters: parameters!("saltenv=None, prefix=''"),
+        parameters: parameters!("saltenv=None @path, prefix='' @text"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.list_master_dirs",
-        parameters: parameters!("saltenv=None, prefix=''"),
+        parameters: parameters!("saltenv=None @path, prefix='' @text"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.list_states",
-        parameters: parameters!("saltenv=None"),
+        parameters: parameters!("saltenv=None @path"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "cp.push",
-        parameters: parameters!("path, keep_symlinks=False, upload_path=None, remove_source=False"),
+        parameters: parameters!(
+            "path @text, keep_symlinks=False @flag, upload_path=None @text, \
+             remove_source=False @flag"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "event.fire_master",
-        parameters: parameters!("data: any, tag, preload: any=None"),
+        parameters: parameters!("data: any @data, tag @text, preload: any=None"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "event.send",
         parameters: parameters!(
-            "tag, data: any=None, preload: any=None, with_env: any=False, \
-             with_grains: any=False, with_pillar: any=False, with_env_opts=False, **kwargs"
+            "tag @text, data: any=None @data, preload: any=None, with_env: any=False, \
+             with_grains: any=False @text, with_pillar: any=False, with_env_opts=False @flag, \
+             **kwargs @data"
         ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::RunsCodeIn("with_env"),
-            Flag::RunsCodeIn("with_pillar"),
-            Flag::NeedsRevisions,
-        ],
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "pillar.get",
         parameters: parameters!(
-            "key, default: any='', merge=False, merge_nested_lists: any=None, delimiter=':', \
-             pillarenv=None, saltenv=None, unmask=False"
+            "key @text, default: any='' @data, merge=False @flag, \
+             merge_nested_lists: any=None @flag, delimiter=':' @text, pillarenv=None @path, \
+             saltenv=None @path, unmask=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
@@ -81,7 +86,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pillar.item",
         parameters: parameters!(
-            "*keys, default: any='', delimiter=':', pillarenv=None, saltenv=None, unmask=False"
+            "*keys @text, default: any='' @data, delimiter=':' @text, pillarenv=None @path, \
+             saltenv=None @path, unmask=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
@@ -89,108 +95,118 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pillar.items",
         parameters: parameters!(
-            "*keys, saltenv=None, pillarenv=None, pillar: any=None, unmask=False"
+            "*keys @text, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
+             unmask=False @flag"
         ),
         runner: Runner::Engine,
-        flags: &[Flag::AllowedInShadow, Flag::RunsCodeIn("pillar"), Flag::NeedsRevisions],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "pillar.keys",
-        parameters: parameters!("key, delimiter=':', unmask=False"),
+        parameters: parameters!("key @text, delimiter=':' @text, unmask=False @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "pillar.ls",
-        parameters: parameters!("*keys, pillarenv=None, saltenv=None, unmask=False"),
+        parameters: parameters!(
+            "*keys @text, pillarenv=None @path, saltenv=None @path, unmask=False @flag"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "pillar.obfuscate",
-        parameters: parameters!("*keys, pillarenv=None, saltenv=None, unmask=False"),
+        parameters: parameters!(
+            "*keys @text, pillarenv=None @path, saltenv=None @path, unmask=False @flag"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "pillar.raw",
-        parameters: parameters!("key=None, unmask=True"),
+        parameters: parameters!("key=None @text, unmask=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
-    Entry { name: "saltutil.clear_cache", parameters: &[], runner: Runner::Engine, flags: &[] },
+    Entry {
+        name: "saltutil.clear_cache",
+        parameters: &[],
+        runner: Runner::Engine,
+        flags: &[Flag::ForLimitedCallers],
+    },
     Entry {
         name: "saltutil.refresh_pillar",
-        parameters: parameters!("wait=False, timeout=30, clean_cache=True"),
+        parameters: parameters!("wait=False @flag, timeout=30 @number, clean_cache=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow],
     },
     Entry {
         name: "saltutil.sync_all",
-        parameters: parameters!("saltenv=None, refresh=True"),
+        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "saltutil.sync_beacons",
-        parameters: parameters!("saltenv=None, refresh=True"),
+        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_grains",
-        parameters: parameters!("saltenv=None, refresh=True"),
+        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "saltutil.sync_modules",
-        parameters: parameters!("saltenv=None, refresh=True"),
+        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_renderers",
-        parameters: parameters!("saltenv=None, refresh=True"),
+        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_sdb",
-        parameters: parameters!("saltenv=None, refresh=True"),
+        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_serializers",
-        parameters: parameters!("saltenv=None, refresh=True"),
+        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_states",
-        parameters: parameters!("saltenv=None, refresh=True"),
+        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_utils",
-        parameters: parameters!("saltenv=None, refresh=True"),
+        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "state.apply",
         parameters: parameters!(
-            "mods: any=None, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
-             terse=False, whitelist: any=None, sync_mods: any=None, timeout: any=None, \
-             time_limit: any=None, state_events: any=None"
+            "mods: any=None @path, test: any=None @flag, exclude: any=None @data, \
+             queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
+             failhard: any=None @flag, concurrent=False @flag, mock=False @flag, \
+             terse=False @flag, whitelist: any=None @path, sync_mods: any=None @word, \
+             timeout: any=None @word, time_limit: any=None @word, state_events: any=None @flag"
         ),
         runner: Runner::Engine,
         flags: &[
             Flag::AllowedInShadowWithTest,
-            Flag::RunsCodeIn("pillar"),
             Flag::NeedsRevisions,
             Flag::SyncsGrains,
             Flag::ReturnsStates,
@@ -199,73 +215,65 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.check",
         parameters: parameters!(
-            "mods: any=None, saltenv=None, pillarenv=None, pillar: any=None, exclude: any=None"
+            "mods: any=None @path, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
+             exclude: any=None @data"
         ),
         runner: Runner::Engine,
-        flags: &[Flag::RunsCodeIn("pillar"), Flag::NeedsRevisions, Flag::SyncsGrains],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.apply_plan",
         parameters: parameters!(
-            "plan, mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None, time_limit: any=None, leftovers=False, \
-             at=None"
+            "plan @text, mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
+             pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
+             time_limit: any=None @word, leftovers=False @flag, at=None @text"
         ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-            Flag::ReturnsStates,
-        ],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
     Entry {
         name: "state.check_request",
-        parameters: parameters!("name=None"),
+        parameters: parameters!("name=None @word"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "state.clear_request",
-        parameters: parameters!("name=None"),
+        parameters: parameters!("name=None @word"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "state.deploy",
         parameters: parameters!(
-            "mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
-             failhard: any=None, time_limit: any=None"
+            "mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
+             pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
+             time_limit: any=None @word"
         ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-            Flag::ReturnsStates,
-        ],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
     Entry {
         name: "state.disable",
-        parameters: parameters!("states: any"),
+        parameters: parameters!("states: any @text"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "state.dismiss_leftovers",
-        parameters: parameters!("names: any"),
+        parameters: parameters!("names: any @text"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.dismiss_owed",
-        parameters: parameters!("states: any"),
+        parameters: parameters!("states: any @text"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "state.enable",
-        parameters: parameters!("states: any"),
+        parameters: parameters!("states: any @text"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
     },
@@ -276,25 +284,20 @@ pub(super) const ROWS: &[Entry] = &[
              pillar: any=None, time_limit: any=None"
         ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::RunsCode,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-            Flag::ReturnsStates,
-        ],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
     Entry {
         name: "state.highstate",
         parameters: parameters!(
-            "test: any=None, exclude: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None, concurrent=False, mock=False, terse=False, \
-             whitelist: any=None, timeout: any=None, time_limit: any=None, state_events: any=None"
+            "test: any=None @flag, exclude: any=None @data, queue=False @number, \
+             saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
+             concurrent=False @flag, mock=False @flag, terse=False @flag, \
+             whitelist: any=None @path, timeout: any=None @word, time_limit: any=None @word, \
+             state_events: any=None @flag"
         ),
         runner: Runner::Engine,
         flags: &[
             Flag::AllowedInShadowWithTest,
-            Flag::RunsCodeIn("pillar"),
             Flag::NeedsRevisions,
             Flag::SyncsGrains,
             Flag::ReturnsStates,
@@ -304,25 +307,24 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.list_disabled",
         parameters: &[],
         runner: Runner::Engine,
-        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallers],
     },
     Entry {
         name: "state.list_owed",
         parameters: &[],
         runner: Runner::Engine,
-        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallers],
     },
     Entry {
         name: "state.plan",
         parameters: parameters!(
-            "mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
-             failhard: any=None, time_limit: any=None, leftovers=False, \
-             at=None"
+            "mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
+             pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
+             time_limit: any=None @word, leftovers=False @flag, at=None @text"
         ),
         runner: Runner::Engine,
         flags: &[
             Flag::AllowedInShadow,
-            Flag::RunsCodeIn("pillar"),
             Flag::NeedsRevisions,
             Flag::SyncsGrains,
             Flag::ReturnsStates,
@@ -331,136 +333,98 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.request",
         parameters: parameters!(
-            "mods: any=None, name='default', exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None"
+            "mods: any=None @path, name='default' @word, exclude: any=None @data, \
+             queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
+             failhard: any=None @flag"
         ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-            Flag::ReturnsStates,
-        ],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
     Entry {
         name: "state.run_request",
         parameters: parameters!(
-            "name='default', test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None"
+            "name='default' @word, test: any=None @flag, exclude: any=None @data, \
+             queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
+             failhard: any=None @flag"
         ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-            Flag::ReturnsStates,
-        ],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
     Entry {
         name: "state.running",
         parameters: &[],
         runner: Runner::Engine,
-        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallers],
     },
     Entry {
         name: "state.shadow",
-        parameters: parameters!("mods: any=None, queue=False, saltenv=None, pillarenv=None"),
+        parameters: parameters!(
+            "mods: any=None @path, queue=False @number, saltenv=None @path, pillarenv=None @path"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_highstate",
-        parameters: parameters!("saltenv=None, pillarenv=None, pillar: any=None"),
+        parameters: parameters!("saltenv=None @path, pillarenv=None @path, pillar: any=None"),
         runner: Runner::Engine,
-        flags: &[
-            Flag::AllowedInShadow,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-        ],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_low_sls",
-        parameters: parameters!("mods: any, saltenv=None, pillarenv=None, pillar: any=None"),
+        parameters: parameters!(
+            "mods: any @path, saltenv=None @path, pillarenv=None @path, pillar: any=None"
+        ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::AllowedInShadow,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-        ],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_lowstate",
-        parameters: parameters!("saltenv=None, pillarenv=None, pillar: any=None"),
+        parameters: parameters!("saltenv=None @path, pillarenv=None @path, pillar: any=None"),
         runner: Runner::Engine,
-        flags: &[
-            Flag::AllowedInShadow,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-        ],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_sls",
-        parameters: parameters!("mods: any, saltenv=None, pillarenv=None, pillar: any=None"),
+        parameters: parameters!(
+            "mods: any @path, saltenv=None @path, pillarenv=None @path, pillar: any=None"
+        ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::AllowedInShadow,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-        ],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_states",
-        parameters: parameters!("saltenv=None, pillarenv=None, pillar: any=None"),
+        parameters: parameters!("saltenv=None @path, pillarenv=None @path, pillar: any=None"),
         runner: Runner::Engine,
-        flags: &[
-            Flag::AllowedInShadow,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-        ],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_top",
-        parameters: parameters!("saltenv=None, pillarenv=None, pillar: any=None"),
+        parameters: parameters!("saltenv=None @path, pillarenv=None @path, pillar: any=None"),
         runner: Runner::Engine,
-        flags: &[
-            Flag::AllowedInShadow,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-        ],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.single",
         parameters: parameters!(
-            "fun, name, test: any=None, queue=False, saltenv=None, pillarenv=None, pillar: \
-             any=None, **kwargs"
+            "fun, name, test: any=None, queue=False, saltenv=None, pillarenv=None, \
+             pillar: any=None, **kwargs"
         ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::RunsCode,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-            Flag::ReturnsStates,
-        ],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
     Entry {
         name: "state.sls",
         parameters: parameters!(
-            "mods: any, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
-             terse=False, sync_mods: any=None, timeout: any=None, \
-             time_limit: any=None, state_events: any=None"
+            "mods: any @path, test: any=None @flag, exclude: any=None @data, queue=False @number, \
+             saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
+             concurrent=False @flag, mock=False @flag, terse=False @flag, \
+             sync_mods: any=None @word, timeout: any=None @word, time_limit: any=None @word, \
+             state_events: any=None @flag"
         ),
         runner: Runner::Engine,
         flags: &[
             Flag::AllowedInShadowWithTest,
-            Flag::RunsCodeIn("pillar"),
             Flag::NeedsRevisions,
             Flag::SyncsGrains,
             Flag::ReturnsStates,
@@ -469,14 +433,14 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.sls_id",
         parameters: parameters!(
-            "id_, mods: any, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, \
-             time_limit: any=None, state_events: any=None"
+            "id_ @text, mods: any @path, test: any=None @flag, exclude: any=None @data, \
+             queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
+             failhard: any=None @flag, concurrent=False @flag, time_limit: any=None @word, \
+             state_events: any=None @flag"
         ),
         runner: Runner::Engine,
         flags: &[
             Flag::AllowedInShadowWithTest,
-            Flag::RunsCodeIn("pillar"),
             Flag::NeedsRevisions,
             Flag::SyncsGrains,
             Flag::ReturnsStates,
@@ -489,13 +453,7 @@ pub(super) const ROWS: &[Entry] = &[
              time_limit: any=None"
         ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::RunsCode,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-            Flag::ReturnsStates,
-        ],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
     Entry {
         name: "state.template_str",
@@ -504,26 +462,20 @@ pub(super) const ROWS: &[Entry] = &[
              time_limit: any=None"
         ),
         runner: Runner::Engine,
-        flags: &[
-            Flag::RunsCode,
-            Flag::RunsCodeIn("pillar"),
-            Flag::NeedsRevisions,
-            Flag::SyncsGrains,
-            Flag::ReturnsStates,
-        ],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
     Entry {
         name: "state.test",
         parameters: parameters!(
-            "mods: any=None, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
-             terse=False, whitelist: any=None, sync_mods: any=None, timeout: any=None, \
-             time_limit: any=None"
+            "mods: any=None @path, test: any=None @flag, exclude: any=None @data, \
+             queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
+             failhard: any=None @flag, concurrent=False @flag, mock=False @flag, \
+             terse=False @flag, whitelist: any=None @path, sync_mods: any=None @word, \
+             timeout: any=None @word, time_limit: any=None @word"
         ),
         runner: Runner::Engine,
         flags: &[
             Flag::AllowedInShadow,
-            Flag::RunsCodeIn("pillar"),
             Flag::NeedsRevisions,
             Flag::SyncsGrains,
             Flag::ReturnsStates,
@@ -532,13 +484,13 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.top",
         parameters: parameters!(
-            "topfn, test: any=None, exclude: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None, concurrent=False, time_limit: any=None"
+            "topfn @path, test: any=None @flag, exclude: any=None @data, queue=False @number, \
+             saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
+             concurrent=False @flag, time_limit: any=None @word"
         ),
         runner: Runner::Engine,
         flags: &[
             Flag::AllowedInShadowWithTest,
-            Flag::RunsCodeIn("pillar"),
             Flag::NeedsRevisions,
             Flag::SyncsGrains,
             Flag::ReturnsStates,

@@ -6,19 +6,19 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "environ.get",
-        parameters: parameters!("key, default: any=''"),
+        parameters: parameters!("key @text, default: any='' @data"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "environ.has_value",
-        parameters: parameters!("key, value=None"),
+        parameters: parameters!("key @text, value=None @text"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "environ.item",
-        parameters: parameters!("keys: any, default: any=''"),
+        parameters: parameters!("keys: any @text, default: any='' @data"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -26,20 +26,23 @@ pub(super) const ROWS: &[Entry] = &[
         name: "environ.items",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "environ.setenv",
         parameters: parameters!(
-            "environ: any, false_unsets=False, clear_all=False, update_minion=False, \
-             permanent=False"
+            "environ: any @data stock:none, false_unsets=False @flag, clear_all=False @flag, \
+             update_minion=False, permanent=False"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "environ.setval",
-        parameters: parameters!("key, val: any, false_unsets=False, permanent=False"),
+        parameters: parameters!(
+            "key @text stock:none, val: any @text stock:none, false_unsets=False @flag, \
+             permanent=False"
+        ),
         runner: Runner::Module,
         flags: &[],
     },

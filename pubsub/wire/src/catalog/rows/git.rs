@@ -7,63 +7,69 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.add",
         parameters: parameters!(
-            "cwd, filename, opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, filename @text stock:path, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.archive",
         parameters: parameters!(
-            "cwd, output, rev='HEAD', prefix=None, git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None, format=None"
+            "cwd @path, output @path, rev='HEAD' @path, prefix=None @path, git_opts='', \
+             user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word, format=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.branch",
         parameters: parameters!(
-            "cwd, name=None, opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, name=None @path, opts='' @text stock:none, git_opts='', user=None @word, \
+             password=None @text, ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.checkout",
         parameters: parameters!(
-            "cwd, rev=None, force=False, opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, rev=None @path, force=False @flag, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.clone",
         parameters: parameters!(
-            "cwd, url, name=None, opts='', git_opts='', user=None, password=None, identity: \
-             any=None, https_user=None, https_pass=None, ignore_retcode=False, saltenv='base', \
-             output_encoding=None"
+            "cwd @path, url @path, name=None @path, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, identity: any=None @path, \
+             https_user=None @text, https_pass=None @text, ignore_retcode=False @flag, \
+             saltenv='base' @path, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.commit",
         parameters: parameters!(
-            "cwd, message, opts='', git_opts='', user=None, password=None, filename=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, message @text, opts='' @text stock:none, git_opts='', user=None @word, \
+             password=None @text, filename=None @text stock:path, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.config_get",
         parameters: parameters!(
-            "key, cwd=None, user=None, password=None, ignore_retcode=False, \
-             output_encoding=None, global=False, all=False"
+            "key @path, cwd=None @path, user=None @word, password=None @text, \
+             ignore_retcode=False @flag, output_encoding=None @word, global=False @flag, \
+             all=False @flag"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -71,8 +77,9 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.config_get_regexp",
         parameters: parameters!(
-            "key, value_regex=None, cwd=None, user=None, password=None, ignore_retcode=False, \
-             output_encoding=None, global=False"
+            "key @path, value_regex=None @text stock:path, cwd=None @path, user=None @word, \
+             password=None @text, ignore_retcode=False @flag, output_encoding=None @word, \
+             global=False @flag"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -84,13 +91,14 @@ pub(super) const ROWS: &[Entry] = &[
              ignore_retcode=False, output_encoding=None, global=False, add=False"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCode],
+        flags: &[],
     },
     Entry {
         name: "git.config_unset",
         parameters: parameters!(
-            "key, value_regex=None, cwd=None, user=None, password=None, ignore_retcode=False, \
-             output_encoding=None, global=False, all=False"
+            "key @path, value_regex=None @text stock:path, cwd=None @path, user=None @word, \
+             password=None @text, ignore_retcode=False @flag, output_encoding=None @word, \
+             global=False @flag, all=False @flag"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -98,7 +106,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.current_branch",
         parameters: parameters!(
-            "cwd, user=None, password=None, ignore_retcode=False, output_encoding=None"
+            "cwd @path, user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -106,8 +115,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.describe",
         parameters: parameters!(
-            "cwd, rev='HEAD', user=None, password=None, ignore_retcode=False, \
-             output_encoding=None"
+            "cwd @path, rev='HEAD' @path, user=None @word, password=None @text, \
+             ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -115,42 +124,48 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.diff",
         parameters: parameters!(
-            "cwd, item1=None, item2=None, opts='', git_opts='', user=None, password=None, \
-             no_index=False, cached=False, paths: any=None, output_encoding=None"
+            "cwd @path, item1=None @path stock:none, item2=None @path stock:none, \
+             opts='' @text stock:none, git_opts='', user=None @word, password=None @text, \
+             no_index=False, cached=False @flag, paths: any=None @path stock:none, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly, Flag::RunsCodeIn("git_opts")],
+        flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "git.fetch",
         parameters: parameters!(
-            "cwd, remote=None, force=False, refspecs: any=None, opts='', git_opts='', \
-             user=None, password=None, identity: any=None, ignore_retcode=False, \
-             saltenv='base', output_encoding=None"
+            "cwd @path, remote=None @path, force=False @flag, refspecs: any=None @path, \
+             opts='' @text stock:none, git_opts='', user=None @word, password=None @text, \
+             identity: any=None @path, ignore_retcode=False @flag, saltenv='base' @path, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.init",
         parameters: parameters!(
-            "cwd, bare=False, template=None, separate_git_dir=None, shared=None, opts='', \
-             git_opts='', user=None, password=None, ignore_retcode=False, output_encoding=None"
+            "cwd @path, bare=False @flag, template=None, separate_git_dir=None @path, \
+             shared=None @word, opts='' @text stock:none, git_opts='', user=None @word, \
+             password=None @text, ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts"), Flag::RunsCodeIn("template")],
+        flags: &[],
     },
     Entry {
         name: "git.is_worktree",
-        parameters: parameters!("cwd, user=None, password=None, output_encoding=None"),
+        parameters: parameters!(
+            "cwd @path, user=None @word, password=None @text, output_encoding=None @word"
+        ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "git.list_branches",
         parameters: parameters!(
-            "cwd, remote=False, user=None, password=None, ignore_retcode=False, \
-             output_encoding=None"
+            "cwd @path, remote=False @flag, user=None @word, password=None @text, \
+             ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -158,7 +173,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.list_tags",
         parameters: parameters!(
-            "cwd, user=None, password=None, ignore_retcode=False, output_encoding=None"
+            "cwd @path, user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -166,37 +182,39 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.ls_remote",
         parameters: parameters!(
-            "cwd=None, remote='origin', ref=None, opts='', git_opts='', user=None, \
-             password=None, identity: any=None, https_user=None, https_pass=None, \
-             ignore_retcode=False, output_encoding=None, saltenv='base'"
+            "cwd=None @path, remote='origin' @path, ref=None @path, opts='' @text stock:none, \
+             git_opts='', user=None @word, password=None @text, identity: any=None @path, \
+             https_user=None @text, https_pass=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word, saltenv='base' @path"
         ),
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly, Flag::RunsCodeIn("git_opts")],
+        flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "git.merge",
         parameters: parameters!(
-            "cwd, rev=None, opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, rev=None @path, opts='' @text stock:none, git_opts='', user=None @word, \
+             password=None @text, ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.merge_base",
         parameters: parameters!(
-            "cwd, refs: any=None, octopus=False, is_ancestor=False, independent=False, \
-             fork_point=None, opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None, all=False"
+            "cwd @path, refs: any=None @path, octopus=False @flag, is_ancestor=False @flag, \
+             independent=False @flag, fork_point=None @path, opts='' @text stock:none, \
+             git_opts='', user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word, all=False @flag"
         ),
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly, Flag::RunsCodeIn("git_opts")],
+        flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "git.merge_tree",
         parameters: parameters!(
-            "cwd, ref1, ref2, base=None, user=None, password=None, ignore_retcode=False, \
-             output_encoding=None"
+            "cwd @path, ref1 @path, ref2 @path, base=None @path, user=None @word, \
+             password=None @text, ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -204,35 +222,38 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.pull",
         parameters: parameters!(
-            "cwd, opts='', git_opts='', user=None, password=None, identity: any=None, \
-             ignore_retcode=False, saltenv='base', output_encoding=None"
+            "cwd @path, opts='' @text stock:none, git_opts='', user=None @word, \
+             password=None @text, identity: any=None @path, ignore_retcode=False @flag, \
+             saltenv='base' @path, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.push",
         parameters: parameters!(
-            "cwd, remote=None, ref=None, opts='', git_opts='', user=None, password=None, \
-             identity: any=None, ignore_retcode=False, saltenv='base', output_encoding=None"
+            "cwd @path, remote=None @path, ref=None @path, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, identity: any=None @path, \
+             ignore_retcode=False @flag, saltenv='base' @path, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.rebase",
         parameters: parameters!(
-            "cwd, rev='master', opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, rev='master' @path, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.remote_get",
         parameters: parameters!(
-            "cwd, remote='origin', user=None, password=None, redact_auth=True, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, remote='origin' @path, user=None @word, password=None @text, \
+             redact_auth=True, ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -240,9 +261,10 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.remote_set",
         parameters: parameters!(
-            "cwd, url, remote='origin', user=None, password=None, https_user=None, \
-             https_pass=None, push_url=None, push_https_user=None, push_https_pass=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, url @path, remote='origin' @path, user=None @word, password=None @text, \
+             https_user=None @text, https_pass=None @text, push_url=None @path, \
+             push_https_user=None @text, push_https_pass=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -250,7 +272,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.remotes",
         parameters: parameters!(
-            "cwd, user=None, password=None, ignore_retcode=False, output_encoding=None"
+            "cwd @path, user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -258,26 +281,26 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.reset",
         parameters: parameters!(
-            "cwd, opts='', git_opts='', user=None, password=None, ignore_retcode=False, \
-             output_encoding=None"
+            "cwd @path, opts='' @text stock:none, git_opts='', user=None @word, \
+             password=None @text, ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.rev_parse",
         parameters: parameters!(
-            "cwd, rev=None, opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, rev=None @path, opts='' @text stock:none, git_opts='', user=None @word, \
+             password=None @text, ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly, Flag::RunsCodeIn("git_opts")],
+        flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "git.revision",
         parameters: parameters!(
-            "cwd, rev='HEAD', short=False, user=None, password=None, ignore_retcode=False, \
-             output_encoding=None"
+            "cwd @path, rev='HEAD' @path, short=False @flag, user=None @word, password=None @text, \
+             ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -285,25 +308,28 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.rm",
         parameters: parameters!(
-            "cwd, filename, opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, filename @text stock:path, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.stash",
         parameters: parameters!(
-            "cwd, action='save', opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, action='save' @word, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.status",
         parameters: parameters!(
-            "cwd, user=None, password=None, ignore_retcode=False, output_encoding=None"
+            "cwd @path, user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -311,58 +337,63 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.submodule",
         parameters: parameters!(
-            "cwd, command, opts='', git_opts='', user=None, password=None, identity: any=None, \
-             ignore_retcode=False, saltenv='base', output_encoding=None"
+            "cwd @path, command @word stock:none, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, identity: any=None @path, \
+             ignore_retcode=False @flag, saltenv='base' @path, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.symbolic_ref",
         parameters: parameters!(
-            "cwd, ref, value=None, opts='', git_opts='', user=None, password=None, \
-             ignore_retcode=False, output_encoding=None"
+            "cwd @path, ref @path, value=None @path, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.tag",
         parameters: parameters!(
-            "cwd, name, ref='HEAD', message=None, opts='', git_opts='', user=None, \
-             password=None, ignore_retcode=False, output_encoding=None"
+            "cwd @path, name @path, ref='HEAD' @path, message=None @text, \
+             opts='' @text stock:none, git_opts='', user=None @word, password=None @text, \
+             ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.version",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly],
+        flags: &[Flag::ReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "git.worktree_add",
         parameters: parameters!(
-            "cwd, worktree_path, ref=None, reset_branch=False, force=False, detach=False, \
-             opts='', git_opts='', user=None, password=None, ignore_retcode=False, \
-             output_encoding=None, branch=None"
+            "cwd @path, worktree_path @path, ref=None @path, reset_branch=False @flag, \
+             force=False @flag, detach=False @flag, opts='' @text stock:none, git_opts='', \
+             user=None @word, password=None @text, ignore_retcode=False @flag, \
+             output_encoding=None @word, branch=None @path"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.worktree_prune",
         parameters: parameters!(
-            "cwd, dry_run=False, verbose=True, expire=None, opts='', git_opts='', user=None, \
-             password=None, ignore_retcode=False, output_encoding=None"
+            "cwd @path, dry_run=False @flag, verbose=True @flag, expire=None @text stock:path, \
+             opts='' @text stock:none, git_opts='', user=None @word, password=None @text, \
+             ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("git_opts")],
+        flags: &[],
     },
     Entry {
         name: "git.worktree_rm",
-        parameters: parameters!("cwd, user=None, output_encoding=None"),
+        parameters: parameters!("cwd @path, user=None @word, output_encoding=None @word"),
         runner: Runner::Module,
         flags: &[],
     },

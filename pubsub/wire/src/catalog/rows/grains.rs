@@ -3,66 +3,75 @@
 use crate::catalog::{Entry, Flag, Runner};
 use crate::parameters;
 
-// A `delimiter` counts as code, because it lets a plain word create a mapping.
+// A `delimiter` is undeclared, because it lets a plain word create a mapping.
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "grains.append",
-        parameters: parameters!("key, val: any, convert=False, delimiter=':'"),
+        parameters: parameters!("key @grain, val: any @grain, convert=False @flag, delimiter=':'"),
         runner: Runner::Agent,
-        flags: &[Flag::SetsGrain, Flag::RunsCodeIn("delimiter")],
+        flags: &[],
     },
     Entry {
         name: "grains.delkey",
-        parameters: parameters!("key, force=False"),
+        parameters: parameters!("key @grain, force=False @flag"),
         runner: Runner::Agent,
-        flags: &[Flag::Idempotent, Flag::SetsGrain],
+        flags: &[Flag::Idempotent],
     },
     Entry {
         name: "grains.delval",
-        parameters: parameters!("key, destructive=False, force=False"),
+        parameters: parameters!("key @grain, destructive=False @flag, force=False @flag"),
         runner: Runner::Agent,
-        flags: &[Flag::Idempotent, Flag::SetsGrain],
+        flags: &[Flag::Idempotent],
     },
     Entry {
         name: "grains.get",
-        parameters: parameters!("key, default: any='', delimiter=':', ordered=True"),
+        parameters: parameters!(
+            "key @text, default: any='' @data, delimiter=':' @text, ordered=True @flag"
+        ),
         runner: Runner::Module,
         flags: &[Flag::Constant],
     },
     Entry {
         name: "grains.item",
-        parameters: parameters!("*names, default: any='', delimiter=':', sanitize=False"),
+        parameters: parameters!(
+            "*names @text, default: any='' @data, delimiter=':' @text, sanitize=False @flag"
+        ),
         runner: Runner::Module,
         flags: &[Flag::Constant],
     },
     Entry {
         name: "grains.items",
-        parameters: parameters!("sanitize=False"),
+        parameters: parameters!("sanitize=False @flag"),
         runner: Runner::Module,
         flags: &[Flag::Constant],
     },
     Entry {
         name: "grains.remove",
-        parameters: parameters!("key, val: any, delimiter=':'"),
+        parameters: parameters!("key @text, val: any @data, delimiter=':' @text"),
         runner: Runner::Agent,
         flags: &[],
     },
     Entry {
         name: "grains.set",
-        parameters: parameters!("key, val: any='', force=False, destructive=False, delimiter=':'"),
+        parameters: parameters!(
+            "key @grain, val: any='' @grain, force=False @flag, destructive=False @flag, \
+             delimiter=':'"
+        ),
         runner: Runner::Agent,
-        flags: &[Flag::Idempotent, Flag::SetsGrain, Flag::RunsCodeIn("delimiter")],
+        flags: &[Flag::Idempotent],
     },
     Entry {
         name: "grains.setval",
-        parameters: parameters!("key, val: any, destructive=False, refresh_pillar=True"),
+        parameters: parameters!(
+            "key @grain, val: any @grain, destructive=False @flag, refresh_pillar=True @flag"
+        ),
         runner: Runner::Agent,
-        flags: &[Flag::Idempotent, Flag::SetsGrain],
+        flags: &[Flag::Idempotent],
     },
     Entry {
         name: "grains.setvals",
         parameters: parameters!("grains: any, destructive=False, refresh_pillar=True"),
         runner: Runner::Agent,
-        flags: &[Flag::Idempotent, Flag::SetsGrain],
+        flags: &[Flag::Idempotent],
     },
 ];

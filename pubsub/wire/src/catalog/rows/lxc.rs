@@ -1,7 +1,7 @@
 //! The rows of `lxc.*`.
 //!
 //! A template is a program, and a container's configuration can name hooks that run on the host. An
-//! argument that selects one of them therefore counts as code. So does a command in a container,
+//! argument that selects one of them is therefore undeclared. So is a command in a container,
 //! because root in a privileged container can leave it.
 
 use crate::catalog::{Entry, Flag, Runner};
@@ -15,7 +15,7 @@ pub(super) const ROWS: &[Entry] = &[
              snapshot=False, backing=None, size=None, path=None"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCode],
+        flags: &[],
     },
     Entry {
         name: "lxc.create",
@@ -25,37 +25,37 @@ pub(super) const ROWS: &[Entry] = &[
              vgname=None, lvname=None, thinpool=None, zfsroot=None, path=None"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCode],
+        flags: &[],
     },
     Entry {
         name: "lxc.destroy",
-        parameters: parameters!("name, stop=False, path=None"),
+        parameters: parameters!("name @word, stop=False @flag, path=None"),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("path")],
+        flags: &[],
     },
     Entry {
         name: "lxc.exists",
-        parameters: parameters!("name, path=None"),
+        parameters: parameters!("name @word, path=None"),
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly, Flag::RunsCodeIn("path")],
+        flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "lxc.freeze",
-        parameters: parameters!("name, start=False, path=None, use_vt=False"),
+        parameters: parameters!("name @word, start=False @flag, path=None, use_vt=False @flag"),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("path")],
+        flags: &[],
     },
     Entry {
         name: "lxc.info",
-        parameters: parameters!("name, path=None"),
+        parameters: parameters!("name @word, path=None"),
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly, Flag::RunsCodeIn("path")],
+        flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "lxc.list",
-        parameters: parameters!("extra=False, limit=None, path=None"),
+        parameters: parameters!("extra=False @flag, limit=None @word, path=None"),
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly, Flag::RunsCodeIn("path")],
+        flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "lxc.run",
@@ -65,30 +65,30 @@ pub(super) const ROWS: &[Entry] = &[
              chroot_fallback=False, keep_env: any=None"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCode],
+        flags: &[],
     },
     Entry {
         name: "lxc.start",
-        parameters: parameters!("name, path=None, lxc_config=None, use_vt=False"),
+        parameters: parameters!("name @word, path=None, lxc_config=None, use_vt=False @flag"),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("path"), Flag::RunsCodeIn("lxc_config")],
+        flags: &[],
     },
     Entry {
         name: "lxc.state",
-        parameters: parameters!("name, path=None"),
+        parameters: parameters!("name @word, path=None"),
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly, Flag::RunsCodeIn("path")],
+        flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "lxc.stop",
-        parameters: parameters!("name, kill=False, path=None, use_vt=False"),
+        parameters: parameters!("name @word, kill=False @flag, path=None, use_vt=False @flag"),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("path")],
+        flags: &[],
     },
     Entry {
         name: "lxc.unfreeze",
-        parameters: parameters!("name, path=None, use_vt=False"),
+        parameters: parameters!("name @word, path=None, use_vt=False @flag"),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("path")],
+        flags: &[],
     },
 ];

@@ -1,7 +1,7 @@
 //! The rows of `machine.*`.
 //!
 //! A direct call bypasses the permissions for machines, and chooses the masters that a new machine
-//! trusts. So both functions count as running code.
+//! trusts. So both functions declare nothing.
 
 use crate::catalog::{Entry, Flag, Runner};
 use crate::parameters;
@@ -11,12 +11,12 @@ pub(super) const ROWS: &[Entry] = &[
         name: "machine.change",
         parameters: parameters!("request"),
         runner: Runner::Engine,
-        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "machine.inspect",
         parameters: parameters!("request"),
         runner: Runner::Engine,
-        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+        flags: &[Flag::NeedsRevisions],
     },
 ];

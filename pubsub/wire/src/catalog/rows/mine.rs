@@ -1,11 +1,12 @@
 //! The rows of `mine.*`.
 
-use crate::catalog::{Entry, Flag, Runner, text, value};
+use crate::catalog::{Entry, Flag, Runner};
+use crate::parameters;
 
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "mine.delete",
-        parameters: &[text("fun")],
+        parameters: parameters!("fun @text"),
         runner: Runner::Agent,
         flags: &[Flag::Idempotent],
     },
@@ -13,30 +14,32 @@ pub(super) const ROWS: &[Entry] = &[
         name: "mine.flush",
         parameters: &[],
         runner: Runner::Agent,
-        flags: &[Flag::Idempotent],
+        flags: &[Flag::Idempotent, Flag::ForLimitedCallers],
     },
     Entry {
         name: "mine.get",
-        parameters: &[
-            text("tgt"),
-            text("fun"),
-            text("tgt_type").or("'glob'"),
-            value("exclude_minion").or("False"),
-        ],
+        parameters: parameters!(
+            "tgt @text, fun @text, tgt_type='glob' @word, exclude_minion=False @flag"
+        ),
         runner: Runner::Agent,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "mine.send",
-        parameters: &[text("name"), value("args").rest(), value("kwargs").keywords()],
+        parameters: parameters!("name @call, *args: any @call stock:none, **kwargs @call"),
         runner: Runner::Agent,
         flags: &[],
     },
     Entry {
         name: "mine.update",
-        parameters: &[value("clear").or("False")],
+        parameters: parameters!("clear=False @flag"),
         runner: Runner::Agent,
         flags: &[],
     },
-    Entry { name: "mine.valid", parameters: &[], runner: Runner::Agent, flags: &[Flag::Pure] },
+    Entry {
+        name: "mine.valid",
+        parameters: &[],
+        runner: Runner::Agent,
+        flags: &[Flag::Pure, Flag::ForLimitedCallers],
+    },
 ];

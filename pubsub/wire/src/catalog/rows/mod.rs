@@ -1,5 +1,10 @@
 //! The rows of the catalog, with one file for each module.
 //!
+//! Read both the built-in function and Salt's before you declare what a parameter accepts from a
+//! limited caller. Leave it undeclared if it can choose a program, supply code or a template, or
+//! reach files or secrets that are not the function's subject. `cmd.*` is the one module whose
+//! subject is to run commands.
+//!
 //! A function that administers a host (packages, services, accounts, cron, the kernel, processes)
 //! must not take `**kwargs`. Its code also serves states, and would accept options there that a
 //! grant was not meant to allow, such as the environment of the package manager.

@@ -6,7 +6,7 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "network.default_route",
-        parameters: parameters!("family=None"),
+        parameters: parameters!("family=None @word"),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
@@ -14,35 +14,35 @@ pub(super) const ROWS: &[Entry] = &[
         name: "network.get_hostname",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::Pure],
+        flags: &[Flag::Pure, Flag::ForLimitedCallers],
     },
     Entry {
         name: "network.hw_addr",
-        parameters: parameters!("iface"),
+        parameters: parameters!("iface @word"),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "network.hwaddr",
-        parameters: parameters!("iface"),
+        parameters: parameters!("iface @word"),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "network.in_subnet",
-        parameters: parameters!("cidr"),
+        parameters: parameters!("cidr @path"),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "network.interface",
-        parameters: parameters!("iface"),
+        parameters: parameters!("iface @word"),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "network.interface_ip",
-        parameters: parameters!("iface"),
+        parameters: parameters!("iface @word"),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
@@ -50,39 +50,45 @@ pub(super) const ROWS: &[Entry] = &[
         name: "network.interfaces",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::Pure],
+        flags: &[Flag::Pure, Flag::ForLimitedCallers],
     },
     Entry {
         name: "network.ip_addrs",
         parameters: parameters!(
-            "interface: any=None, include_loopback=False, cidr=None, type=None"
+            "interface: any=None @word, include_loopback=False @flag, cidr=None @path, \
+             type=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "network.ip_addrs6",
-        parameters: parameters!("interface: any=None, include_loopback=False, cidr=None"),
+        parameters: parameters!(
+            "interface: any=None @word, include_loopback=False @flag, cidr=None @path"
+        ),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "network.ipaddrs",
         parameters: parameters!(
-            "interface: any=None, include_loopback=False, cidr=None, type=None"
+            "interface: any=None @word, include_loopback=False @flag, cidr=None @path, \
+             type=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "network.ipaddrs6",
-        parameters: parameters!("interface: any=None, include_loopback=False, cidr=None"),
+        parameters: parameters!(
+            "interface: any=None @word, include_loopback=False @flag, cidr=None @path"
+        ),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "network.subnets",
-        parameters: parameters!("interfaces: any=None"),
+        parameters: parameters!("interfaces: any=None @word"),
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },
@@ -90,6 +96,6 @@ pub(super) const ROWS: &[Entry] = &[
         name: "network.subnets6",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::Pure],
+        flags: &[Flag::Pure, Flag::ForLimitedCallers],
     },
 ];

@@ -6,55 +6,58 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pip.freeze",
-        parameters: parameters!("bin_env=None, user=None"),
+        parameters: parameters!("bin_env=None @path stock:none, user=None @word"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pip.install",
         parameters: parameters!(
-            "pkgs: any=None, requirements=None, bin_env=None, use_wheel=False, \
-             no_use_wheel=False, log=None, proxy=None, timeout=None, editable: any=None, \
-             find_links=None, index_url=None, extra_index_url=None, no_index=False, target=None, \
-             source=None, upgrade=False, force_reinstall=False, ignore_installed=False, \
-             exists_action=None, no_deps=False, global_options: any=None, \
-             install_options: any=None, user=None, cwd=None, pre_releases=False, cert=None, \
-             saltenv='base', env_vars: any=None, trusted_host=None, no_cache_dir=False, \
-             extra_args: any=None, cache_dir=None, no_binary=None"
+            "pkgs: any=None @phrase stock:word, requirements=None, bin_env=None @path stock:none, \
+             use_wheel=False @flag, no_use_wheel=False @flag, log=None, proxy=None, \
+             timeout=None @number, editable: any=None, find_links=None, index_url=None, \
+             extra_index_url=None, no_index=False @flag, target=None, source=None, \
+             upgrade=False @flag, force_reinstall=False @flag, ignore_installed=False @flag, \
+             exists_action=None @word, no_deps=False @flag, global_options: any=None, \
+             install_options: any=None, user=None @word, cwd=None, pre_releases=False @flag, \
+             cert=None, saltenv='base' @word, env_vars: any=None, trusted_host=None, \
+             no_cache_dir=False @flag, extra_args: any=None, cache_dir=None, no_binary=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pip.is_installed",
-        parameters: parameters!("pkgname, bin_env=None, user=None"),
+        parameters: parameters!("pkgname @word, bin_env=None @path stock:none, user=None @word"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pip.list",
-        parameters: parameters!("prefix=None, bin_env=None, user=None"),
+        parameters: parameters!(
+            "prefix=None @word, bin_env=None @path stock:none, user=None @word"
+        ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pip.list_upgrades",
-        parameters: parameters!("bin_env=None, user=None"),
+        parameters: parameters!("bin_env=None @path stock:none, user=None @word"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pip.uninstall",
         parameters: parameters!(
-            "pkgs: any=None, requirements=None, bin_env=None, log=None, proxy=None, timeout=None, \
-             user=None, cwd=None, saltenv='base'"
+            "pkgs: any=None @word, requirements=None, bin_env=None @path stock:none, log=None, \
+             proxy=None, timeout=None @number, user=None @word, cwd=None, saltenv='base' @word"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pip.version",
-        parameters: parameters!("bin_env=None, user=None"),
+        parameters: parameters!("bin_env=None @path stock:none, user=None @word"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },

@@ -6,122 +6,134 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pkg.autoremove",
-        parameters: parameters!("list_only=False, purge=False, lock_timeout=120"),
+        parameters: parameters!(
+            "list_only=False @flag, purge=False @flag, lock_timeout=120 @number"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.available_version",
-        parameters: parameters!("*names, refresh=True, fromrepo=None, cache_valid_time=0"),
+        parameters: parameters!(
+            "*names @word, refresh=True @flag, fromrepo=None @word, cache_valid_time=0 @number"
+        ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pkg.file_list",
-        parameters: parameters!("*packages"),
+        parameters: parameters!("*packages @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "pkg.hold",
-        parameters: parameters!("name=None, pkgs: any=None"),
+        parameters: parameters!("name=None @word, pkgs: any=None @word"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.install",
         parameters: parameters!(
-            "name=None, refresh=False, fromrepo=None, skip_verify=False, debconf=None, pkgs: \
-             any=None, sources: any=None, reinstall=False, downloadonly=False, ignore_epoch: \
-             any=None, normalize=True, version=None, install_recommends=True, only_upgrade=False, \
-             force_conf_new=False, update_holds=False, cache_valid_time=0, enablerepo=None, \
-             disablerepo=None, disableexcludes=None, sysupgrade: any=None, saltenv='base', \
-             no_recommends=False, ignore_repo_failure=False, lock_timeout=120"
+            "name=None @word, refresh=False @flag, fromrepo=None @word, skip_verify=False, \
+             debconf=None, pkgs: any=None @word, sources: any=None, reinstall=False @flag, \
+             downloadonly=False @flag, ignore_epoch: any=None @flag, normalize=True @flag, \
+             version=None @word, install_recommends=True @flag, only_upgrade=False @flag, \
+             force_conf_new=False @flag, update_holds=False @flag, cache_valid_time=0 @number, \
+             enablerepo=None @word, disablerepo=None @word, disableexcludes=None @word, \
+             sysupgrade: any=None @flag, saltenv='base' @path, no_recommends=False @flag, \
+             ignore_repo_failure=False @flag, lock_timeout=120 @number"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("sources")],
+        flags: &[],
     },
     Entry {
         name: "pkg.latest_version",
-        parameters: parameters!("*names, refresh=True, fromrepo=None, cache_valid_time=0"),
+        parameters: parameters!(
+            "*names @word, refresh=True @flag, fromrepo=None @word, cache_valid_time=0 @number"
+        ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pkg.list_pkgs",
-        parameters: parameters!("versions_as_list=False, removed=False"),
+        parameters: parameters!("versions_as_list=False @flag, removed=False @flag"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "pkg.list_repo_pkgs",
-        parameters: parameters!("*names, fromrepo=None"),
+        parameters: parameters!("*names @word, fromrepo=None @word"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pkg.list_upgrades",
         parameters: parameters!(
-            "refresh=True, dist_upgrade=True, fromrepo=None, cache_valid_time=0"
+            "refresh=True @flag, dist_upgrade=True @flag, fromrepo=None @word, \
+             cache_valid_time=0 @number"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pkg.owner",
-        parameters: parameters!("*paths"),
+        parameters: parameters!("*paths @path"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "pkg.purge",
-        parameters: parameters!("name=None, pkgs: any=None, lock_timeout=120"),
+        parameters: parameters!("name=None @word, pkgs: any=None @word, lock_timeout=120 @number"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.refresh_db",
-        parameters: parameters!("cache_valid_time=0, failhard=False, lock_timeout=120"),
+        parameters: parameters!(
+            "cache_valid_time=0 @number, failhard=False @flag, lock_timeout=120 @number"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.remove",
-        parameters: parameters!("name=None, pkgs: any=None, lock_timeout=120"),
+        parameters: parameters!("name=None @word, pkgs: any=None @word, lock_timeout=120 @number"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.unhold",
-        parameters: parameters!("name=None, pkgs: any=None"),
+        parameters: parameters!("name=None @word, pkgs: any=None @word"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.upgrade",
         parameters: parameters!(
-            "refresh=True, dist_upgrade=False, fromrepo=None, cache_valid_time=0, \
-             download_only=False, force_conf_new=False, allow_downgrades=False, security=False, \
-             exclude=None, novendorchange=False, no_recommends=False, lock_timeout=120"
+            "refresh=True @flag, dist_upgrade=False @flag, fromrepo=None @word, \
+             cache_valid_time=0 @number, download_only=False @flag, force_conf_new=False @flag, \
+             allow_downgrades=False @flag, security=False @flag, exclude=None @word, \
+             novendorchange=False @flag, no_recommends=False @flag, lock_timeout=120 @number"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.upgrade_available",
-        parameters: parameters!("name, refresh=True"),
+        parameters: parameters!("name @word, refresh=True @flag"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pkg.version",
-        parameters: parameters!("*names"),
+        parameters: parameters!("*names @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "pkg.version_cmp",
-        parameters: parameters!("pkg1, pkg2, ignore_epoch=False"),
+        parameters: parameters!("pkg1 @word, pkg2 @word, ignore_epoch=False @flag"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -129,11 +141,13 @@ pub(super) const ROWS: &[Entry] = &[
         name: "pkg.list_repos",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "pkg.info_installed",
-        parameters: parameters!("*names, failhard=True, attr=None, all_versions=False"),
+        parameters: parameters!(
+            "*names @word, failhard=True @flag, attr=None @word, all_versions=False @flag"
+        ),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -141,11 +155,11 @@ pub(super) const ROWS: &[Entry] = &[
         name: "pkg.list_downloaded",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "pkg.which",
-        parameters: parameters!("path"),
+        parameters: parameters!("path @path"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },

@@ -14,21 +14,20 @@ pub(super) const ROWS: &[Entry] = &[
             "tgt: any, fun, arg: any=None, tgt_type='glob', returner='', timeout=5"
         ),
         runner: Runner::Engine,
-        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "publish.publish",
         parameters: parameters!(
-            "tgt: any, fun, arg: any=None, tgt_type='glob', returner='', timeout=5, \
-             via_master=None"
+            "tgt: any, fun, arg: any=None, tgt_type='glob', returner='', timeout=5, via_master=None"
         ),
         runner: Runner::Engine,
-        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "publish.runner",
         parameters: parameters!("fun, arg: any=None, timeout=5"),
         runner: Runner::Engine,
-        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+        flags: &[Flag::NeedsRevisions],
     },
 ];

@@ -9,34 +9,38 @@ use crate::parameters;
 /// load the pillar.
 const READS: &[Flag] = &[Flag::AllowedInShadow, Flag::NeedsRevisions];
 
-/// The flags of a function that tests pillar values against a pattern. Repeated calls can spell out
-/// a secret, which masking cannot prevent.
-const READS_SECRETS: &[Flag] = &[Flag::RevealsSecrets, Flag::NeedsRevisions];
-
+// The functions that test pillar values against a pattern declare nothing. Repeated calls can spell
+// out a secret, which masking cannot prevent.
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "config.backup_mode",
-        parameters: parameters!("backup=''"),
+        parameters: parameters!("backup='' @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "config.dot_vals",
-        parameters: parameters!("value"),
+        parameters: parameters!("value @text"),
         runner: Runner::Engine,
         flags: READS,
     },
-    Entry { name: "config.items", parameters: &[], runner: Runner::Engine, flags: READS },
+    Entry {
+        name: "config.items",
+        parameters: &[],
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallersIfNative],
+    },
     Entry {
         name: "config.manage_mode",
-        parameters: parameters!("mode: any"),
+        parameters: parameters!("mode: any @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "config.merge",
         parameters: parameters!(
-            "value, default: any='', omit_opts=False, omit_master=False, omit_pillar=False"
+            "value @text, default: any='' @data, omit_opts=False @flag, omit_master=False @flag, \
+             omit_pillar=False @flag"
         ),
         runner: Runner::Engine,
         flags: READS,
@@ -44,34 +48,36 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "config.option",
         parameters: parameters!(
-            "value, default: any=None, omit_opts=False, omit_grains=False, omit_pillar=False, \
-             omit_master=False, omit_all=False, wildcard=False"
+            "value @text, default: any=None @data, omit_opts=False @flag, omit_grains=False @flag, \
+             omit_pillar=False @flag, omit_master=False @flag, omit_all=False @flag, \
+             wildcard=False @flag stock:none"
         ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "config.valid_fileproto",
-        parameters: parameters!("uri"),
+        parameters: parameters!("uri @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "defaults.deepcopy",
-        parameters: parameters!("source: any"),
+        parameters: parameters!("source: any @data"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "defaults.get",
-        parameters: parameters!("key, default: any=''"),
+        parameters: parameters!("key @text, default: any='' @data"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "defaults.merge",
         parameters: parameters!(
-            "dest: any, src: any, merge_lists=False, in_place=True, convert_none=True"
+            "dest: any @data, src: any @data, merge_lists=False @flag, in_place=True @flag, \
+             convert_none=True @flag"
         ),
         runner: Runner::Engine,
         flags: READS,
@@ -79,131 +85,140 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "defaults.update",
         parameters: parameters!(
-            "dest: any, defaults: any, merge_lists=True, in_place=True, convert_none=True"
+            "dest: any @data, defaults: any @data, merge_lists=True @flag, in_place=True @flag, \
+             convert_none=True @flag"
         ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "grains.equals",
-        parameters: parameters!("key, value: any"),
+        parameters: parameters!("key @text, value: any @data"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "grains.fetch",
-        parameters: parameters!("key, default: any='', delimiter=':', ordered=True"),
+        parameters: parameters!(
+            "key @text, default: any='' @data, delimiter=':' @text, ordered=True @flag"
+        ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "grains.filter_by",
         parameters: parameters!(
-            "lookup_dict: any, grain='os_family', merge: any=None, default='default', base=None"
+            "lookup_dict: any @data, grain='os_family' @text, merge: any=None @data, \
+             default='default' @data, base=None @text"
         ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "grains.has_value",
-        parameters: parameters!("key"),
+        parameters: parameters!("key @text"),
         runner: Runner::Engine,
         flags: READS,
     },
-    Entry { name: "grains.ls", parameters: &[], runner: Runner::Engine, flags: READS },
+    Entry {
+        name: "grains.ls",
+        parameters: &[],
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallers],
+    },
     Entry {
         name: "hashutil.base64_b64decode",
-        parameters: parameters!("instr"),
+        parameters: parameters!("instr @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "hashutil.base64_b64encode",
-        parameters: parameters!("instr"),
+        parameters: parameters!("instr @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "hashutil.base64_decodestring",
-        parameters: parameters!("instr"),
+        parameters: parameters!("instr @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "hashutil.base64_encodestring",
-        parameters: parameters!("instr"),
+        parameters: parameters!("instr @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "hashutil.digest",
-        parameters: parameters!("instr, checksum='md5'"),
+        parameters: parameters!("instr @text, checksum='md5' @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "hashutil.hmac_compute",
-        parameters: parameters!("string, shared_secret"),
+        parameters: parameters!("string @text, shared_secret @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "hashutil.hmac_signature",
-        parameters: parameters!("string, shared_secret, challenge_hmac"),
+        parameters: parameters!("string @text, shared_secret @text, challenge_hmac @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "hashutil.md5_digest",
-        parameters: parameters!("instr"),
+        parameters: parameters!("instr @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "hashutil.sha256_digest",
-        parameters: parameters!("instr"),
+        parameters: parameters!("instr @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "hashutil.sha512_digest",
-        parameters: parameters!("instr"),
+        parameters: parameters!("instr @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "log.critical",
-        parameters: parameters!("message"),
+        parameters: parameters!("message @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "log.debug",
-        parameters: parameters!("message"),
+        parameters: parameters!("message @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "log.error",
-        parameters: parameters!("message"),
+        parameters: parameters!("message @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "log.exception",
-        parameters: parameters!("message"),
+        parameters: parameters!("message @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "log.info",
-        parameters: parameters!("message"),
+        parameters: parameters!("message @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "log.warning",
-        parameters: parameters!("message"),
+        parameters: parameters!("message @text"),
         runner: Runner::Engine,
         flags: READS,
     },
@@ -211,59 +226,58 @@ pub(super) const ROWS: &[Entry] = &[
         name: "match.compound",
         parameters: parameters!("tgt, minion_id=None"),
         runner: Runner::Engine,
-        flags: READS_SECRETS,
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "match.filter_by",
         parameters: parameters!(
-            "lookup: any, tgt_type='compound', minion_id=None, merge: any=None, \
-             merge_lists=False, default='default'"
+            "lookup: any, tgt_type='compound', minion_id=None, merge: any=None, merge_lists=False, \
+             default='default'"
         ),
         runner: Runner::Engine,
-        flags: READS_SECRETS,
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "match.glob",
-        parameters: parameters!("tgt, minion_id=None"),
+        parameters: parameters!("tgt @text, minion_id=None @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "match.grain",
-        parameters: parameters!("tgt, delimiter=':'"),
+        parameters: parameters!("tgt @text, delimiter=':' @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "match.grain_pcre",
-        parameters: parameters!("tgt, delimiter=':'"),
+        parameters: parameters!("tgt @text, delimiter=':' @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "match.ifelse",
         parameters: parameters!(
-            "*args: any, tgt_type='compound', minion_id=None, merge: any=None, \
-             merge_lists=False"
+            "*args: any, tgt_type='compound', minion_id=None, merge: any=None, merge_lists=False"
         ),
         runner: Runner::Engine,
-        flags: READS_SECRETS,
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "match.ipcidr",
-        parameters: parameters!("tgt"),
+        parameters: parameters!("tgt @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "match.list",
-        parameters: parameters!("tgt: any, minion_id=None"),
+        parameters: parameters!("tgt: any @text, minion_id=None @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "match.pcre",
-        parameters: parameters!("tgt, minion_id=None"),
+        parameters: parameters!("tgt @text, minion_id=None @text"),
         runner: Runner::Engine,
         flags: READS,
     },
@@ -271,69 +285,71 @@ pub(super) const ROWS: &[Entry] = &[
         name: "match.pillar",
         parameters: parameters!("tgt, delimiter=':'"),
         runner: Runner::Engine,
-        flags: READS_SECRETS,
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "match.pillar_pcre",
         parameters: parameters!("tgt, delimiter=':'"),
         runner: Runner::Engine,
-        flags: READS_SECRETS,
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "match.search_by",
         parameters: parameters!("lookup: any, tgt_type='compound', minion_id=None"),
         runner: Runner::Engine,
-        flags: READS_SECRETS,
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "network.calc_net",
-        parameters: parameters!("ip_addr, netmask=None"),
+        parameters: parameters!("ip_addr @path, netmask=None @word"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "network.convert_cidr",
-        parameters: parameters!("cidr"),
+        parameters: parameters!("cidr @path"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "network.ip_in_subnet",
-        parameters: parameters!("ip_addr, cidr"),
+        parameters: parameters!("ip_addr @path, cidr @path"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "network.is_loopback",
-        parameters: parameters!("ip_addr"),
+        parameters: parameters!("ip_addr @path"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "network.is_private",
-        parameters: parameters!("ip_addr"),
+        parameters: parameters!("ip_addr @path"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "network.reverse_ip",
-        parameters: parameters!("ip_addr"),
+        parameters: parameters!("ip_addr @path"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "pillar.data",
         parameters: parameters!(
-            "*keys, saltenv=None, pillarenv=None, pillar: any=None, unmask=False"
+            "*keys @text, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
+             unmask=False @flag"
         ),
         runner: Runner::Engine,
-        flags: &[Flag::AllowedInShadow, Flag::RunsCodeIn("pillar"), Flag::NeedsRevisions],
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "pillar.fetch",
         parameters: parameters!(
-            "key, default: any='', merge=False, merge_nested_lists: any=None, delimiter=':', \
-             pillarenv=None, saltenv=None, unmask=False"
+            "key @text, default: any='' @data, merge=False @flag, \
+             merge_nested_lists: any=None @flag, delimiter=':' @text, pillarenv=None @path, \
+             saltenv=None @path, unmask=False @flag"
         ),
         runner: Runner::Engine,
         flags: READS,
@@ -344,64 +360,70 @@ pub(super) const ROWS: &[Entry] = &[
             "lookup_dict: any, pillar, merge: any=None, default='default', base=None"
         ),
         runner: Runner::Engine,
-        flags: READS_SECRETS,
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "random.get_str",
         parameters: parameters!(
-            "length=20, chars=None, lowercase=True, uppercase=True, digits=True, \
-             punctuation=True, whitespace=False, printable=False"
+            "length=20 @number, chars=None @text, lowercase=True @flag, uppercase=True @flag, \
+             digits=True @flag, punctuation=True @flag, whitespace=False @flag, \
+             printable=False @flag"
         ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "slsutil.boolstr",
-        parameters: parameters!("value: any, true='true', false='false'"),
+        parameters: parameters!("value: any @data, true='true' @text, false='false' @text"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "slsutil.deserialize",
-        parameters: parameters!("serializer, stream_or_string, **mod_kwargs"),
+        parameters: parameters!(
+            "serializer @word, stream_or_string @text stock:word, **mod_kwargs @data stock:none"
+        ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "slsutil.dir_exists",
-        parameters: parameters!("path, saltenv='base'"),
+        parameters: parameters!("path @text, saltenv='base' @path"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "slsutil.file_exists",
-        parameters: parameters!("path, saltenv='base'"),
+        parameters: parameters!("path @text, saltenv='base' @path"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "slsutil.findup",
-        parameters: parameters!("startpath, filenames: any, saltenv='base'"),
+        parameters: parameters!("startpath @text, filenames: any @text, saltenv='base' @path"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "slsutil.merge",
         parameters: parameters!(
-            "obj_a: any, obj_b: any, strategy='smart', renderer='yaml', merge_lists=False"
+            "obj_a: any @data, obj_b: any @data, strategy='smart' @word, renderer='yaml' @word, \
+             merge_lists=False @flag"
         ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "slsutil.merge_all",
-        parameters: parameters!("lst: any, strategy='smart', renderer='yaml', merge_lists=False"),
+        parameters: parameters!(
+            "lst: any @data, strategy='smart' @word, renderer='yaml' @word, merge_lists=False @flag"
+        ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "slsutil.path_exists",
-        parameters: parameters!("path, saltenv='base'"),
+        parameters: parameters!("path @text, saltenv='base' @path"),
         runner: Runner::Engine,
         flags: READS,
     },
@@ -409,17 +431,19 @@ pub(super) const ROWS: &[Entry] = &[
         name: "slsutil.renderer",
         parameters: parameters!("path=None, string=None, default_renderer='jinja|yaml', **kwargs"),
         runner: Runner::Engine,
-        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "slsutil.serialize",
-        parameters: parameters!("serializer, obj: any, **mod_kwargs"),
+        parameters: parameters!("serializer @word, obj: any @data, **mod_kwargs @data stock:none"),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "slsutil.update",
-        parameters: parameters!("dest: any, upd: any, recursive_update=True, merge_lists=False"),
+        parameters: parameters!(
+            "dest: any @data, upd: any @data, recursive_update=True @flag, merge_lists=False @flag"
+        ),
         runner: Runner::Engine,
         flags: READS,
     },

@@ -1,24 +1,30 @@
 //! The rows of `saltutil.*`.
 
-use crate::catalog::{Entry, Flag, Runner, text};
+use crate::catalog::{Entry, Flag, Runner};
+use crate::parameters;
 
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "saltutil.find_job",
-        parameters: &[text("jid")],
+        parameters: parameters!("jid @word"),
         runner: Runner::Agent,
         flags: &[Flag::Pure],
     },
     Entry {
         name: "saltutil.is_running",
-        parameters: &[text("fun")],
+        parameters: parameters!("fun @text"),
         runner: Runner::Agent,
         flags: &[Flag::Pure],
     },
-    Entry { name: "saltutil.kill_all_jobs", parameters: &[], runner: Runner::Agent, flags: &[] },
+    Entry {
+        name: "saltutil.kill_all_jobs",
+        parameters: &[],
+        runner: Runner::Agent,
+        flags: &[Flag::ForLimitedCallers],
+    },
     Entry {
         name: "saltutil.kill_job",
-        parameters: &[text("jid")],
+        parameters: parameters!("jid @word"),
         runner: Runner::Agent,
         flags: &[Flag::AllowedInShadow],
     },
@@ -26,30 +32,35 @@ pub(super) const ROWS: &[Entry] = &[
         name: "saltutil.refresh_beacons",
         parameters: &[],
         runner: Runner::Agent,
-        flags: &[Flag::Idempotent],
+        flags: &[Flag::Idempotent, Flag::ForLimitedCallers],
     },
     Entry {
         name: "saltutil.refresh_grains",
         parameters: &[],
         runner: Runner::Agent,
-        flags: &[Flag::Idempotent, Flag::AllowedInShadow],
+        flags: &[Flag::Idempotent, Flag::AllowedInShadow, Flag::ForLimitedCallers],
     },
     Entry {
         name: "saltutil.running",
         parameters: &[],
         runner: Runner::Agent,
-        flags: &[Flag::Pure],
+        flags: &[Flag::Pure, Flag::ForLimitedCallers],
     },
     Entry {
         name: "saltutil.signal_job",
-        parameters: &[text("jid"), text("sig")],
+        parameters: parameters!("jid @word, sig @word"),
         runner: Runner::Agent,
         flags: &[],
     },
-    Entry { name: "saltutil.term_all_jobs", parameters: &[], runner: Runner::Agent, flags: &[] },
+    Entry {
+        name: "saltutil.term_all_jobs",
+        parameters: &[],
+        runner: Runner::Agent,
+        flags: &[Flag::ForLimitedCallers],
+    },
     Entry {
         name: "saltutil.term_job",
-        parameters: &[text("jid")],
+        parameters: parameters!("jid @word"),
         runner: Runner::Agent,
         flags: &[],
     },

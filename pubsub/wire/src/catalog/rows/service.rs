@@ -6,39 +6,42 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "service.available",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "service.disable",
-        parameters: parameters!("name, no_block=False, runlevels: any=None"),
+        parameters: parameters!("name @word, no_block=False @flag, runlevels: any=None @word"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "service.disabled",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "service.enable",
         parameters: parameters!(
-            "name, no_block=False, unmask=False, unmask_runtime=False, runlevels: any=None"
+            "name @word, no_block=False @flag, unmask=False @flag, unmask_runtime=False @flag, \
+             runlevels: any=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "service.enabled",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "service.force_reload",
-        parameters: parameters!("name, no_block=False, unmask=False, unmask_runtime=False"),
+        parameters: parameters!(
+            "name @word, no_block=False @flag, unmask=False @flag, unmask_runtime=False @flag"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
@@ -46,84 +49,95 @@ pub(super) const ROWS: &[Entry] = &[
         name: "service.get_all",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "service.get_disabled",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "service.get_enabled",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "service.get_running",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "service.mask",
-        parameters: parameters!("name, runtime=False"),
+        parameters: parameters!("name @word, runtime=False @flag"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "service.masked",
-        parameters: parameters!("name, runtime=False"),
+        parameters: parameters!("name @word, runtime=False @flag"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "service.missing",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "service.reload",
-        parameters: parameters!("name, no_block=False, unmask=False, unmask_runtime=False"),
+        parameters: parameters!(
+            "name @word, no_block=False @flag, unmask=False @flag, unmask_runtime=False @flag"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "service.restart",
-        parameters: parameters!("name, no_block=False, unmask=False, unmask_runtime=False"),
+        parameters: parameters!(
+            "name @word, no_block=False @flag, unmask=False @flag, unmask_runtime=False @flag"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "service.show",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "service.start",
-        parameters: parameters!("name, no_block=False, unmask=False, unmask_runtime=False"),
+        parameters: parameters!(
+            "name @word, no_block=False @flag, unmask=False @flag, unmask_runtime=False @flag"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "service.status",
-        parameters: parameters!("name, sig=None"),
+        parameters: parameters!("name @word, sig=None @text"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "service.stop",
-        parameters: parameters!("name, no_block=False"),
+        parameters: parameters!("name @word, no_block=False @flag"),
         runner: Runner::Module,
         flags: &[],
     },
-    Entry { name: "service.systemctl_reload", parameters: &[], runner: Runner::Module, flags: &[] },
+    Entry {
+        name: "service.systemctl_reload",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::ForLimitedCallers],
+    },
     Entry {
         name: "service.unmask",
-        parameters: parameters!("name, runtime=False"),
+        parameters: parameters!("name @word, runtime=False @flag"),
         runner: Runner::Module,
         flags: &[],
     },

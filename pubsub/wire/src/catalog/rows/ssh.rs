@@ -1,4 +1,6 @@
 //! The rows of `ssh.*`.
+//!
+//! `ssh.host_keys` and `ssh.user_keys` declare nothing, because they return private keys.
 
 use crate::catalog::{Entry, Flag, Runner};
 use crate::parameters;
@@ -7,7 +9,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "ssh.auth_keys",
         parameters: parameters!(
-            "user: any=None, config='.ssh/authorized_keys', fingerprint_hash_type=None"
+            "user: any=None @word, config='.ssh/authorized_keys' @path, \
+             fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
@@ -15,8 +18,9 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "ssh.check_key",
         parameters: parameters!(
-            "user, key, enc, comment, options: any, config='.ssh/authorized_keys', cache_keys: \
-             any=None, fingerprint_hash_type=None"
+            "user @word, key @path, enc @word, comment @text, options: any @text, \
+             config='.ssh/authorized_keys' @path, cache_keys: any=None @path, \
+             fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
@@ -24,8 +28,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "ssh.check_key_file",
         parameters: parameters!(
-            "user, source, config='.ssh/authorized_keys', saltenv='base', \
-             fingerprint_hash_type=None"
+            "user @word, source @path, config='.ssh/authorized_keys' @path, saltenv='base' @path, \
+             fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -33,8 +37,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "ssh.check_known_host",
         parameters: parameters!(
-            "user=None, hostname=None, key=None, fingerprint=None, config=None, port=None, \
-             fingerprint_hash_type=None"
+            "user=None @word, hostname=None @word, key=None @path, fingerprint=None @path, \
+             config=None @path, port=None @number, fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
@@ -42,7 +46,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "ssh.get_known_host_entries",
         parameters: parameters!(
-            "user, hostname, config=None, port=None, fingerprint_hash_type=None"
+            "user @word, hostname @word, config=None @path, port=None @number, \
+             fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
@@ -51,13 +56,13 @@ pub(super) const ROWS: &[Entry] = &[
         name: "ssh.host_keys",
         parameters: parameters!("keydir=None, private=True, certs=True"),
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly, Flag::RevealsSecrets],
+        flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "ssh.recv_known_host_entries",
         parameters: parameters!(
-            "hostname, enc=None, port=None, hash_known_hosts=True, timeout=5, \
-             fingerprint_hash_type=None"
+            "hostname @word, enc=None @word, port=None @number, hash_known_hosts=True @flag, \
+             timeout=5 @number, fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -65,7 +70,7 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "ssh.rm_auth_key",
         parameters: parameters!(
-            "user, key, config='.ssh/authorized_keys', fingerprint_hash_type=None"
+            "user @word, key @path, config='.ssh/authorized_keys', fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -73,23 +78,26 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "ssh.rm_auth_key_from_file",
         parameters: parameters!(
-            "user, source, config='.ssh/authorized_keys', saltenv='base', \
-             fingerprint_hash_type=None"
+            "user @word, source @path, config='.ssh/authorized_keys', saltenv='base' @path, \
+             fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "ssh.rm_known_host",
-        parameters: parameters!("user=None, hostname=None, config=None, port=None"),
+        parameters: parameters!(
+            "user=None @word, hostname=None @word, config=None, port=None @number"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "ssh.set_auth_key",
         parameters: parameters!(
-            "user, key, enc='ssh-rsa', comment='', options: any=None, \
-             config='.ssh/authorized_keys', cache_keys: any=None, fingerprint_hash_type=None"
+            "user @word, key @path, enc='ssh-rsa' @word, comment='' @text, \
+             options: any=None @text, config='.ssh/authorized_keys', cache_keys: any=None @path, \
+             fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -97,8 +105,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "ssh.set_auth_key_from_file",
         parameters: parameters!(
-            "user, source, config='.ssh/authorized_keys', saltenv='base', \
-             fingerprint_hash_type=None, options: any=None"
+            "user @word, source @path, config='.ssh/authorized_keys', saltenv='base' @path, \
+             fingerprint_hash_type=None @word, options: any=None @text"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -106,8 +114,9 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "ssh.set_known_host",
         parameters: parameters!(
-            "user=None, hostname=None, fingerprint=None, key=None, port=None, enc=None, \
-             config=None, hash_known_hosts=True, timeout=5, fingerprint_hash_type=None"
+            "user=None @word, hostname=None @word, fingerprint=None @path, key=None @path, \
+             port=None @number, enc=None @word, config=None, hash_known_hosts=True @flag, \
+             timeout=5 @number, fingerprint_hash_type=None @word"
         ),
         runner: Runner::Module,
         flags: &[],

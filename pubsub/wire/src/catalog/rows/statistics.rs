@@ -5,7 +5,7 @@ use crate::parameters;
 
 pub(super) const ROWS: &[Entry] = &[Entry {
     name: "statistics.sample",
-    parameters: parameters!("series=None"),
+    parameters: parameters!("series=None @text"),
     runner: Runner::Agent,
     flags: &[Flag::Pure],
 }];

@@ -6,19 +6,19 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "sysctl.assign",
-        parameters: parameters!("name, value"),
+        parameters: parameters!("name @word, value @phrase"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "sysctl.get",
-        parameters: parameters!("name"),
+        parameters: parameters!("name @word"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
         name: "sysctl.persist",
-        parameters: parameters!("name, value, config=None"),
+        parameters: parameters!("name @word, value @phrase, config=None"),
         runner: Runner::Module,
         flags: &[],
     },
@@ -26,6 +26,6 @@ pub(super) const ROWS: &[Entry] = &[
         name: "sysctl.show",
         parameters: &[],
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
 ];

@@ -141,11 +141,10 @@ fn may_run(
     spec: &RolloutSpec,
     purpose: JobPurpose,
 ) -> Result<(), CommandError> {
-    let minions = || spec.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
-    let calls = spec.calls(purpose);
+    let minions = spec.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
+    let call = spec.described_call(purpose);
 
-    let allowed = calls.iter().try_for_each(|call| granted.may_run(&actor.name, call, minions()));
-    allowed.map_err(CommandError::Denied)
+    granted.may_run(&actor.name, &call, minions).map_err(CommandError::Denied)
 }
 
 /// Checks that `actor`, who has the permissions `granted`, may control the rollout `id`. That takes
