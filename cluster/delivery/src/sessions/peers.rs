@@ -2,21 +2,24 @@
 //!
 //! **Invariants.** A call opens at most one job, whichever masters get its request and however
 //! often. A minion reads only the returns of jobs that it has opened itself. A call that this
-//! master can see to be forbidden writes nothing, so a hostile minion cannot fill the log.
+//! master can see to be forbidden writes only an audit entry. Those have a rate limit, so a hostile
+//! minion cannot fill the log.
 
 use super::calls::Caller;
 use super::mine::within_budget;
 use super::{RETRY_AFTER_MS, Sessions, SessionsState};
 use crate::inbox::{to_call_error, unreadable_table_error};
 use crate::submit::{JobSpec, Jobs, check_call};
-use saltern_consensus::admission::rate::Buckets;
+use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::rejections::Reason;
+use saltern_consensus::handle::ProposeRequest;
 use saltern_pillar::ReadingRunners;
 use saltern_store::Tables;
-use saltern_store::command::Reply;
+use saltern_store::command::{AuditCommand, Command, Reply};
 use saltern_store::view::SelectError;
-use saltern_wire::access::Grant;
+use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::automation::peers::is_runner_for_peers;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::function::Invocation;
@@ -58,10 +61,26 @@ const RETURN_OVERHEAD_BYTES: usize = 64;
 /// request's deadline, because a minion leaves a master that does not respond.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The number of refused calls of one minion that a master writes to the audit log in a burst.
+pub(super) const AUDITED_BURST: u32 = 10;
+
+/// The interval between further audit entries for one minion. It limits that minion to 1,440
+/// entries a day through each master.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The maximum number of minions whose refused calls are audited at a time. It bounds what a whole
+/// fleet with a missing permission can write.
+const AUDITED_CALLERS_MAX: usize = 100;
+
+/// The longest wait for an audit entry to be committed. It is short because the caller waits too.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The services and the rate limits for peer calls.
 pub(super) struct PeerCalls {
     services: OnceLock<(Arc<Jobs>, Arc<dyn ReadingRunners>)>,
     rates: Mutex<Buckets<Ordinal>>,
+    /// The limits on the audit entries for refused calls.
+    audit_rates: Mutex<Buckets<Ordinal>>,
 }
 
 /// The progress of one call, according to the replies that the state machine has stored.
@@ -75,7 +94,13 @@ enum Attempt {
 impl Default for PeerCalls {
     fn default() -> Self {
         let rates = Buckets::new(CALLS_PER_SECOND, CALLS_BURST, CALLERS_MAX);
-        Self { services: OnceLock::new(), rates: Mutex::new(rates) }
+        let audit_rate = Bucket::every(AUDIT_INTERVAL, AUDITED_BURST, Duration::ZERO);
+        let audit_rates = Buckets::from_template(audit_rate, AUDITED_CALLERS_MAX);
+        Self {
+            services: OnceLock::new(),
+            rates: Mutex::new(rates),
+            audit_rates: Mutex::new(audit_rates),
+        }
     }
 }
 
@@ -150,6 +175,7 @@ async fn publish(
     };
 
     // Check the permissions, and resolve the target.
+    let attempted = format!("{:.128} on {:.80}", call.function, target.expression);
     let own_tables = Arc::clone(tables);
     let minion = caller.minion.clone();
     let own_target = target.clone();
@@ -159,7 +185,7 @@ async fn publish(
     let targets = match within_budget(shared, caller, resolve).await? {
         Ok(Ok(targets)) if targets.is_empty() => return Ok(PeerResponse::NoMatch),
         Ok(Ok(targets)) => targets,
-        Ok(Err(denied)) => return Err(refuse(shared, caller, denied.to_string())),
+        Ok(Err(denied)) => return Err(refuse(shared, caller, &attempted, denied.to_string()).await),
         Err(SelectError::Store(error)) => return Err(unreadable_table_error(&error)),
         Err(error) => return Err(CallError::Invalid(error.to_string())),
     };
@@ -174,7 +200,7 @@ async fn publish(
         Ok(Some(_)) => Ok(PeerResponse::Opened),
         // The jid was taken. The repeated request gets another one.
         Ok(None) => Err(CallError::Unknown),
-        Err(error) => respond_to_failure(shared, caller, error),
+        Err(error) => respond_to_failure(shared, caller, &attempted, error).await,
     }
 }
 
@@ -197,21 +223,23 @@ async fn call_runner(
     let check = move |budget: &mut Budget| {
         tables.peer_permissions()?.may_call_runner(&minion, &name, budget)
     };
-    let checked = within_budget(shared, caller, check).await?;
-    checked.map_err(|denied| refuse(shared, caller, denied.to_string()))?;
+    let attempted = format!("the runner {function:.128}");
+    if let Err(denied) = within_budget(shared, caller, check).await? {
+        return Err(refuse(shared, caller, &attempted, denied.to_string()).await);
+    }
     if !is_runner_for_peers(&function) {
         let message = format!(
             "a minion cannot call the runner {function:.128}, whatever `peer_run` allows; call a \
              built-in runner that only reads, or send an event to a rule"
         );
-        return Err(refuse(shared, caller, message));
+        return Err(refuse(shared, caller, &attempted, message).await);
     }
 
     let subject = format!("the result of {function}");
     let call = RunnerCall { client: Client::Runner, function, arguments, keywords };
     match runners.read(call, Grant::viewer()).await {
         Ok(value) => measure(&subject, &value).map(|_| PeerResponse::Value(value)),
-        Err(error) => respond_to_failure(shared, caller, error),
+        Err(error) => respond_to_failure(shared, caller, &attempted, error).await,
     }
 }
 
@@ -263,7 +291,7 @@ async fn own_job(
 
     let message = "the masters have no job for this peer call, perhaps because the cluster was \
                    restored; check whether it took effect before you repeat it";
-    Err(refuse(shared, caller, message.into()))
+    Err(refuse(shared, caller, "the returns of an unknown call", message.into()).await)
 }
 
 /// Finds the job of the call `id`, or the request id for its next attempt.
@@ -340,9 +368,10 @@ fn measure(subject: &str, value: &Value) -> Result<usize, CallError> {
 }
 
 /// Converts the failure of a job submission or of a runner into the response to the minion.
-fn respond_to_failure(
+async fn respond_to_failure(
     shared: &SessionsState,
     caller: &Caller<'_>,
+    attempted: &str,
     ApiError { code, message, .. }: ApiError,
 ) -> Result<PeerResponse, CallError> {
     if code == ApiErrorCode::Busy {
@@ -352,15 +381,40 @@ fn respond_to_failure(
     } else if code == ApiErrorCode::Unknown {
         Err(CallError::Unknown)
     } else if code == ApiErrorCode::Forbidden {
-        Err(refuse(shared, caller, message))
+        Err(refuse(shared, caller, attempted, message).await)
     } else {
         Err(CallError::Invalid(message))
     }
 }
 
-/// Counts and reports a forbidden call, and returns its error.
-fn refuse(shared: &SessionsState, caller: &Caller<'_>, message: String) -> CallError {
+/// Counts, reports and audits the forbidden call that `attempted` describes, and returns its error.
+async fn refuse(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    attempted: &str,
+    message: String,
+) -> CallError {
     shared.rejections.count_and_report(Reason::PeerCall, caller.minion.as_str());
+
+    let now = shared.io.clock.monotonic();
+    let is_audited = shared.peers.audit_rates.lock().take(caller.ordinal, now);
+    if is_audited {
+        let note = AuditCommand::Note {
+            action: "peer.call".into(),
+            target: truncate_audit_text(attempted),
+            outcome: Some(truncate_audit_text(&message)),
+        };
+        let actor = Actor { name: user_name(caller.minion), role: Role::Viewer, token: None };
+        let write = ProposeRequest::control(Command::Audit(note)).on_behalf_of(actor);
+        if let Err(error) = shared.replica.propose(write.within(AUDIT_TIMEOUT)).await {
+            tracing::warn!(
+                %error,
+                "cannot record a refused peer call in the audit log; the call was still refused, \
+                 and no action is needed unless this repeats"
+            );
+        }
+    }
+
     CallError::Invalid(message)
 }
 

@@ -2,6 +2,7 @@
 
 use super::jobs::send_return;
 use super::*;
+use crate::sessions::peers::AUDITED_BURST;
 use futures::future::BoxFuture;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_store::command::{AutomationCommand, Command, JobCommand};
@@ -110,7 +111,7 @@ async fn a_call_opens_one_job_at_any_master_and_only_its_caller_reads_the_return
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forbidden_call_is_refused_with_its_reason_and_writes_nothing() {
+async fn a_forbidden_call_is_refused_with_its_reason_and_opens_no_job() {
     let cluster = start(1, Settings::default()).await;
     let master = &cluster.masters[0];
     let (mut callee, _) = cluster.join(0, "db-1").await;
@@ -133,6 +134,26 @@ async fn a_forbidden_call_is_refused_with_its_reason_and_writes_nothing() {
     let proposed = master.consensus.proposed_commands();
     assert!(!proposed.iter().any(|command| matches!(command, Command::Job(_))));
     assert_eq!(master.rejections.refused(Reason::PeerCall), 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_calls_are_audited_up_to_a_limit_for_each_minion() {
+    let cluster = start(1, Settings::default()).await;
+    let (mut hostile, _) = cluster.join(0, "db-1").await;
+    let (mut other, _) = cluster.join(0, "db-2").await;
+
+    for _ in 0..AUDITED_BURST + 5 {
+        assert_refused(&mut hostile, ping(1, "db-2"), "is not allowed to call").await;
+    }
+    assert_refused(&mut other, ping(1, "db-1"), "is not allowed to call").await;
+
+    let replica = cluster.masters[0].consensus.replica();
+    let audit = replica.tables().audit(None, None, 100, &|entry| entry.action == "peer.call");
+    let entries = audit.expect("readable").entries;
+    let of = |actor: &str| entries.iter().filter(|entry| entry.actor == actor).collect::<Vec<_>>();
+    assert_eq!(of("minion db-1").len(), AUDITED_BURST as usize);
+    assert_eq!(of("minion db-2")[0].target, "test.ping on db-1");
+    assert!(of("minion db-2")[0].outcome.contains("is not allowed to call"), "{entries:?}");
 }
 
 #[tokio::test(start_paused = true)]
