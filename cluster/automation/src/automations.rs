@@ -129,18 +129,18 @@ impl Automations {
         crate::workflows::start_machine_operation(&self.context, actor, request, id).await
     }
 
-    /// Returns the change that `call` makes for the operator `caller`, who has the permissions
+    /// Returns the action that makes `call` for the operator `caller`, who has the permissions
     /// `grant`. Nothing is written.
     ///
     /// Fails if the function is refused, its arguments are wrong, or its map file does not render.
     pub async fn plan_runner(
         &self,
-        call: &saltern_wire::automation::runner::RunnerCall,
+        call: saltern_wire::automation::runner::RunnerCall,
         caller: &str,
         grant: &saltern_wire::access::Grant,
-    ) -> Result<saltern_wire::automation::runner::RunnerWork, ApiError> {
+    ) -> Result<saltern_wire::automation::runner::RunnerAction, ApiError> {
         let source = crate::runners::CallSource::new(caller.into(), grant);
-        self.context.plan_runner(call, source).await
+        self.context.runner_action(call, source).await
     }
 
     /// Runs `state.orchestrate_show_sls` on this master, for a caller with the permissions `grant`.

@@ -15,10 +15,12 @@ use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::Definition;
 use saltern_wire::automation::reaction::RenderedFile;
-use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
+use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Event;
 use saltern_wire::io::{Entropy, Io};
+use saltern_wire::sealed_call::seal_runner_call;
+use saltern_wire::sensitive::{self, SensitiveError};
 use saltern_wire::{Map, Value};
 use std::sync::Arc;
 
@@ -48,12 +50,43 @@ impl Context {
         self.replica.tables()
     }
 
+    /// Returns the action that makes `call`, with a new id and with its sensitive arguments sealed.
+    ///
+    /// Fails like [`Self::plan_runner`], and if an argument cannot be sealed.
+    pub(crate) async fn runner_action(
+        &self,
+        mut call: RunnerCall,
+        source: CallSource<'_>,
+    ) -> Result<RunnerAction, ApiError> {
+        let jid = self.jobs.new_jid();
+        let grant = source.grant;
+        let work = self.plan_runner(&call, source).await?;
+
+        seal_runner_call(&mut call, grant, self.jobs.keys())?;
+        Ok(RunnerAction { jid, call, work })
+    }
+
+    /// Opens the sealed values among the arguments of a stored call. The inner error says why no
+    /// master can.
+    ///
+    /// Fails if this master has no key at the moment.
+    pub(crate) fn open_arguments(
+        &self,
+        arguments: &mut [Value],
+        keywords: &mut Map,
+    ) -> Result<Result<(), String>, Blocked> {
+        match sensitive::open(arguments, keywords, self.jobs.keys()) {
+            Err(SensitiveError::NoKey(cause)) => Err(Blocked(cause)),
+            opened => Ok(opened.map_err(|error| error.to_string())),
+        }
+    }
+
     /// Returns the change that `call` makes to the replicated state. It waits only to render a map
     /// file.
     ///
     /// Fails if the function is refused or its arguments are wrong. It fails with `Busy` if this
     /// master cannot render the map at the moment.
-    pub(crate) async fn plan_runner(
+    async fn plan_runner(
         &self,
         call: &RunnerCall,
         source: CallSource<'_>,

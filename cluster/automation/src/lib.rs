@@ -25,6 +25,7 @@ mod explain;
 mod filter;
 mod kinds;
 mod orchestration;
+mod pillar_values;
 mod reaction;
 mod retry;
 pub mod returners;

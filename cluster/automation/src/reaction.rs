@@ -15,7 +15,7 @@ use saltern_wire::automation::Definition;
 use saltern_wire::automation::reaction::{
     ActionSource, REACTION_ACTIONS_MAX, RenderedFile, Request,
 };
-use saltern_wire::automation::runner::{Client, RunnerAction, RunnerCall, StartedRunner};
+use saltern_wire::automation::runner::{Client, RunnerCall, StartedRunner};
 use saltern_wire::automation::step::Action;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::Event;
@@ -243,9 +243,8 @@ pub(crate) async fn plan_runner(
         return Ok(fail(error.to_string()));
     }
 
-    let jid = context.jobs.new_jid();
-    match context.plan_runner(&call, source).await {
-        Ok(work) => Ok(Action::Runner(Box::new(RunnerAction { jid, call, work }))),
+    match context.runner_action(call, source).await {
+        Ok(action) => Ok(Action::Runner(Box::new(action))),
         Err(error) if error.code == ApiErrorCode::Busy => Err(Blocked(error.message)),
         Err(error) => Ok(fail(error.message)),
     }

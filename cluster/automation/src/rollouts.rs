@@ -20,7 +20,8 @@ use saltern_wire::environment::FileRevision;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::freeze::name_some;
 use saltern_wire::rollback::History;
-use saltern_wire::{JobId, LogIndex, MinionId, Ordinal, RequestId, Value, cast};
+use saltern_wire::sealed_call::{seal_job_call, seal_url};
+use saltern_wire::{JobId, LogIndex, MinionId, Ordinal, RequestId, Value, cast, sensitive};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -124,13 +125,29 @@ async fn draft(
         waves.push(Wave { minions, ..Wave::default() });
     }
 
+    // The starter's patterns apply to the plan's arguments, so they are sealed again.
+    let keys = context.jobs.keys();
+    let grant = context.jobs.grant_of(actor);
+    let mut call = plan.job.invocation();
+    sensitive::open(&mut call.arguments, &mut call.keywords, keys)?;
+    seal_job_call(&mut call, &grant.argument_regexes(), keys)?;
+
+    let mut sealed_url = None;
+    if let Some(url) = &mut request.check_url
+        && let Some(sealed) = seal_url(url, &grant, keys)?
+    {
+        *url = sealed.to_string();
+        sealed_url = Some(sealed);
+    }
+
     let mut spec = RolloutSpec {
         id: context.jobs.new_jid(),
         budget: request.budget.slot_count(count),
         request,
+        sealed_url,
         target: plan.job.target,
-        arguments: plan.job.arguments,
-        keywords: plan.job.keywords,
+        arguments: call.arguments,
+        keywords: call.keywords,
         revisions,
         by_admin: plan.job.by_admin,
         back_to: None,

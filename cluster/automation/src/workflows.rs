@@ -2,6 +2,7 @@
 //! for operators on any master.
 
 use crate::context::{Blocked, Context};
+use crate::pillar_values::PillarValues;
 use crate::runners::{OrchestrateCall, plan_call};
 use roaring::RoaringBitmap;
 use saltern_consensus::handle::ProposeRequest;
@@ -18,7 +19,8 @@ use saltern_wire::cloud::MachineRequest;
 use saltern_wire::event::Cause;
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
-use saltern_wire::{JobId, RequestId, Value};
+use saltern_wire::sealed_call::seal_runner_call;
+use saltern_wire::{JobId, Map, RequestId, Value};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -50,7 +52,7 @@ pub(crate) async fn start_machine_operation(
 /// Starts `call` with the work that `plan` returns, unless the `request` id has started it before.
 async fn start_once(
     context: &Context,
-    call: RunnerCall,
+    mut call: RunnerCall,
     actor: Actor,
     request: RequestId,
     plan: impl FnOnce(&RunnerCall) -> Result<RunnerWork, ApiError>,
@@ -59,6 +61,8 @@ async fn start_once(
         Some((_, applied)) => applied,
         None => {
             let work = plan(&call)?;
+            seal_runner_call(&mut call, &context.jobs.grant_of(&actor), context.jobs.keys())?;
+
             let action = RunnerAction { jid: context.jobs.new_jid(), call, work };
             let command = Command::Automation(AutomationCommand::Run(action));
             let proposal = ProposeRequest::control(command).with_id(request).on_behalf_of(actor);
@@ -91,9 +95,18 @@ pub(crate) async fn show(
 
     let guards_pillar = cause.is_some_and(Cause::is_automatic);
     let request = call.compile_request(context.tables().revisions(), grant, guards_pillar);
-    Ok(match context.reactions.show_orchestration(request).await? {
-        Ok(declarations) => Ok(serde_json::json!({ MASTER_ID: declarations })),
-        Err(errors) => Err(errors.join("\n")),
+    let shown = context.reactions.show_orchestration(request).await?;
+
+    // The result for an automation is stored, while an operator only gets it as the response.
+    let no_values = Map::new();
+    let stored_pillar = if cause.is_some() { &call.pillar } else { &no_values };
+    let values = PillarValues::new(context.tables(), stored_pillar);
+    Ok(match shown {
+        Ok(mut declarations) => {
+            values.mask_json(&mut declarations);
+            Ok(serde_json::json!({ MASTER_ID: declarations }))
+        }
+        Err(errors) => Err(values.mask(&errors.join("\n"))),
     })
 }
 

@@ -632,7 +632,8 @@ saltern_config_loader::keys! {
         section "Pillar" {
             /// External sources of pillar data, in the order in which they are merged. `cmd_json`,
             /// `cmd_yaml`, `http_json`, `http_yaml` and `vault` are built in. Other modules need
-            /// `salt_bridge`.
+            /// `salt_bridge`. The values of a source are masked like secrets, unless its entry also
+            /// has `secret: false`.
             #[key(List, default = "[]", example = "[{cmd_json: /usr/local/bin/inventory}]")]
             ext_pillar: Vec<ExtPillar>,
 

@@ -44,6 +44,13 @@ pub struct PillarConfig {
     pub gpg_keydir: PathBuf,
 }
 
+impl PillarConfig {
+    /// Returns whether a pillar may have values to mask although its minion has no secret.
+    pub fn has_secret_sources(&self) -> bool {
+        self.external.iter().any(|source| source.is_secret) || self.gpg_keydir.is_dir()
+    }
+}
+
 /// The settings of the worker processes in which this master parses and renders templates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct WorkerConfig {
@@ -118,6 +125,8 @@ pub struct ExtPillar {
     pub name: String,
     /// The kind of source, with its arguments.
     pub source: ExtPillarSource,
+    /// Whether the source's values are masked like secrets. `secret: false` turns this off.
+    pub is_secret: bool,
 }
 
 /// Returns the pillar keys that the Vault paths in `sources` refer to with `{pillar[key]}`. For a
@@ -199,11 +208,15 @@ pub struct Vault {
 impl TryFrom<Map> for ExtPillar {
     type Error = String;
 
-    fn try_from(entry: Map) -> Result<Self, String> {
+    fn try_from(mut entry: Map) -> Result<Self, String> {
+        let is_secret = entry.shift_remove("secret").map_or(Some(true), |flag| flag.as_bool());
+        let is_secret = is_secret.ok_or("`secret` in `ext_pillar` must be true or false")?;
+
         let mut keys = entry.into_iter();
         let (Some((name, arguments)), None) = (keys.next(), keys.next()) else {
             return Err(
-                "each entry of `ext_pillar` must have exactly one key, as in `- cmd_json: COMMAND`"
+                "each entry of `ext_pillar` must have exactly one key besides `secret`, as in \
+                 `- cmd_json: COMMAND`"
                     .into(),
             );
         };
@@ -232,6 +245,7 @@ impl TryFrom<Map> for ExtPillar {
             source: source
                 .map_err(|error| format!("invalid `ext_pillar` entry {name}: {error}"))?,
             name,
+            is_secret,
         })
     }
 }

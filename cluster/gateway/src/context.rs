@@ -9,8 +9,11 @@ use saltern_fileserver::Files;
 use saltern_pillar::Pillars;
 use saltern_store::Tables;
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::function::Invocation;
 use saltern_wire::io::Io;
+use saltern_wire::job::Job;
 use saltern_wire::key::KeyState;
+use saltern_wire::sensitive::{self, SensitiveError};
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::{Map, MinionId, Ordinal, Value};
 use serde::de::DeserializeOwned;
@@ -53,6 +56,15 @@ pub(crate) struct Minion {
 }
 
 impl Context {
+    /// Returns the call of `job` with its sealed arguments opened.
+    ///
+    /// Fails if this master cannot decrypt them.
+    pub(crate) fn opened_call(&self, job: &Job) -> Result<Invocation, SensitiveError> {
+        let mut call = job.invocation();
+        sensitive::open(&mut call.arguments, &mut call.keywords, &self.pillar.sealing_keys())?;
+        Ok(call)
+    }
+
     pub(crate) fn tables(&self) -> &Tables {
         self.consensus.tables()
     }

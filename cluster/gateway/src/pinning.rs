@@ -9,6 +9,7 @@ use crate::context::{Context, Minion, unreadable};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::DEPLOY;
+use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::CallError;
 use saltern_wire::{JobId, Map, Value};
 use std::cmp::Reverse;
@@ -56,7 +57,7 @@ impl RunningJob {
 
 /// Returns the running jobs of `minion` that have revisions, in no particular order.
 ///
-/// Fails if the tables cannot be read.
+/// Fails if the tables cannot be read, or if this master lacks the key for a job's arguments.
 pub(crate) fn running_jobs(
     context: &Context,
     minion: &Minion,
@@ -72,7 +73,12 @@ pub(crate) fn running_jobs(
             && let Some((_, sent)) = tables.progress_of(&jid, minion.ordinal).map_err(unreadable)?
         {
             let age = tables.time().since(sent);
-            jobs.push(RunningJob { jid, call: job.invocation(), revisions, age });
+            // A job that no master can open must not hold up the minion's other requests.
+            let call = match context.opened_call(&job) {
+                Err(SensitiveError::NoKey(_)) => return Err(CallError::Unknown),
+                opened => opened.unwrap_or_else(|_| job.invocation()),
+            };
+            jobs.push(RunningJob { jid, call, revisions, age });
         }
     }
     Ok(jobs)

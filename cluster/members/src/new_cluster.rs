@@ -48,6 +48,8 @@ pub struct NewCluster {
     /// The encrypted secrets of the existing replicated state, which the new state secret must be
     /// able to decrypt.
     pub secrets: Vec<SealedSecret>,
+    /// The check value of the existing replicated state, which names its data keys.
+    pub former_check: Vec<u8>,
     /// The current wall-clock time. The cluster's logical time jumps to it, so that no new job
     /// reuses an earlier jid.
     pub now: LogicalTime,
@@ -76,6 +78,7 @@ impl NewCluster {
             ca_certificate_pem,
             state_secret,
             secrets,
+            former_check,
             now,
         } = self;
 
@@ -108,7 +111,7 @@ impl NewCluster {
         let force_new_cluster = MasterCommand::ForceNewCluster {
             cluster,
             ca_certificate_pem: ca_certificate_pem.clone(),
-            secret_check: recover(authority.key(), &secrets, &state_secret, entropy),
+            secret_check: recover(authority.key(), &former_check, &secrets, &state_secret, entropy),
             ca: Some(authority.public_key()),
             // The data keeps its level, so that a recovery in an upgrade activates nothing.
             level: LEVEL_NOT_BOOTSTRAPPED,

@@ -7,6 +7,7 @@ use saltern_sls::{ErrorKind, Feature};
 use saltern_store::StoreError;
 use saltern_wire::MinionId;
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::sensitive::SensitiveError;
 use serde::{Deserialize, Serialize};
 
 /// The number of bytes that are kept at each end of a long error message.
@@ -147,6 +148,17 @@ impl From<RevisionUnavailable> for RenderError {
         match unavailable {
             RevisionUnavailable::Missing(_) => Self::Later(unavailable.to_string()),
             RevisionUnavailable::Unusable(_) => Self::public_error(unavailable.to_string()),
+        }
+    }
+}
+
+impl From<SensitiveError> for RenderError {
+    fn from(error: SensitiveError) -> Self {
+        match error {
+            SensitiveError::NoKey(cause) => Self::Later(cause),
+            SensitiveError::Unreadable | SensitiveError::AlreadySealed | SensitiveError::Masked => {
+                Self::public_error(error.to_string())
+            }
         }
     }
 }

@@ -27,7 +27,7 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// else.
 pub(crate) fn read(
     host: &RenderHost,
-    ExtPillar { name, source }: &ExtPillar,
+    ExtPillar { name, source, .. }: &ExtPillar,
     pillar: &Value,
 ) -> Result<Value, String> {
     let id = host.inputs.minion.as_str();
@@ -70,7 +70,7 @@ pub(crate) fn read(
 /// such a grain to get another minion's data.
 pub(crate) fn forgeable_url_warnings(sources: &[ExtPillar]) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (number, ExtPillar { name, source }) in (1..).zip(sources) {
+    for (number, ExtPillar { name, source, .. }) in (1..).zip(sources) {
         let ExtPillarSource::Http(Http { url, with_grains: true, .. }) = source else { continue };
         let is_verified =
             |grain: &str| matches!(grain.split(':').next(), Some("id" | LABELS_GRAIN));

@@ -265,7 +265,8 @@ impl Pillars {
             let (pillar, _large_permit) = pillar.map_err(to_api_error)?;
             let is_match = target.matches(minion, &grains, pillar).await?;
             let reason = "the pillar value contains a secret, which can only be matched with \
-                          KEY:*; use that form in the target to test whether the key exists";
+                          KEY:*; use that form in the target to test whether the key exists, or \
+                          give an external source without secrets `secret: false`";
             return is_match.ok_or_else(|| to_api_error(RenderError::public_error(reason)));
         }
 

@@ -14,11 +14,11 @@ use crate::worker::{TaskOutput, WorkerTask};
 use saltern_repository::passes::Pass;
 use saltern_sls::data::{Value, from_json, lookup_path, map_of, pack, to_json, unpack};
 use saltern_sls::pillar;
-use saltern_sls::secrets::Secrets;
+use saltern_sls::secrets::{Secrets, scalar_texts};
 use saltern_sls::top::UNLISTED_PILLARENV_IS_EMPTY;
 use saltern_wire::environment::TopFileRule;
 use saltern_wire::files::Environment;
-use saltern_wire::limits::PILLAR_BYTES_MAX;
+use saltern_wire::limits::{PILLAR_BYTES_MAX, SECRET_CHARS_MIN};
 use saltern_wire::lock::PrivateMutex;
 use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarOrigin, set_labels};
 use saltern_wire::value::check_depth;
@@ -36,6 +36,10 @@ const VOLATILE_CACHE_TTL: Duration = Duration::from_secs(600);
 /// on computing renderings while it waits for external sources. This limits how many such pillars
 /// are in memory at once.
 const LIGHT_BYTES_MAX: usize = 4 << 20;
+
+/// The maximum total size of the values of one external source that are masked, in bytes. The
+/// search for them needs a hundred times as much memory.
+const SECRET_SOURCE_BYTES_MAX: usize = 1 << 20;
 
 /// A request to render the pillar of one minion.
 #[derive(Clone)]
@@ -402,7 +406,7 @@ impl Rendering {
     fn encode(&self, data: Json, environments: Vec<String>) -> Result<Vec<u8>, RenderError> {
         let RenderInputs { labels, secrets, .. } = &self.host.inputs;
 
-        // The minion must also mask the strings that templates derived from secrets.
+        // The minion must also mask the decrypted, the external and the derived values.
         let mut derived = self.host.secrets.hidden();
         derived.retain(|text| secrets.values().all(|value| value != text));
 
@@ -601,6 +605,34 @@ impl<'a> PillarBuilder<'a> {
             .map_err(|error| RenderError::public_error(error.to_string()))
     }
 
+    /// Masks the values in `data`, which the external source at `location` has added to `current`.
+    ///
+    /// Fails if they are too large to be searched for.
+    fn hide_values(
+        &self,
+        location: &str,
+        data: &Value,
+        current: &Value,
+    ) -> Result<(), RenderError> {
+        let host = &self.rendering.host;
+
+        // A source may repeat what it was given, which is no more secret than before.
+        let mut given = BTreeSet::from_iter(scalar_texts(&host.with_job_pillar(current)));
+        given.insert(host.inputs.minion.to_string());
+        let mut texts = scalar_texts(data);
+        texts.retain(|text| text.len() >= SECRET_CHARS_MIN && !given.contains(text));
+
+        if texts.iter().map(String::len).sum::<usize>() > SECRET_SOURCE_BYTES_MAX {
+            return Err(RenderError::public_error(format!(
+                "{location} has more than {SECRET_SOURCE_BYTES_MAX} bytes of values to mask; give \
+                 it `secret: false`, and move its secrets to another source"
+            )));
+        }
+
+        host.secrets.hide(texts);
+        Ok(())
+    }
+
     /// Reads each `ext_pillar` source in order and merges its data over the pillar so far.
     ///
     /// If a `pillarenv` restricts the pillar to one environment, `self.unnarrowed` holds the pillar
@@ -630,6 +662,10 @@ impl<'a> PillarBuilder<'a> {
             .map_err(|reason| {
                 RenderError::of_source(&location, &format!("{location}: {reason}"), &host.secrets)
             })?;
+
+            if source.is_secret {
+                self.hide_values(&location, &data, &current)?;
+            }
 
             // Record the source as an origin if it sets the requested key.
             if let Some(value) = self.key.and_then(|key| lookup_path(&data, &key.into(), ":")) {

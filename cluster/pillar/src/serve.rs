@@ -10,14 +10,15 @@ use crate::cache::EncodedPillar;
 use crate::error::RenderError;
 use crate::handle::Pillars;
 use crate::render::RenderRequest;
-use saltern_consensus::pki::secrets::DataKeys;
+use saltern_consensus::pki::secrets::{ClusterKeys, DataKeys};
 use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::PILLAR_PART_BYTES_MAX;
 use saltern_wire::pillar::{LABELS_GRAIN, PillarPart, PillarRequest, RebootKey};
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
+use saltern_wire::sensitive::{self, SensitiveError};
 use saltern_wire::session::CallError;
-use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal};
+use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +74,11 @@ impl Pillars {
         secrets.map_err(|_| CallError::Busy { retry_after_ms: RETRY_AFTER_MS })
     }
 
+    /// Returns the keys with which this master opens the sealed arguments of jobs.
+    pub fn sealing_keys(&self) -> ClusterKeys {
+        ClusterKeys::new(self.master.files.consensus().tables(), &self.master.ring)
+    }
+
     /// Notes the current secrets, so that [`Self::secrets_ever_given`] knows them after a change.
     /// This reads a single row unless they have changed.
     pub fn note_secrets(&self) {
@@ -101,6 +107,11 @@ impl Pillars {
             return Ok(controls_part(json!(key).to_string().as_bytes(), request.offset));
         }
 
+        if let Some(jid) = request.job.filter(|_| request.arguments_only) {
+            let values = self.sealed_values(self.job_awaiting_return(jid, ordinal).await?)?;
+            return Ok(controls_part(values.to_string().as_bytes(), request.offset));
+        }
+
         let PillarRequest {
             job,
             environment,
@@ -110,10 +121,13 @@ impl Pillars {
             controls_only,
             ..
         } = request;
-        let job = match job {
+        let mut job = match job {
             Some(jid) => Some(self.job_awaiting_return(jid, ordinal).await?),
             None => None,
         };
+        if let Some(job) = &mut job {
+            sensitive::open(&mut job.arguments, &mut job.keywords, &self.sealing_keys())?;
+        }
 
         let render_request = self.build_request(minion, job.as_ref(), environment, saltenv).await?;
         if controls_only && self.version().is_none() {
@@ -132,6 +146,18 @@ impl Pillars {
             Err(RenderError::Broken { .. }) if controls_only => Ok(controls_part(b"null", offset)),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns the list of the sealed values among the arguments of `job`, opened. It is shorter
+    /// than the job, and so fits into one part.
+    fn sealed_values(&self, mut job: Job) -> Result<Value, SensitiveError> {
+        let keys = self.sealing_keys();
+        let mut values = Vec::new();
+        sensitive::replace::<SensitiveError>(&mut job.arguments, &mut job.keywords, |sealed| {
+            values.push(sealed.open(&keys)?);
+            Ok(Value::Null)
+        })?;
+        Ok(values.into())
     }
 
     /// Returns the key with which the minion `ordinal` seals the run of `job` across a reboot, or

@@ -16,12 +16,13 @@ use crate::modules::{
 use crate::statistics::SAMPLE_FUNCTION;
 use futures::FutureExt;
 use saltern_states::masters::{Relay, Request, Response};
+use saltern_states::{fill_sealed_arguments, sealed_arguments_request};
 use saltern_wire::cast;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{JobId, Map, Value, function, mine};
+use saltern_wire::{JobId, Map, Value, function, mine, sensitive};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -73,6 +74,28 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
         }
     };
     (!loop_handle.requests.is_closed()).then_some(response)
+}
+
+/// Runs the `call` of the job `jid` like [`run_agent_function`], once a master has opened its
+/// sealed arguments.
+pub(super) async fn run_agent_job(
+    loop_handle: LoopHandle,
+    context: Context,
+    jid: JobId,
+    mut call: Invocation,
+) -> Outcome {
+    if let Some(request) = sealed_arguments_request(jid, &call) {
+        let response = loop_handle.request(|reply| LoopRequest::Master(request, reply)).await;
+        let filled = response.and_then(|response| {
+            fill_sealed_arguments(&mut call, response).map_err(FunctionError::Failed)
+        });
+        if let Err(error) = filled {
+            let duration_ms = 0;
+            return outcome(&call.function, Err(error), duration_ms);
+        }
+    }
+
+    run_agent_function(loop_handle, context, call).await
 }
 
 /// Runs a function that the agent implements itself, such as `mine.send`, and returns its outcome.
@@ -391,8 +414,10 @@ async fn mine_valid(loop_handle: &LoopHandle, context: &Context) -> FunctionResu
 /// Describes a running job in the format of Salt's `saltutil.running`.
 fn describe(spec: &JobSpec) -> Value {
     let mut arguments = spec.arguments.clone();
-    if !spec.keywords.is_empty() {
-        arguments.push(Value::Object(spec.keywords.clone()));
+    let mut keywords = spec.keywords.clone();
+    sensitive::mask(&mut arguments, &mut keywords);
+    if !keywords.is_empty() {
+        arguments.push(Value::Object(keywords));
     }
 
     let mut description = json!({

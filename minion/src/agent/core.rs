@@ -622,7 +622,7 @@ impl AgentCore {
         let call = job_spec.invocation();
         let function = call.function.clone();
         let future =
-            agent_functions::run_agent_function(self.loop_handle.clone(), self.context(), call);
+            agent_functions::run_agent_job(self.loop_handle.clone(), self.context(), jid, call);
         let future =
             self.unless_in_blackout(job, future.map(modules::with_reported_failure).boxed());
         let running = RunningJob {

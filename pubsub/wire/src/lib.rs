@@ -21,6 +21,8 @@
 //!   args                the binding of arguments to parameters, and their conversion
 //!   test_states         the `test.*` states, which minions and masters both evaluate
 //!   value               nesting limits for values, and escaping of hidden characters
+//!   sensitive           values that are only stored sealed, and only printed masked
+//!   sealed_call         the arguments of calls that are sensitive
 //!   audit               the hash-chained audit log
 //!   master, session     the master list, and messages between a master and one minion
 //!   fanout              messages that a master broadcasts to all of its minions
@@ -128,6 +130,8 @@ pub mod run_report;
 pub mod sanitize;
 pub mod saved_command;
 pub mod schedule;
+pub mod sealed_call;
+pub mod sensitive;
 pub mod session;
 pub mod settings;
 pub mod shadow;

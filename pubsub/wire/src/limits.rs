@@ -225,6 +225,10 @@ pub const PILLAR_PART_BYTES_MAX: usize = 256 * 1024;
 /// memory.
 pub const SECRETS_MAX: usize = 4096;
 
+/// The number of former data keys that the masters keep, besides those that secrets use. A
+/// sensitive value stays readable for this many changes of the cluster encryption key.
+pub const FORMER_DATA_KEYS_MAX: usize = 1024;
+
 /// The minimum length of a secret, in characters. Secrets are masked in every job return, and
 /// masking a shorter string would garble unrelated text.
 pub const SECRET_CHARS_MIN: usize = 8;

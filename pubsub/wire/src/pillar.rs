@@ -88,6 +88,9 @@ pub struct PillarRequest {
     /// job no longer waits for the minion's return.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reboot_key_only: bool,
+    /// Whether to send only the sealed values among the arguments of `job`, opened, as a JSON list.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub arguments_only: bool,
 }
 
 /// The key with which a minion seals a state run across a reboot (ADR 69). The minion never stores
@@ -208,7 +211,8 @@ pub struct Pillar {
     pub labels: Labels,
     /// The secrets that the minion may read, by name.
     pub secrets: BTreeMap<String, String>,
-    /// Values that the pillar's templates derived from secrets.
+    /// The further values to mask: those that gpg, sops or an external source has provided, and
+    /// those that the pillar's templates have derived from them or from secrets.
     pub derived: Vec<String>,
     /// The SLS names that `master_tops` adds to the minion's highstate, by environment.
     pub tops: BTreeMap<String, Vec<String>>,

@@ -9,6 +9,7 @@
 
 use crate::build_table::assert_outside_state_machine;
 use crate::function::Invocation;
+use crate::sensitive::Sensitive;
 use crate::{JobId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -193,6 +194,10 @@ pub fn deployment_scope(call: &Invocation) -> Option<String> {
 
 /// Normalizes an argument to a sorted set, whether it is a list or a comma-separated string.
 pub(crate) fn name_set(given: &Value) -> BTreeSet<String> {
+    if let Some(sealed) = Sensitive::of(given) {
+        return BTreeSet::from([sealed.identity().to_owned()]);
+    }
+
     let items = given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice);
     let split = |item: &Value| match item.as_str() {
         Some(text) => text.split(',').map(|name| name.trim().to_owned()).collect(),

@@ -15,6 +15,7 @@ use crate::table::{job, returns};
 use crate::tables::{LiveInstance, Tables};
 use saltern_wire::event::{Cause, Cursor, Event, Origin, STAMP_FIELD};
 use saltern_wire::job::{Job, OutcomeKind, ReturnRecord, expanded_bytes};
+use saltern_wire::sensitive;
 use saltern_wire::{JobId, LogIndex, LogicalTime, Map, Ordinal, Value, cast};
 use serde_json::json;
 use std::borrow::Cow;
@@ -464,13 +465,16 @@ impl<'a> Reader<'a> {
         Ok(self.job(jid)?.and_then(|job| job.cause.clone()))
     }
 
-    /// Returns the job `jid`, or `None` if it has been deleted.
+    /// Returns the job `jid` with its sensitive arguments masked, or `None` if it has been deleted.
     fn job(&mut self, jid: JobId) -> Result<Option<&Job>, StoreError> {
         if self.last_job.as_ref().is_none_or(|(loaded, _)| *loaded != jid) {
             let row = job::get(&self.live.kv, jid)?;
             self.bytes += row.as_ref().map_or(0, |row| row.job.len());
 
-            let job = row.map(|row| job::decode_job(jid, &row.job)).transpose()?;
+            let mut job = row.map(|row| job::decode_job(jid, &row.job)).transpose()?;
+            if let Some(job) = &mut job {
+                sensitive::mask(&mut job.arguments, &mut job.keywords);
+            }
             self.last_job = Some((jid, job));
         }
         Ok(self.last_job.as_ref().and_then(|(_, job)| job.as_ref()))

@@ -15,7 +15,6 @@ use saltern_wire::automation::orchestration::{
 };
 use saltern_wire::automation::workflow::{Workflow, WorkflowKind};
 use saltern_wire::automation::{Automation, AutomationId};
-use saltern_wire::crypto::PublicKey;
 use saltern_wire::{JobId, Ordinal, cast};
 
 /// The number of records that are read at once for a list of orchestrations.
@@ -215,13 +214,6 @@ impl Tables {
                 steps: table::all(&live.kv, jid)?,
             }))
         })
-    }
-
-    /// Returns the ids of the data keys that encrypt the states of open orchestrations.
-    ///
-    /// Fails if the tables cannot be read.
-    pub fn orchestration_keys(&self) -> Result<Vec<PublicKey>, StoreError> {
-        Ok(self.open_orchestrations()?.into_iter().filter_map(|record| record.key).collect())
     }
 
     /// Returns the records of the open orchestrations, oldest first.

@@ -151,7 +151,6 @@ fn jobs_are_retained_while_their_orchestration_is_open_and_its_record_as_long_as
 
     pass_two_hours(&mut replica);
     assert!(replica.tables.job(&ping).unwrap().is_some());
-    assert_eq!(replica.tables.orchestration_keys().unwrap(), [PublicKey([7; 32])]);
 
     replica.run(Command::Job(JobCommand::End { jid, by: "bob".into() })).unwrap();
     replica.run(Command::Tick).unwrap();

@@ -34,6 +34,7 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
     let spec = RolloutSpec {
         id,
         request: RolloutRequest { soak_ms: 60_000, ..RolloutRequest::new(plan) },
+        sealed_url: None,
         target: Target::glob("*"),
         arguments: vec!["app".into()],
         keywords: Map::new(),

@@ -19,14 +19,17 @@ use saltern_wire::api::reactor::{
     AutomationChange, AutomationChanges, AutomationList, AutomationView, EventReport,
     PushAutomationsRequest, REACTIONS_PAGE_MAX, RetryReactionRequest, TryRuleRequest, is_rule,
 };
-use saltern_wire::api::{ApiErrorCode, ClusterWarning};
+use saltern_wire::api::{ApiError, ApiErrorCode, ClusterWarning};
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::window::WindowView;
 use saltern_wire::automation::{self, Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
+use saltern_wire::sealed_call::seal_definition;
+use saltern_wire::sensitive::{self, Sensitive, SensitiveError};
 use saltern_wire::value::MASK;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -91,7 +94,8 @@ pub async fn windows(
 
 /// Handles `GET /v1/reactor/config`: returns the definitions in the format of a push.
 pub async fn export(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Value> {
-    api.read(|_, tables| Ok(automation::to_config(&pushed_definitions(tables)))).await
+    api.read(|api, tables| Ok(automation::to_config(&opened(api, pushed_definitions(tables))?)))
+        .await
 }
 
 /// Handles `GET /v1/reactor/warnings`: returns a warning for each rule that has to name its
@@ -114,10 +118,10 @@ pub async fn push(
 ) -> ApiResult<AutomationChanges> {
     let request_id = request_id.bind(&api, &operator, "automation.push", &request)?;
     if let Some(first) = retries::earlier_response(&api, request_id)? {
-        return Ok(api.answer(first));
+        return Ok(api.answer(open_changes(&api, &first)?));
     }
 
-    let definitions = parse(&request.config)?;
+    let mut definitions = parse(&request.config)?;
     definitions.iter().try_for_each(|definition| patterns::check_grant(&definition.grant))?;
     api.automations.check_schedules(&definitions)?;
     api.automations.check_returners(&definitions)?;
@@ -145,15 +149,23 @@ pub async fn push(
     let tables = api.consensus.tables();
     let (_, (version, current)) =
         tables.at_one_revision(|| (tables.definitions_version(), pushed_definitions(tables)));
-    let (changes, unchanged) = compare(&current, &definitions);
+    let (changes, unchanged) = compare(&opened(&api, current)?, &definitions);
     let response = AutomationChanges { version, changes, unchanged, problems };
     if request.dry_run {
         return Ok(api.answer(response));
     }
 
+    // The response is stored for retries, and has the old and the new passwords of what changes.
+    let keys = api.jobs.keys();
+    let response = Sensitive::seal(&json!(response), keys)?;
+    for definition in &mut definitions {
+        seal_definition(definition, keys)?;
+    }
+
     let push = AutomationCommand::Push { definitions, based_on: request.based_on };
     let command = Command::Automation(push);
-    Ok(api.answer(retries::commit(&api, &operator, command, request_id, response).await?))
+    let first = retries::commit(&api, &operator, command, request_id, response).await?;
+    Ok(api.answer(open_changes(&api, &first)?))
 }
 
 /// Handles `POST /v1/automations/{id}/pause`: pauses an automation, and returns it.
@@ -320,11 +332,18 @@ fn view(
     mut automation: Automation,
     operator: &Operator,
 ) -> AutomationView {
+    if let DefinitionKind::Schedule(schedule) = &mut automation.definition.kind {
+        let (arguments, keywords) = schedule.arguments_mut();
+        if operator.role == Role::Admin {
+            sensitive::mask(arguments, keywords);
+        } else {
+            let values = arguments.iter_mut().chain(keywords.values_mut());
+            values.for_each(|value| *value = MASK.into());
+        }
+    }
+
     if operator.role != Role::Admin {
         automation.definition.grant.urls.fill(MASK.to_owned());
-        if let DefinitionKind::Schedule(schedule) = &mut automation.definition.kind {
-            schedule.mask_arguments(MASK);
-        }
         if let DefinitionKind::Returner(returner) = &mut automation.definition.kind {
             returner.options.values_mut().for_each(|value| *value = MASK.into());
         }
@@ -381,6 +400,29 @@ fn find(tables: &Tables, id: &AutomationId) -> Result<Automation, HttpError> {
 fn pushed_definitions(tables: &Tables) -> Vec<Definition> {
     let definitions = tables.automations().into_iter().map(|automation| automation.definition);
     definitions.filter(|definition| !matches!(definition.kind, DefinitionKind::Runner(_))).collect()
+}
+
+/// Returns `definitions` with the sealed arguments of their schedules opened, for an admin. A value
+/// that no master can open becomes its mask, so that a push can replace it.
+///
+/// Fails if this master has no key at the moment.
+fn opened(api: &Api, mut definitions: Vec<Definition>) -> Result<Vec<Definition>, ApiError> {
+    for definition in &mut definitions {
+        if let DefinitionKind::Schedule(schedule) = &mut definition.kind {
+            let (arguments, keywords) = schedule.arguments_mut();
+            match sensitive::open(arguments, keywords, api.jobs.keys()) {
+                Err(SensitiveError::Unreadable) => sensitive::mask(arguments, keywords),
+                result => result?,
+            }
+        }
+    }
+    Ok(definitions)
+}
+
+/// Returns the response to a push from its `stored` form. Fails if it cannot be opened.
+fn open_changes(api: &Api, stored: &Sensitive) -> Result<AutomationChanges, ApiError> {
+    AutomationChanges::deserialize(stored.open(api.jobs.keys())?)
+        .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))
 }
 
 /// Parses definitions in the format of a push. Fails with `Invalid` if one is wrong.

@@ -116,7 +116,7 @@ pub async fn submit(
     Extension(operator): Extension<Operator>,
     request_id: ClientRequestId,
     headers: HeaderMap,
-    JsonBody(submit): JsonBody<SubmitJobRequest>,
+    JsonBody(mut submit): JsonBody<SubmitJobRequest>,
 ) -> ApiResult<SubmittedJob> {
     // A malformed `traceparent` header is ignored, as W3C Trace Context recommends.
     let trace =
@@ -126,6 +126,8 @@ pub async fn submit(
     if let Some(submitted) = submitted_before(&api, request_id)? {
         return Ok(api.answer(submitted));
     }
+
+    super::saved_command::fill_in_saved_pillar(&api, &operator, &mut submit)?;
 
     let function = submit.function.clone();
     let (submitted, _) = api

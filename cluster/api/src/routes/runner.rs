@@ -13,7 +13,7 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::automation::catalog::{Runner, Work};
 use saltern_wire::automation::reaction::ActionOutcome;
-use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
+use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::value::check_depth;
 use std::sync::Arc;
 
@@ -70,8 +70,7 @@ pub async fn call(
         Some((_, applied)) => applied,
         None => {
             let grant = api.pusher(&operator).grant;
-            let work = api.automations.plan_runner(&call, &operator.name, &grant).await?;
-            let action = RunnerAction { jid: api.jobs.new_jid(), call, work };
+            let action = api.automations.plan_runner(call, &operator.name, &grant).await?;
             let command = Command::Automation(AutomationCommand::Run(action));
             api.propose(&operator, command, request_id).await?.applied
         }

@@ -1,4 +1,7 @@
 //! Routes that save, list and delete saved commands. A client runs one through `POST /v1/jobs`.
+//!
+//! The pillar of a saved command is sealed. Clients get a mask that names the command, and pass
+//! that mask back in place of the pillar.
 
 use super::extract::{ClientRequestId, Fresh};
 use super::{Api, ApiResult};
@@ -7,8 +10,10 @@ use axum::Extension;
 use axum::extract::State;
 use saltern_delivery::submit;
 use saltern_store::command::{Command, SavedCommandChange};
-use saltern_wire::api::ApiErrorCode;
+use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
 use saltern_wire::saved_command::{SaveCommandRequest, SavedCommand};
+use saltern_wire::sealed_call::{pillars, saved_command_of, seal_saved_call};
+use saltern_wire::sensitive::{self, Sensitive};
 use saltern_wire::target::{Budget, Target};
 use std::sync::Arc;
 
@@ -25,7 +30,7 @@ pub async fn list(
     api.read_unpinned(move |_, tables| {
         let mut commands = tables.saved_commands()?;
         commands.retain(|command| command.is_readable_with(&grant));
-        Ok(commands)
+        Ok(commands.into_iter().map(masked).collect())
     })
     .await
 }
@@ -42,7 +47,7 @@ pub async fn show(
     let grant = api.pusher(&operator).grant;
     api.read(move |_, tables| {
         let command = tables.saved_command(&name)?;
-        command.filter(|command| command.is_readable_with(&grant)).ok_or_else(|| {
+        command.filter(|command| command.is_readable_with(&grant)).map(masked).ok_or_else(|| {
             let message = format!(
                 "saved command {name:.80} does not exist, or has a target that you may not read; \
                  see `saltern command list`"
@@ -61,7 +66,7 @@ pub async fn save(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     request_id: ClientRequestId,
-    JsonBody(request): JsonBody<SaveCommandRequest>,
+    JsonBody(mut request): JsonBody<SaveCommandRequest>,
 ) -> ApiResult<String> {
     // Refuse a job that could never be submitted. The first check limits the work of the others.
     request.check().map_err(invalid)?;
@@ -71,6 +76,17 @@ pub async fn save(
 
     let request_id = request_id.bind(&api, &operator, "command.save", &request)?;
     let name = request.name.clone();
+
+    // Words stay as they were typed, unless one of them has to be sealed.
+    fill_in_saved_pillar(&api, &operator, &mut request.job)?;
+    let mut call = submit::invocation(&request.job)?;
+    seal_saved_call(&mut call, &name, api.jobs.keys())?;
+    if sensitive::is_among(&call.arguments, &call.keywords) {
+        request.job.raw_arguments.clear();
+        request.job.arguments = call.arguments;
+        request.job.keywords = call.keywords;
+    }
+
     let change = SavedCommandChange::Save { request: Box::new(request) };
     api.propose(&operator, Command::Saved(change), request_id).await?.applied?;
     Ok(api.answer(name))
@@ -89,6 +105,36 @@ pub async fn delete(
     let change = SavedCommandChange::Delete { name: name.clone() };
     api.propose(&operator, Command::Saved(change), request_id).await?.applied?;
     Ok(api.answer(name))
+}
+
+/// Replaces a mask in `job` that names a saved command with the pillar of that command. The mask
+/// stays, and the job is then refused, unless `operator` may read the command.
+///
+/// Fails if the tables cannot be read, or if the pillar cannot be opened.
+pub(super) fn fill_in_saved_pillar(
+    api: &Api,
+    operator: &Operator,
+    job: &mut SubmitJobRequest,
+) -> Result<(), HttpError> {
+    for pillar in pillars(&job.function, &mut job.arguments, &mut job.keywords) {
+        let Some(name) = saved_command_of(pillar) else { continue };
+        let grant = api.pusher(operator).grant;
+        let command = api.consensus.tables().saved_command(name)?;
+        let command = command.filter(|command| command.is_readable_with(&grant));
+        let Some(SavedCommand { job: mut saved, .. }) = command else { continue };
+
+        let saved = pillars(&saved.function, &mut saved.arguments, &mut saved.keywords);
+        if let Some(sealed) = saved.into_iter().find_map(|value| Sensitive::of(value)) {
+            *pillar = sealed.open(api.jobs.keys())?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `command` with its pillar masked.
+fn masked(mut command: SavedCommand) -> SavedCommand {
+    sensitive::mask(&mut command.job.arguments, &mut command.job.keywords);
+    command
 }
 
 /// Compiles `target` on a blocking thread, without matching it. Like other stored targets, it has

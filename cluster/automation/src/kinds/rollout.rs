@@ -210,10 +210,13 @@ async fn open_job(
 ///
 /// Fails with the last error unless one of the attempts gets a status below 300.
 async fn check_url(context: &Context, rollout: &Rollout, grant: &Grant) -> Result<(), String> {
-    let url = rollout.spec.request.check_url.clone().unwrap_or_default();
+    let url = match &rollout.spec.sealed_url {
+        Some(sealed) => sealed.open(context.jobs.keys()).map_err(|error| error.to_string())?,
+        None => rollout.spec.request.check_url.clone().unwrap_or_default().into(),
+    };
     let call = RunnerCall {
         function: "http.query".into(),
-        arguments: vec![url.into()],
+        arguments: vec![url],
         keywords: Map::from_iter([("timeout".to_owned(), URL_TIMEOUT_SECONDS.into())]),
         ..RunnerCall::default()
     };

@@ -186,10 +186,17 @@ impl Kind for RunnerKind {
             return Ok(Next::Idle { wake_after: None });
         };
 
+        let mut started = started.clone();
+        let opened =
+            context.open_arguments(&mut started.call.arguments, &mut started.call.keywords);
+        if let Err(unreadable) = opened? {
+            self.result.get_or_insert(Err(unreadable));
+        }
+
         let result = match (self.result.take(), OutsideCall::of(&started.call)) {
             (Some(result), _) => result,
             (None, Err(invalid)) => Err(invalid.message),
-            (None, Ok(None)) if shows_orchestration(started) => {
+            (None, Ok(None)) if shows_orchestration(&started) => {
                 let grant = &row.definition.grant;
                 workflows::show(context, &started.call, grant, started.cause.as_ref()).await?
             }
@@ -202,7 +209,7 @@ impl Kind for RunnerKind {
                 }
             }
             (None, Ok(Some(outside))) => {
-                return self.next_outside(context, row, started, &outside).await;
+                return self.next_outside(context, row, &started, &outside).await;
             }
         };
         self.result = Some(result.clone());

@@ -248,7 +248,12 @@ pub(crate) async fn plan_run(
         Blocked(reason.into())
     };
 
+    let mut schedule = schedule.clone();
+    let (arguments, keywords) = schedule.arguments_mut();
+    let unreadable = context.open_arguments(arguments, keywords)?.err();
+
     let action = match &schedule.request {
+        Request::Runner(_) | Request::Job(_) if unreadable.is_some() => unreadable.map(fail),
         Request::Runner(_) if tables.runner_calls_of(id) >= schedule.max_running.into() => {
             if waits {
                 return Err(waiting());

@@ -6,6 +6,7 @@ use super::states::{self, EventWait, Finished, JobResults, Surroundings, Work};
 use crate::context::Blocked;
 use crate::filter::TagPattern;
 use crate::kinds::read_page;
+use crate::pillar_values::PillarValues;
 use crate::reaction::{STEP_BYTES_MAX, encoded_size, fail, job_failure, plan_runner};
 use crate::runners::{CallSource, OrchestrateCall};
 use saltern_delivery::submit::{JobOrigin, JobSpec};
@@ -32,6 +33,8 @@ pub(super) struct CallInRound<'a> {
     pub(super) round: &'a Round<'a>,
     /// The runner call that started the orchestration.
     pub(super) arguments: &'a OrchestrateCall,
+    /// The values of the pillar in `arguments`.
+    pub(super) values: &'a PillarValues,
     /// The revisions of files and pillar for the orchestration's jobs and children.
     pub(super) revisions: &'a Revisions,
     pub(super) pending: &'a Pending,
@@ -79,7 +82,7 @@ impl CallInRound<'_> {
             Work::Job { request, deadline } => self.open_job(*request, deadline, step_name).await?,
             Work::Runners(calls) => self.start_runners(calls).await?,
             Work::WaitForEvent(awaited) => {
-                let (missing, missing_count) = list_missing(&awaited, &[]);
+                let (missing, missing_count) = list_missing(&awaited, &[], self.values);
                 let wait = Wait::Event {
                     cursor: events_from,
                     seen: Vec::new(),
@@ -88,7 +91,7 @@ impl CallInRound<'_> {
                     missing_count,
                     since: now,
                     until: now.plus(awaited.timeout),
-                    tag: awaited.tag,
+                    tag: self.values.mask_glob(&awaited.tag),
                 };
                 Start::Waiting(wait, Vec::new())
             }
@@ -140,7 +143,7 @@ impl CallInRound<'_> {
                 }
                 *cursor = page.next;
                 *has_gap |= page.gap.is_some();
-                (*missing, *missing_count) = list_missing(&awaited, seen);
+                (*missing, *missing_count) = list_missing(&awaited, seen, self.values);
 
                 // An event that arrived in time counts, however late a new leader reads it.
                 if *missing_count == 0 || (is_last && *until <= now) {
@@ -223,6 +226,10 @@ impl CallInRound<'_> {
                 Ok(()) | Err(_) => plan_runner(context, call, source).await?,
             };
 
+            if let Action::Fail(message) = &mut action {
+                *message = self.values.mask(message);
+            }
+
             let jid = if let Action::Runner(planned) = &mut action {
                 if let RunnerWork::Orchestrate(child) = &mut planned.work {
                     child.revisions.clone_from(self.revisions);
@@ -285,8 +292,9 @@ fn poll_runners(
 }
 
 /// Returns the first ids for which `awaited` still waits after `seen`, and the number of all.
-fn list_missing(awaited: &EventWait, seen: &[Value]) -> (Vec<String>, u32) {
+fn list_missing(awaited: &EventWait, seen: &[Value], values: &PillarValues) -> (Vec<String>, u32) {
     let missing = awaited.missing(seen);
-    let listed = missing.iter().take(LISTED_MAX).map(|id| format!("{id:.255}")).collect();
+    let listed =
+        missing.iter().take(LISTED_MAX).map(|id| format!("{:.255}", values.mask(id))).collect();
     (listed, cast::saturating::<u32>(missing.len()))
 }

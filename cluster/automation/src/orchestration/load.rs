@@ -4,6 +4,7 @@ use super::execution::{Execution, JournalEntry};
 use super::session::{COMMENT_CHARS_MAX, Session, Upload};
 use super::states;
 use crate::context::{Blocked, Context};
+use crate::pillar_values::PillarValues;
 use crate::runners::OrchestrateCall;
 use saltern_sls::compile::Low;
 use saltern_sls::run::StateRunOptions;
@@ -11,6 +12,7 @@ use saltern_store::view::StoredOrchestration;
 use saltern_wire::access::Grant;
 use saltern_wire::automation::orchestration::{Ending, OrchestrationRequest, SealedPart, Wait};
 use saltern_wire::automation::workflow::Workflow;
+use saltern_wire::sensitive::{Sensitive, SensitiveError};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::text::truncate;
 use saltern_wire::{Decoder, MinionId};
@@ -32,15 +34,22 @@ pub(super) async fn load(
 ) -> Result<Result<Session, Ending>, Blocked> {
     let stored = context.tables().stored_orchestration(workflow.jid)?;
     let mut stored = stored.ok_or_else(|| Blocked(format!("{workflow} has ended")))?;
+    let call = &mut stored.request.call;
+    if let Err(unreadable) = context.open_arguments(&mut call.arguments, &mut call.keywords)? {
+        return Ok(Err(Ending::Stopped(unreadable)));
+    }
+
     let call = match OrchestrateCall::parse(&stored.request.call) {
         Ok(call) => call,
         Err(error) => return Ok(Err(Ending::Stopped(error.message))),
     };
 
+    let values = PillarValues::new(context.tables(), &call.pillar);
+
     if !stored.record.is_compiled {
         let (low, json) = match compile(context, grant, &call, &stored.request).await? {
             Ok(compiled) => compiled,
-            Err(errors) => return Ok(Err(invalid(&errors))),
+            Err(errors) => return Ok(Err(invalid(&errors, &values))),
         };
         let (key, sealed) = context.sealing.seal(context.tables(), &json, &*context.io.entropy)?;
         let parts = sealed.chunks(PART_BYTES).map(|part| SealedPart(part.to_vec())).collect();
@@ -48,13 +57,13 @@ pub(super) async fn load(
         let execution = Execution::new(low, options(&stored));
         stored.steps.clear();
         let upload = Upload { key: Some(key), parts };
-        return Ok(Ok(Session::new(execution, call, stored, Some(upload))));
+        return Ok(Ok(Session::new(execution, call, values, stored, Some(upload))));
     }
 
     let low = if planted::is(Planted::NewLeaderRendersOrchestration) {
         stored.request.revisions = context.tables().revisions();
         let compiled = compile(context, grant, &call, &stored.request).await?;
-        compiled.map(|(low, _)| low).map_err(|errors| invalid(&errors))
+        compiled.map(|(low, _)| low).map_err(|errors| invalid(&errors, &values))
     } else {
         unseal(context, &stored)?
     };
@@ -64,8 +73,26 @@ pub(super) async fn load(
         }
     }
 
-    let execution = low.and_then(|low| replay(low, &stored));
-    Ok(execution.map(|execution| Session::new(execution, call, stored, None)))
+    open_journal(context, &mut stored.journal)?;
+    let execution = low.and_then(|low| replay(low, &stored, &values));
+    Ok(execution.map(|execution| Session::new(execution, call, values, stored, None)))
+}
+
+/// Opens the sealed entries of `journal`. One that no master can open stays as it is, and so stops
+/// the replay.
+///
+/// Fails if this master has no key at the moment.
+fn open_journal(context: &Context, journal: &mut [String]) -> Result<(), Blocked> {
+    for json in journal {
+        let Ok(sealed) = Decoder::RECORD.json::<Sensitive>(json.as_str()) else { continue };
+
+        match sealed.open(context.jobs.keys()) {
+            Ok(entry) => *json = entry.to_string(),
+            Err(SensitiveError::NoKey(cause)) => return Err(Blocked(cause)),
+            Err(_) => {}
+        }
+    }
+    Ok(())
 }
 
 /// Renders and checks the states. Returns them together with the JSON that is to be stored.
@@ -117,7 +144,11 @@ fn unseal(context: &Context, stored: &StoredOrchestration) -> Result<Result<Low,
 /// Runs `low` through the stored journal.
 ///
 /// Fails if the run asks for another call than the journal or a running step has recorded.
-pub(super) fn replay(low: Low, stored: &StoredOrchestration) -> Result<Execution, Ending> {
+fn replay(
+    low: Low,
+    stored: &StoredOrchestration,
+    values: &PillarValues,
+) -> Result<Execution, Ending> {
     let mismatch = |recorded: &str| {
         Ending::Stopped(format!(
             "this version of Saltern would run the states differently from the one that started \
@@ -131,7 +162,7 @@ pub(super) fn replay(low: Low, stored: &StoredOrchestration) -> Result<Execution
         let entry = Decoder::RECORD.json::<JournalEntry>(json);
         let entry = entry.map_err(|_| mismatch("a stored result"))?;
         if !execution.handle(&entry) {
-            return Err(mismatch(&entry.call));
+            return Err(mismatch(&values.mask(&entry.call)));
         }
     }
 
@@ -153,7 +184,7 @@ fn options(stored: &StoredOrchestration) -> StateRunOptions {
 }
 
 /// Returns the ending for `errors`, which a template can make as long as it likes.
-fn invalid(errors: &[String]) -> Ending {
-    let errors = errors.iter().take(ERRORS_MAX);
-    Ending::Invalid(errors.map(|error| truncate(error, 2 * COMMENT_CHARS_MAX)).collect())
+fn invalid(errors: &[String], values: &PillarValues) -> Ending {
+    let errors = errors.iter().take(ERRORS_MAX).map(|error| values.mask(error));
+    Ending::Invalid(errors.map(|error| truncate(&error, 2 * COMMENT_CHARS_MAX)).collect())
 }

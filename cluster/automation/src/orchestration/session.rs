@@ -9,6 +9,7 @@ use super::execution::{Execution, JournalEntry, Pending};
 use super::states::{self, RESULT_BYTES_MAX};
 use crate::context::{Blocked, Context};
 use crate::kinds::WAITING_FOR_SLOTS;
+use crate::pillar_values::PillarValues;
 use crate::reaction::encoded_size;
 use crate::runners::OrchestrateCall;
 use saltern_sls::compile::State;
@@ -26,6 +27,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::{Cursor, check_event};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::minion_event::shorten_tag;
+use saltern_wire::sensitive::Sensitive;
 use saltern_wire::text::truncate;
 use saltern_wire::value::{MASK, check_return_depth};
 use saltern_wire::{JobId, LogicalTime, Value, cast};
@@ -95,6 +97,8 @@ pub(super) struct Session {
     pub(super) stamp: u64,
     execution: Execution,
     arguments: OrchestrateCall,
+    /// The values of the pillar in `arguments`, which nothing that is stored may repeat.
+    values: PillarValues,
     revisions: Revisions,
     upload: Option<Upload>,
     /// The steps, by position. The execution may have more states, which are added next.
@@ -177,6 +181,7 @@ impl Session {
     pub(super) fn new(
         execution: Execution,
         arguments: OrchestrateCall,
+        values: PillarValues,
         stored: StoredOrchestration,
         upload: Option<Upload>,
     ) -> Self {
@@ -184,6 +189,7 @@ impl Session {
             stamp: stored.record.stamp,
             execution,
             arguments,
+            values,
             revisions: stored.request.revisions,
             upload,
             steps: stored.steps,
@@ -275,7 +281,7 @@ impl Session {
             if draft.is_full() {
                 return false;
             }
-            let step = pending_step(state);
+            let step = pending_step(state, self.steps.len(), &self.values);
             draft.update(cast::saturating::<u32>(self.steps.len()), &step);
             self.steps.push(step);
         }
@@ -291,7 +297,8 @@ impl Session {
     }
 
     fn call<'a>(&'a self, round: &'a Round<'a>, pending: &'a Pending) -> CallInRound<'a> {
-        CallInRound { round, arguments: &self.arguments, revisions: &self.revisions, pending }
+        let Self { arguments, values, revisions, .. } = self;
+        CallInRound { round, arguments, values, revisions, pending }
     }
 
     /// Starts the call `pending`, and returns its outcome if it has one at once.
@@ -363,8 +370,13 @@ impl Session {
         pending: &Pending,
         draft: &mut Draft,
     ) -> Result<Option<Outcome>, Blocked> {
-        let call =
-            CallInRound { round, arguments: &self.arguments, revisions: &self.revisions, pending };
+        let call = CallInRound {
+            round,
+            arguments: &self.arguments,
+            values: &self.values,
+            revisions: &self.revisions,
+            pending,
+        };
         let StepRecord { wait: Some(wait), refusals, .. } =
             &mut self.steps[pending.position as usize]
         else {
@@ -443,17 +455,32 @@ impl Session {
             draft.update(position, stored);
         }
 
-        let json = serde_json::to_string(&entry).map_err(|error| Blocked(error.to_string()))?;
+        let json = self.encode(round, &entry)?;
         draft.bytes += json.len();
         draft.change.journal.push(json);
         Ok(())
+    }
+
+    /// Returns `entry` as the journal stores it. It is sealed if it may repeat the pillar.
+    ///
+    /// Fails if this master has no key at the moment.
+    fn encode(&self, round: &Round<'_>, entry: &JournalEntry) -> Result<String, Blocked> {
+        let plain = serde_json::to_value(entry).map_err(|error| Blocked(error.to_string()))?;
+        if self.values.is_empty() {
+            return Ok(plain.to_string());
+        }
+
+        let sealed = Sensitive::seal(&plain, round.context.jobs.keys());
+        Ok(json!(sealed.map_err(|error| Blocked(error.to_string()))?).to_string())
     }
 
     /// Adds the result of the first finished state that is not stored yet.
     fn report_next(&mut self, round: &Round<'_>, draft: &mut Draft) {
         let Some((position, finished)) = self.execution.finished(self.reported) else { return };
         let stored = &mut self.steps[position as usize];
-        let entry = result_entry(round, finished, &stored.step);
+        let entry = result_entry(round, finished, &stored.step, |entry| {
+            self.values.mask_result(entry, position as usize);
+        });
 
         let step = &mut stored.step;
         step.status = match (finished.ran, finished.report.is_failure()) {
@@ -470,13 +497,14 @@ impl Session {
         let fires_event = state.flag("fire_event") == Some(true) && !round.record.summary.test;
         let event = fires_event.then(|| {
             let name = state.chunk.get("fire_event").and_then(|name| name.as_str());
-            let name = name.or(entry["name"].as_str()).unwrap_or_default();
+            let name = self.values.mask(name.or(entry["name"].as_str()).unwrap_or_default());
             let jid = round.workflow.jid;
             let tag = shorten_tag(&format!("salt/state_result/{jid}/{MASTER_ID}/{name}"));
             state_event(jid, tag, &entry)
         });
 
-        let result = StateEntry { tag: result_tag(state), entry: entry.into(), event };
+        let tag = result_tag(state, position as usize, &self.values);
+        let result = StateEntry { tag, entry: entry.into(), event };
         draft.bytes += encoded_size(&result);
         draft.change.results.push(result);
         self.reported += 1;
@@ -539,14 +567,15 @@ fn omit_changes(outcome: &mut Outcome, note: &str) {
     }
 }
 
-/// Returns the step for `state` before it has started.
-fn pending_step(state: &State) -> StepRecord {
+/// Returns the step for `state`, which is at `position`, before it has started.
+fn pending_step(state: &State, position: usize, values: &PillarValues) -> StepRecord {
+    let name = truncate(&values.mask(&state.name), NAME_CHARS_MAX);
     let is_hidden = state.flag("no_log") == Some(true);
     let has_source = !state.location.file.is_empty();
     let source = if has_source { state.location.to_string() } else { String::new() };
     let step = OrchestrationStep {
-        id: truncate(&state.id, NAME_CHARS_MAX),
-        name: if is_hidden { MASK.into() } else { truncate(&state.name, NAME_CHARS_MAX) },
+        id: truncate(&values.mask_id(&state.id, position), NAME_CHARS_MAX),
+        name: if is_hidden { MASK.into() } else { name },
         function: truncate(&state.full_function(), NAME_CHARS_MAX),
         source: truncate(&source, NAME_CHARS_MAX),
         status: StepStatus::Pending,
@@ -562,22 +591,30 @@ fn pending_step(state: &State) -> StepRecord {
 
 /// Returns the key of `state` in Salt's return value. A key that would not fit into a log entry
 /// beside its result has its ID and its name cut short.
-fn result_tag(state: &State) -> String {
-    let tag = state.tag();
+fn result_tag(state: &State, position: usize, values: &PillarValues) -> String {
+    let tag = values.mask_id(&state.tag(), position);
     if tag.len() <= RESULT_BYTES_MAX / 4 {
         return tag;
     }
+
     let parts = [&state.module, &state.id, &state.name, &state.function];
-    parts.map(|part| truncate(part, COMMENT_CHARS_MAX)).join("_|-")
+    parts.map(|part| truncate(&values.mask_id(part, position), COMMENT_CHARS_MAX)).join("_|-")
 }
 
-/// Builds the entry in Salt's return value for `finished`, the state of `step`.
-fn result_entry(round: &Round<'_>, finished: &FinishedState, step: &OrchestrationStep) -> Value {
+/// Builds the entry in Salt's return value for `finished`, the state of `step`. `mask` is applied
+/// before the entry is shortened, because a value that was cut in two would not be found.
+fn result_entry(
+    round: &Round<'_>,
+    finished: &FinishedState,
+    step: &OrchestrationStep,
+    mask: impl FnOnce(&mut Value),
+) -> Value {
     // The run's own times would include the rendering, and a pause before the step began.
     let started = step.started.unwrap_or(round.now);
     let stamp = started.to_string();
     let time_of_day = stamp.split_once('T').map_or("", |(_, time)| time.trim_end_matches('Z'));
     let mut entry = finished.return_entry(time_of_day, round.record.summary.test);
+    mask(&mut entry);
     entry["duration"] = (cast::micros(round.now.since(started)) as f64 / 1000.0).into();
     if let Some(jid) = step.jids.last().filter(|_| states::reported_jid(&finished.state)) {
         entry["__jid__"] = jid.to_string().into();

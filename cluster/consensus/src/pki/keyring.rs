@@ -5,7 +5,12 @@
 //! The replicated state never contains a state secret. It contains a *check value*, a known text
 //! encrypted with the current secret. The current secret is simply the one that decrypts the check
 //! value. So a master that crashes between storing a new secret and learning that it took effect
-//! needs no other record.
+//! needs no other record. A check value also carries the earlier data keys, and names them and the
+//! current one in the clear, so that a restore can derive all of them from the root key:
+//!
+//! ```text
+//!   check = count 2 · ids 32 each, the current one last · sealed(known text · earlier keys)
+//! ```
 //!
 //! | file | holds |
 //! |---|---|
@@ -22,6 +27,8 @@
 //! collect a majority.
 
 use saltern_store::view::CertificateAuthority;
+use saltern_wire::cast;
+use saltern_wire::crypto::PublicKey;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::io::{Disk, Entropy, draw};
@@ -53,6 +60,9 @@ const SECRETS_MAX: usize = 32;
 
 /// The maximum size of a keyring file, in bytes.
 const RING_BYTES_MAX: u64 = 16 * 1024;
+
+/// The id and the bytes of a key that encrypts secrets and sensitive values.
+pub(super) type DataKey = (PublicKey, Zeroizing<[u8; 32]>);
 
 /// A 32-byte secret in a message between masters. Its `Debug` output hides the bytes.
 #[derive(Clone, PartialEq, Eq)]
@@ -101,30 +111,57 @@ pub struct Keyring {
 /// decrypts. The replicated state stores the check value to identify the current secret without
 /// revealing it.
 pub fn make_secret_check(secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
-    make_check_with_payload(secret, &[], entropy)
+    make_check_with_keys(secret, &[], entropy)
 }
 
-/// Returns a check value that only the state secret `secret` decrypts, and that also carries an
-/// encrypted `payload` for holders of the secret.
-pub(super) fn make_check_with_payload(
+/// Returns a check value that only the state secret `secret` decrypts, and that also carries the
+/// `former` data keys for holders of the secret.
+pub(super) fn make_check_with_keys(
     secret: &[u8; 32],
-    payload: &[u8],
+    former: &[DataKey],
     entropy: &dyn Entropy,
 ) -> Vec<u8> {
-    Sealer::new(*secret).seal(CHECK.0, &Zeroizing::new([CHECK.1, payload].concat()), draw(entropy))
+    let mut check = cast::saturating::<u16>(former.len() + 1).to_be_bytes().to_vec();
+    let mut plain = Zeroizing::new(CHECK.1.to_vec());
+    for (id, key) in former {
+        check.extend(id.0);
+        plain.extend(key.as_slice());
+    }
+
+    check.extend(data_key_pair(secret).public_key().0);
+    check.extend(Sealer::new(*secret).seal(CHECK.0, &plain, draw(entropy)));
+    check
 }
 
 /// Returns whether `secret` decrypts `check`, the encrypted known text by which the tables identify
 /// the masters' current shared secret.
 pub fn secret_matches_check(secret: &[u8; 32], check: &[u8]) -> bool {
-    Sealer::new(*secret).open(CHECK.0, check).is_ok()
+    let (_, sealed) = split_check(check);
+    Sealer::new(*secret).open(CHECK.0, sealed).is_ok()
 }
 
-/// Decrypts and returns the payload of a check value that [`make_check_with_payload`] created. The
-/// result is empty if `secret` does not match `check`.
-pub(super) fn check_payload(secret: &[u8; 32], check: &[u8]) -> Zeroizing<Vec<u8>> {
-    let plain = Sealer::new(*secret).open(CHECK.0, check).unwrap_or_default();
-    Zeroizing::new(plain.strip_prefix(CHECK.1).unwrap_or_default().to_vec())
+/// Returns the former data keys that `check` carries, oldest first. There are none if `secret` does
+/// not match `check`.
+pub(super) fn former_data_keys(secret: &[u8; 32], check: &[u8]) -> Vec<DataKey> {
+    let (ids, sealed) = split_check(check);
+    let plain = Sealer::new(*secret).open(CHECK.0, sealed).unwrap_or_default();
+    let (keys, _) = plain.strip_prefix(CHECK.1).unwrap_or_default().as_chunks::<32>();
+    ids.into_iter().zip(keys.iter().copied().map(Zeroizing::new)).collect()
+}
+
+/// Returns the ids of the data keys that `check` names, and its encrypted part. Both are empty if
+/// `check` is malformed.
+pub(super) fn split_check(check: &[u8]) -> (Vec<PublicKey>, &[u8]) {
+    let parts = check.split_first_chunk::<2>().and_then(|(count, rest)| {
+        rest.split_at_checked(32 * usize::from(u16::from_be_bytes(*count)))
+    });
+    let (ids, sealed) = parts.unwrap_or_default();
+    (ids.as_chunks::<32>().0.iter().copied().map(PublicKey).collect(), sealed)
+}
+
+/// Returns the key pair from which the data key of the state secret `secret` is derived.
+pub(super) fn data_key_pair(secret: &[u8; 32]) -> Share {
+    Share::from_seed(&Zeroizing::new(blake3::derive_key("saltern 2026 data key", secret)))
 }
 
 impl fmt::Debug for Keyring {

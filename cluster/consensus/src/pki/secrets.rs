@@ -1,4 +1,4 @@
-//! The data keys, which encrypt the values that operators store with `saltern secret`. Each data
+//! The data keys, which encrypt the values of `saltern secret` and all sensitive values. Each data
 //! key can be derived in two ways:
 //!
 //! ```text
@@ -10,27 +10,26 @@
 //! secret, while `restore` and `recover` use the root key. A backup alone is not enough to decrypt
 //! anything.
 //!
-//! Values are not encrypted again when the state secret is rotated. Instead, the data keys that are
-//! still in use are stored, encrypted, in the replicated check value of the new state secret (see
-//! ADR 44 for the reasons). A former state secret cannot decrypt any value that was set after its
-//! rotation.
+//! Values are not encrypted again when the state secret is rotated. Instead, the former data keys
+//! are stored, encrypted, in the replicated check value of the new state secret (see ADR 44 for the
+//! reasons). A former state secret cannot decrypt any value that was set after its rotation.
 
-use super::keyring::{Keyring, check_payload, make_check_with_payload};
+use super::keyring::{
+    DataKey, Keyring, data_key_pair, former_data_keys, make_check_with_keys, split_check,
+};
 use saltern_store::pillar::{SealedSecret, SealedValue};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::crypto::threshold::{Share, ThresholdError};
 use saltern_wire::io::{Entropy, draw};
-use std::collections::BTreeMap;
+use saltern_wire::limits::FORMER_DATA_KEYS_MAX;
+use saltern_wire::sensitive::{SealingKeys, SensitiveError};
+use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// The context string under which the values of secrets are encrypted.
 const CONTEXT: &str = "secret";
-
-/// The keys that encrypt operators' secret values, indexed by their id. A key's id is the public
-/// half of the key pair from which it was derived.
-type DataKeyMap = BTreeMap<[u8; 32], Zeroizing<[u8; 32]>>;
 
 /// The reason why a master cannot read the value of a secret.
 #[derive(Debug, thiserror::Error)]
@@ -64,9 +63,16 @@ pub enum SecretError {
 pub struct DataKeys {
     /// The epoch of the current state secret.
     epoch: u64,
-    /// The id of the data key with which new values are encrypted.
-    current: PublicKey,
-    keys: DataKeyMap,
+    /// The data key with which new values are encrypted.
+    current: DataKey,
+    /// The earlier data keys, oldest first.
+    former: Vec<DataKey>,
+}
+
+/// The data keys of a master as they are at each use, for sealing and opening sensitive values.
+pub struct ClusterKeys {
+    tables: Arc<Tables>,
+    ring: Arc<Keyring>,
 }
 
 impl DataKeys {
@@ -83,21 +89,10 @@ impl DataKeys {
         let ca = tables.ca().ok_or(SecretError::NoStateSecret)?;
         let secret = ring.current_secret(&ca).ok_or(SecretError::NoStateSecret)?;
 
-        // The check value carries the earlier data keys, as pairs of a 32-byte id and a 32-byte
-        // key.
-        let payload = check_payload(&secret, &ca.secret_check);
-        let (former, _) = payload.as_chunks::<32>().0.as_chunks::<2>();
-        let mut keys: DataKeyMap =
-            former.iter().map(|[id, key]| (*id, Zeroizing::new(*key))).collect();
-
         // Derive the current data key from the state secret and the CA's public key.
-        let pair = Share::from_seed(&Zeroizing::new(blake3::derive_key(
-            "saltern 2026 data key",
-            secret.as_slice(),
-        )));
-        let current = pair.public_key();
-        keys.insert(current.0, pair.diffie_hellman(&ca.public_key)?);
-        Ok(Self { epoch, current, keys })
+        let pair = data_key_pair(&secret);
+        let current = (pair.public_key(), pair.diffie_hellman(&ca.public_key)?);
+        Ok(Self { epoch, current, former: former_data_keys(&secret, &ca.secret_check) })
     }
 
     /// Encrypts `value` with the current data key, for storing in the replicated tables.
@@ -112,15 +107,15 @@ impl DataKeys {
         value: &str,
         entropy: &dyn Entropy,
     ) -> SealedValue {
-        let bytes =
-            Sealer::new(*self.keys[&self.current.0]).seal(context, value.as_bytes(), draw(entropy));
-        SealedValue { epoch: self.epoch, key: self.current, bytes }
+        let (id, key) = &self.current;
+        let bytes = Sealer::new(**key).seal(context, value.as_bytes(), draw(entropy));
+        SealedValue { epoch: self.epoch, key: *id, bytes }
     }
 
     /// Derives a key for `purpose` from the current data key. Every master derives the same key,
     /// until the state secret is rotated.
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
-        let parent = blake3::derive_key("saltern 2026 derived key", &*self.keys[&self.current.0]);
+        let parent = blake3::derive_key("saltern 2026 derived key", &*self.current.1);
         blake3::keyed_hash(&parent, purpose.as_bytes()).into()
     }
 
@@ -143,55 +138,83 @@ impl DataKeys {
         key: PublicKey,
         bytes: &[u8],
     ) -> Option<Zeroizing<String>> {
-        let plain = Sealer::new(**self.keys.get(&key.0)?).open(context, bytes).ok()?;
+        let plain = Sealer::new(**self.find(key)?).open(context, bytes).ok()?;
         Some(Zeroizing::new(String::from_utf8_lossy(&plain).into_owned()))
     }
 
     /// Returns whether `secret` was encrypted with the current key, rather than with one from
     /// before a rotation.
     pub fn is_current(&self, secret: &SealedSecret) -> bool {
-        secret.value.key == self.current
+        secret.value.key == self.current.0
     }
 
     /// Returns the check value for rotating the masters' shared secret to `next`.
     ///
     /// A check value is a record in the tables that only this shared secret decrypts. It identifies
-    /// `next`, and carries the encryption keys (data keys) that `secrets` still use, and those
-    /// whose ids are in `other_keys`.
-    ///
-    /// The current data key is included even if it is unused, because a value encrypted with it may
-    /// be about to be committed.
+    /// `next`, and carries the newest data keys, and any older ones that `secrets` still use.
     pub fn into_secret_check(
-        mut self,
+        self,
         secrets: &[SealedSecret],
-        other_keys: &[PublicKey],
         next: &[u8; 32],
         entropy: &dyn Entropy,
     ) -> Vec<u8> {
-        self.keys.retain(|id, _| {
-            *id == self.current.0
-                || other_keys.contains(&PublicKey(*id))
-                || secrets.iter().any(|secret| secret.value.key.0 == *id)
-        });
-        make_check_with_keys(&self.keys, next, entropy)
+        let mut keys = self.former;
+        keys.push(self.current);
+        make_check_with_keys(next, &retained(keys, secrets), entropy)
+    }
+
+    /// Returns the data key with this `id`, or `None` if it is not retained.
+    fn find(&self, id: PublicKey) -> Option<&Zeroizing<[u8; 32]>> {
+        let mut keys = self.former.iter().chain([&self.current]);
+        keys.find(|(each, _)| *each == id).map(|(_, key)| key)
     }
 }
 
-/// Keeps the operators' `secrets` readable after a restore or recovery, which replaces the masters'
-/// shared secret with `next`.
+impl ClusterKeys {
+    /// Creates the keys of the master that has these `tables` and this `ring` of state secrets.
+    pub fn new(tables: &Arc<Tables>, ring: &Arc<Keyring>) -> Self {
+        Self { tables: Arc::clone(tables), ring: Arc::clone(ring) }
+    }
+
+    fn load(&self) -> Result<DataKeys, SensitiveError> {
+        let keys = DataKeys::load(&self.tables, &self.ring);
+        keys.map_err(|error| SensitiveError::NoKey(error.to_string()))
+    }
+}
+
+impl SealingKeys for ClusterKeys {
+    fn current(&self) -> Result<(PublicKey, Zeroizing<[u8; 32]>), SensitiveError> {
+        Ok(self.load()?.current)
+    }
+
+    fn find(&self, id: PublicKey) -> Result<Zeroizing<[u8; 32]>, SensitiveError> {
+        self.load()?.find(id).cloned().ok_or(SensitiveError::Unreadable)
+    }
+}
+
+/// Keeps the operators' `secrets` and all sensitive values readable after a restore or recovery,
+/// which replaces the masters' shared secret with `next`.
 ///
-/// Derives their encryption keys from the CA's `root_key`. Returns these keys encrypted with
-/// `next`, as the check value that the caller stores in the tables.
+/// Derives their data keys, which `former_check` names, from the CA's `root_key`. Returns these
+/// keys encrypted with `next`, as the check value that the caller stores in the tables.
 pub fn recover(
     root_key: &Share,
+    former_check: &[u8],
     secrets: &[SealedSecret],
     next: &[u8; 32],
     entropy: &dyn Entropy,
 ) -> Vec<u8> {
-    let id_and_data_key = |secret: &SealedSecret| {
-        Some((secret.value.key.0, root_key.diffie_hellman(&secret.value.key).ok()?))
-    };
-    make_check_with_keys(&secrets.iter().filter_map(id_and_data_key).collect(), next, entropy)
+    // The check value does not name the keys that were lost together with a state secret.
+    let (mut ids, _) = split_check(former_check);
+    for secret in secrets {
+        if !ids.contains(&secret.value.key) {
+            ids.insert(0, secret.value.key);
+        }
+    }
+
+    let derive = |id: PublicKey| Some((id, root_key.diffie_hellman(&id).ok()?));
+    let keys = ids.into_iter().filter_map(derive).collect();
+    make_check_with_keys(next, &retained(keys, secrets), entropy)
 }
 
 /// Reads the value of one secret, for this master's own use.
@@ -203,13 +226,14 @@ pub fn read(tables: &Tables, ring: &Keyring, name: &str) -> Result<Zeroizing<Str
     DataKeys::load(tables, ring)?.open(&secret)
 }
 
-/// Encrypts `keys` with the masters' shared `secret`. The result is the check value, by which the
-/// tables identify that secret.
-fn make_check_with_keys(keys: &DataKeyMap, secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
-    let payload = Zeroizing::new(
-        keys.iter().flat_map(|(id, key)| [*id, **key]).flatten().collect::<Vec<u8>>(),
-    );
-    make_check_with_payload(secret, &payload, entropy)
+/// Returns the newest of `keys`, which are ordered by age, and the older ones that `secrets` use.
+///
+/// Sensitive values are stored in many tables. Keeping keys by age spares each table a search.
+fn retained(mut keys: Vec<DataKey>, secrets: &[SealedSecret]) -> Vec<DataKey> {
+    let newest = keys.split_off(keys.len().saturating_sub(FORMER_DATA_KEYS_MAX));
+    keys.retain(|(id, _)| secrets.iter().any(|secret| secret.value.key == *id));
+    keys.extend(newest);
+    keys
 }
 
 #[cfg(test)]
@@ -220,7 +244,23 @@ mod tests {
     use saltern_wire::LogicalTime;
     use saltern_wire::pillar::{SecretReaders, SecretRecord};
     use std::path::Path;
-    use std::sync::Arc;
+
+    #[test]
+    fn a_data_key_that_no_secret_uses_outlives_a_rotation_and_a_restore() {
+        let entropy = &saltern_pubsub::clock::SystemEntropy;
+        let root_key = Share::from_seed(&Zeroizing::new([9; 32]));
+        let data_key = |secret: &[u8; 32]| {
+            let pair = data_key_pair(secret);
+            (pair.public_key(), pair.diffie_hellman(&root_key.public_key()).unwrap())
+        };
+        let first = DataKeys { epoch: 0, current: data_key(&[1; 32]), former: Vec::new() };
+
+        let rotated = first.into_secret_check(&[], &[2; 32], entropy);
+        let restored = recover(&root_key, &rotated, &[], &[3; 32], entropy);
+
+        assert!(former_data_keys(&[2; 32], &rotated) == [data_key(&[1; 32])]);
+        assert!(former_data_keys(&[3; 32], &restored) == [data_key(&[1; 32]), data_key(&[2; 32])]);
+    }
 
     #[test]
     fn a_secret_that_was_never_set_is_not_found() {
@@ -236,7 +276,8 @@ mod tests {
 
     #[test]
     fn a_secret_that_was_sealed_with_an_unknown_key_is_unreadable() {
-        let keys = DataKeys { epoch: 1, current: PublicKey([1; 32]), keys: DataKeyMap::new() };
+        let current = (PublicKey([1; 32]), Zeroizing::new([1; 32]));
+        let keys = DataKeys { epoch: 1, current, former: Vec::new() };
         let record = SecretRecord {
             name: "db".into(),
             readers: SecretReaders::default(),

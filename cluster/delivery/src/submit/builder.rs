@@ -26,7 +26,7 @@ use saltern_wire::job::Job;
 use saltern_wire::limits::JOB_BYTES_MAX;
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
-use saltern_wire::{JobId, LogicalTime};
+use saltern_wire::{JobId, LogicalTime, sealed_call, sensitive};
 
 /// The maximum memory that the decoded arguments of a job may take, in bytes. A list of jobs
 /// decodes dozens at once, and deeply nested lists take hundreds of times their length.
@@ -118,6 +118,15 @@ impl Jobs {
                 .map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
         }
 
+        // Only a rollout brings sealed arguments, which were sealed for its starter. Any other
+        // origin could have taken them from a job that it is not allowed to read.
+        let is_sealed = matches!(origin, JobOrigin::Rollout { .. });
+        if is_record {
+            sealed_call::mask_reported_call(&mut call);
+        } else if !is_sealed {
+            sealed_call::refuse_sealed(&call.arguments, &call.keywords)?;
+        }
+
         // Determine the targeted minions.
         let (mut targets, unmatched) = match &minions {
             Minions::Exactly(ordinals) => (ordinals.clone(), Vec::new()),
@@ -179,6 +188,13 @@ impl Jobs {
         let pillar_version = pillar
             .and_then(saltern_pillar::Pillars::version)
             .map(|version| if batch.is_some() { PillarVersion::UNKNOWN } else { version });
+
+        // The arguments of a plan are sealed again, because other patterns apply to this caller.
+        if !is_record && !is_sealed {
+            sensitive::open(&mut call.arguments, &mut call.keywords, self.keys())?;
+            let regexes = provenance.argument_regexes(tables);
+            sealed_call::seal_job_call(&mut call, &regexes, self.keys())?;
+        }
 
         let job = Job {
             cluster: self.cluster,

@@ -33,6 +33,7 @@ use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeError, ProposeRequest};
 use saltern_consensus::pki::Credentials;
+use saltern_consensus::pki::secrets::ClusterKeys;
 use saltern_consensus::replica::Replica;
 use saltern_store::Tables;
 use saltern_store::command::{Command, CommandError, RefusalKind, Reply};
@@ -40,6 +41,7 @@ use saltern_wire::access::{Actor, Denied, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
 use saltern_wire::crypto::Identity;
 use saltern_wire::lock::Mutex;
+use saltern_wire::sensitive::{FixedKey, SealingKeys};
 use saltern_wire::trace::TraceParent;
 use saltern_wire::{ClusterId, JobId, LogIndex, LogicalTime, MasterId, MinionId, RequestId};
 use std::sync::Arc;
@@ -117,6 +119,7 @@ pub struct Jobs {
     replica: Arc<dyn Replica>,
     cluster: ClusterId,
     identity: Arc<Identity>,
+    keys: Box<dyn SealingKeys>,
     jid_generator: Mutex<JidGenerator>,
     pillar: Option<saltern_pillar::Pillars>,
     /// The threads that match operators' targets. Minions' targets run on other threads, so they
@@ -129,27 +132,37 @@ pub struct Jobs {
 impl Jobs {
     /// Creates the service for the master that owns `credentials`.
     pub fn new(replica: Arc<dyn Replica>, credentials: &Credentials) -> Self {
-        Self::signing_with(replica, credentials.cluster, Arc::clone(&credentials.identity))
+        let keys = Box::new(ClusterKeys::new(replica.tables(), &credentials.ring));
+        let identity = Arc::clone(&credentials.identity);
+        Self { keys, ..Self::signing_with(replica, credentials.cluster, identity) }
     }
 
-    /// Creates the service for a master of `cluster` that signs jobs with `identity`.
+    /// Creates the service for a master of `cluster` that signs jobs with `identity`. It has no
+    /// cluster encryption key, so only this master can open the values that it seals.
     pub fn signing_with(
         replica: Arc<dyn Replica>,
         cluster: ClusterId,
         identity: Arc<Identity>,
     ) -> Self {
         let mint = Mutex::new(JidGenerator::new(replica.id(), LogicalTime::ZERO));
+        let key = blake3::derive_key("saltern 2026 key of one master", identity.seed().as_slice());
         let matching = FairWorkers::new(replica.blocking_runtime());
         let pillar_targets = FairSemaphore::new(PILLAR_TARGETS_MAX, PILLAR_TARGETS_WAITING_MAX);
         Self {
             replica,
             cluster,
             identity,
+            keys: Box::new(FixedKey(key.into())),
             jid_generator: mint,
             pillar: None,
             matching,
             pillar_targets,
         }
+    }
+
+    /// Returns the keys with which this master seals and opens sensitive values.
+    pub fn keys(&self) -> &dyn SealingKeys {
+        &*self.keys
     }
 
     /// Submits a job on behalf of the master itself, recorded under the name `user`. No permissions

@@ -258,6 +258,17 @@ impl<'a> Provenance<'a> {
         }
     }
 
+    /// Returns the regular expressions that the origin's permissions have for arguments.
+    pub(super) fn argument_regexes(&self, tables: &Tables) -> Vec<String> {
+        match &self.permissions {
+            Permissions::Nothing => Vec::new(),
+            Permissions::Granted(caller) => caller.grant.argument_regexes(),
+            Permissions::Peer(_) => {
+                tables.peer_permissions().map(|peers| peers.argument_regexes()).unwrap_or_default()
+            }
+        }
+    }
+
     /// Returns the minion that asks for the job through `publish.*`, if one does.
     pub(super) fn peer(&self) -> Option<&'a MinionId> {
         match self.permissions {

@@ -48,6 +48,11 @@ struct ResolveRequest {
 }
 
 impl Jobs {
+    /// Returns the permissions of `actor` as this master knows them.
+    pub fn grant_of(&self, actor: &Actor) -> Grant {
+        Caller::of(self.replica.tables(), Some(actor)).grant
+    }
+
     /// Enables targets that match on pillar data.
     pub fn with_pillar(self, pillar: Pillars) -> Self {
         Self { pillar: Some(pillar), ..self }

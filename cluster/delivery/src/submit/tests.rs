@@ -137,6 +137,7 @@ impl Scene {
             let spec = RolloutSpec {
                 id: jid,
                 request: RolloutRequest::new(PlanId { jid, within: None }),
+                sealed_url: None,
                 target: Target::glob("*"),
                 arguments: Vec::new(),
                 keywords: Map::new(),

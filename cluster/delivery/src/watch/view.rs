@@ -14,6 +14,7 @@ use saltern_wire::decoder::{MEMORY_PER_BYTE, memory_of};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::key::CLONED;
 use saltern_wire::master::MasterList;
+use saltern_wire::sensitive;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -203,6 +204,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
         scheduled: job.scheduled.clone(),
         returners: job.returners.clone(),
     };
+    sensitive::mask(&mut summary.arguments, &mut summary.keywords);
     summary.update_outcome();
     (summary, job.master)
 }

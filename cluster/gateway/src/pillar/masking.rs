@@ -1,22 +1,24 @@
 //! Masks secrets in the returns and events of stock minions, which do not mask them themselves.
 //!
 //! The master that receives a return need not be the one that sent the pillar. So each master masks
-//! three kinds of text:
+//! four kinds of text:
 //!
 //! - the secrets that the minion may read, and their former values that this master has seen;
-//! - what the minion's pillar derives from them, for which the master renders that pillar;
+//! - the decrypted, external and derived values of its pillar, for which the master renders it;
+//! - the credentials in the pillar arguments of its jobs;
 //! - the secrets and derived texts of the earlier pillars that this master has sent or rendered.
 //!
 //! Former values are kept only in memory. A minion without secrets costs no rendering or search.
 
 use super::{fetch, new_request};
 use crate::context::{Context, Minion, unreadable};
-use crate::pinning;
+use crate::pinning::{self, RunningJob};
 use lru::LruCache;
 use saltern_pubsub::panic;
 use saltern_sls::secrets::Secrets;
 use saltern_wire::lock::Mutex;
 use saltern_wire::pillar::{Pillar, PillarRequest};
+use saltern_wire::sealed_call::{credentials, hidden_in_return};
 use saltern_wire::session::CallError;
 use saltern_wire::{Ordinal, Value};
 use serde_json::json;
@@ -81,9 +83,20 @@ impl KnownSecrets {
         value: &mut Value,
     ) -> Result<(), CallError> {
         let mut texts = context.pillar.secrets_ever_given(&minion.id)?;
-        if !texts.is_empty() {
-            self.learn_derived(context, minion, &texts).await?;
+        let jobs = pinning::running_jobs(context, minion)?;
+
+        // Later returns may repeat a credential, but other values of a job matter only to its own.
+        let passed: Vec<String> = jobs.iter().flat_map(|job| credentials(&job.call)).collect();
+        if !passed.is_empty() {
+            self.update(minion.ordinal, |known| known.add(&passed.iter().collect()));
         }
+        let hidden: Vec<String> = jobs.iter().flat_map(|job| hidden_in_return(&job.call)).collect();
+
+        if !texts.is_empty() || context.pillar.config().has_secret_sources() {
+            self.learn_derived(context, minion, pinning::started_last(jobs), &texts).await?;
+        }
+
+        texts.extend(hidden);
         texts.extend(self.of(minion.ordinal).texts);
         if texts.is_empty() {
             return Ok(());
@@ -101,18 +114,18 @@ impl KnownSecrets {
         Ok(())
     }
 
-    /// Remembers what the pillar of the minion's last job derives from `secrets`.
+    /// Remembers the values to mask in the pillar of `job`, which the minion has started last.
     ///
     /// A broken or slow pillar is left out. It must not hold up the returns that show the problem.
     async fn learn_derived(
         &self,
         context: &Context,
         minion: &Minion,
+        job: Option<RunningJob>,
         secrets: &[String],
     ) -> Result<(), CallError> {
         let tables = context.tables();
         let Some(facts) = tables.facts(&minion.id).map_err(unreadable)? else { return Ok(()) };
-        let job = pinning::started_last(pinning::running_jobs(context, minion)?);
         let jid = job.as_ref().map(|job| job.jid);
         let (revisions, keywords) = match job {
             Some(job) => (job.revisions, job.call.keywords.into()),

@@ -11,9 +11,13 @@ use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict, Schedul
 use saltern_wire::run_report::{RunReport, RunVerdict, SALT_CALL, UNNUMBERED};
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::stock::RECOMMENDED_MAX_EVENT_SIZE;
+use saltern_wire::value::MASK;
 use saltern_wire::{JobId, Value, catalog};
 use serde::Deserialize;
 use serde_json::json;
+
+/// The functions that return the arguments of a minion's running jobs.
+const JOB_LISTS: [&str; 3] = ["saltutil.find_job", "saltutil.is_running", "saltutil.running"];
 
 /// The jid with which a minion asks the master to choose one.
 const JID_REQUESTED: &str = "req";
@@ -54,6 +58,21 @@ pub(super) struct Return {
     nonce: Value,
 }
 
+/// Masks each `pillar` in `jobs`, a minion's description of its running jobs.
+fn mask_pillar_arguments(jobs: &mut Value) {
+    for item in jobs.as_array_mut().into_iter().flatten() {
+        mask_pillar_arguments(item);
+    }
+
+    for (name, value) in jobs.as_object_mut().into_iter().flatten() {
+        if name == "pillar" && value.is_object() {
+            *value = MASK.into();
+        } else {
+            mask_pillar_arguments(value);
+        }
+    }
+}
+
 /// Masks and commits a return.
 pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(), CallError> {
     if sent.jid == JID_NOT_CACHED {
@@ -61,6 +80,10 @@ pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(),
     }
 
     sender.mask(&mut sent.value).await?;
+    if JOB_LISTS.contains(&sent.fun.as_str()) {
+        mask_pillar_arguments(&mut sent.value);
+    }
+
     let jid = match &sent.schedule {
         Some(name) => open_run(sender, name, &sent).await?,
         None if sent.jid == JID_REQUESTED => {

@@ -24,6 +24,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::hold::RunSource;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::plan::DEPLOY;
+use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::state_run::{REFUSED_PREFIX, StateOutline, freeze_refusal, outline};
 use saltern_wire::{JobId, Map, MinionId, Value};
@@ -42,13 +43,19 @@ pub(crate) enum Translation {
 
 /// Decides what `minion` gets for `job`.
 ///
-/// Fails if this master cannot tell whether the minion is frozen.
+/// Fails if this master cannot tell whether the minion is frozen, or lacks the key for the job's
+/// sealed arguments at the moment.
 pub(crate) async fn translate(
     context: &Context,
     minion: &Minion,
     job: &Job,
 ) -> Result<Translation, CallError> {
-    let call = match call_for_salt(job.invocation(), job.may_run_anything) {
+    let opened = match context.opened_call(job) {
+        Err(SensitiveError::NoKey(_)) => return Err(CallError::Unknown),
+        opened => opened.map_err(|error| error.to_string()),
+    };
+
+    let call = match opened.and_then(|call| call_for_salt(call, job.may_run_anything)) {
         Ok(call) => call,
         Err(reason) => {
             let value = format!("{REFUSED_PREFIX}{reason}").into();

@@ -168,9 +168,7 @@ async fn draw_next(
         let sealed = consensus.tables().all_sealed_secrets().map_err(|error| error.to_string())?;
         let keys = DataKeys::load(consensus.tables(), &credentials.ring)
             .map_err(|error| error.to_string())?;
-        let of_orchestrations =
-            consensus.tables().orchestration_keys().map_err(|error| error.to_string())?;
-        keys.into_secret_check(&sealed, &of_orchestrations, &secret, entropy)
+        keys.into_secret_check(&sealed, &secret, entropy)
     };
 
     let drawn =

@@ -160,6 +160,7 @@ pub fn apply(
         ca_certificate_pem: ca.certificate_pem,
         state_secret,
         secrets,
+        former_check: ca.secret_check,
         now,
     };
 

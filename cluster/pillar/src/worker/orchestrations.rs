@@ -94,7 +94,8 @@ fn encode(
                     return Err(vec![state.location.error(format!(
                         "the state '{}' contains a secret from the pillar, but the jobs of an \
                          orchestration are stored and shown; read the secret in a state that the \
-                         orchestration applies",
+                         orchestration applies, or give an external source without secrets \
+                         `secret: false`",
                         state.id
                     ))]);
                 }

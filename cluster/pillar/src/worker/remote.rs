@@ -8,8 +8,8 @@ use super::link::MasterLink;
 use super::protocol::{MasterAccess, TaskInputs, WorkerRequest};
 use crate::snapshot::Revisions;
 use jiff::ZonedDateTime;
-use saltern_sls::data::pack;
-use saltern_sls::secrets::Secrets;
+use saltern_sls::data::{load, pack};
+use saltern_sls::secrets::{Secrets, scalar_texts};
 use saltern_sls::{Decrypt, Host, Minion, SlsSource, Tree, check_sops_keys};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
@@ -160,9 +160,9 @@ impl MasterProxy {
 
         if derived.iter().map(String::len).sum::<usize>() > DERIVED_BYTES_MAX {
             return Err(format!(
-                "the values that template filters derive from secrets exceed the limit of \
-                 {DERIVED_BYTES_MAX} bytes; apply filters to the secret alone, not to a large \
-                 text that contains it"
+                "the decrypted values and those that template filters derive from secrets exceed \
+                 the limit of {DERIVED_BYTES_MAX} bytes; apply filters to the secret alone, not to \
+                 a large text that contains it"
             ));
         }
 
@@ -262,23 +262,26 @@ impl Host for MasterProxy {
 
 impl Decrypt for MasterProxy {
     fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
-        Ok(self
-            .files
-            .master
-            .handle(WorkerRequest::Gpg(message.into()))?
-            .into_bytes()
-            .unwrap_or_default())
+        let response = self.files.master.handle(WorkerRequest::Gpg(message.into()))?;
+        let plain = response.into_bytes().unwrap_or_default();
+
+        self.secrets.hide(str::from_utf8(&plain).ok().map(|text| text.trim().to_owned()));
+        Ok(plain)
     }
 
     fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
         if !self.host_access {
             check_sops_keys(file).map_err(|error| error.to_string())?;
         }
-        Ok(self
-            .files
-            .master
-            .handle(WorkerRequest::Sops(file.into()))?
-            .into_bytes()
-            .unwrap_or_default())
+
+        let response = self.files.master.handle(WorkerRequest::Sops(file.into()))?;
+        let plain = response.into_bytes().unwrap_or_default();
+
+        // A file may leave some of its values unencrypted.
+        if let Ok(data) = load(&String::from_utf8_lossy(&plain), false) {
+            let texts = scalar_texts(&data).into_iter();
+            self.secrets.hide(texts.filter(|text| !file.contains(text.as_str())));
+        }
+        Ok(plain)
     }
 }

@@ -46,6 +46,7 @@ mod reboot;
 mod requests;
 mod required_files;
 mod roots;
+mod sensitive;
 mod served_pillar;
 mod shadow;
 mod stale;
@@ -63,6 +64,7 @@ pub use engine::{Engine, RunLocation};
 pub use lock::{is_state_run_in_progress, progress};
 pub use partial::with_partial_results;
 pub use reboot::PendingReboot;
+pub use sensitive::{fill_sealed_arguments, sealed_arguments_request};
 pub use served_pillar::{PillarAccess, render_pillar_of_host};
 pub use validate::arguments_for;
 
@@ -70,9 +72,11 @@ use crate::policy;
 use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
 use saltern_modules::{self as modules, Context, FunctionError, FunctionOutput, Invocation};
+use saltern_sls::secrets::Secrets;
 use saltern_wire::cast;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
+use saltern_wire::sealed_call::hidden_in_return;
 
 /// The stack size of the state engine's thread, in bytes. It is large because Jinja macros and
 /// includes recurse. Only the part in use is backed by memory.
@@ -85,6 +89,26 @@ pub const STACK_BYTES: usize = 64 << 20;
 /// call that is rejected because the minion is in shadow mode, in which it must not change the
 /// host, and a job that a blackout forbids.
 pub async fn run(
+    context: Context,
+    settings: StateSettings,
+    location: RunLocation,
+    mut call: Invocation,
+) -> Outcome {
+    if let Err(reason) = sensitive::prepare_arguments(&context, &location, &mut call).await {
+        let duration_ms = 0;
+        return modules::outcome(&call.function, Err(FunctionError::Failed(reason)), duration_ms);
+    }
+
+    let hidden = Secrets::default();
+    hidden.hide(hidden_in_return(&call));
+
+    let mut outcome = run_opened(context, settings, location, call).await;
+    hidden.mask_json(&mut outcome.value);
+    outcome
+}
+
+/// Does the work of [`run`] for a `call` that has no sealed arguments.
+async fn run_opened(
     context: Context,
     settings: StateSettings,
     location: RunLocation,

@@ -12,6 +12,7 @@ use super::{AccessError, PATTERNS_MAX, excerpt};
 use crate::Value;
 use crate::excerpt::DescribedCall;
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
+use crate::sensitive::{self, Sensitive};
 use crate::target::regex_cost::{self, ParseError, Subject};
 use crate::target::{Budget, Glob, OverBudget};
 use regex::{Regex, RegexBuilder};
@@ -116,10 +117,19 @@ impl CallPattern {
         for (key, pattern) in &patterns {
             let mut values =
                 given.iter().filter(|(other_key, _)| other_key == key).map(|(_, value)| *value);
-            let text = matched_text(values.next());
+            let value = values.next().unwrap_or(&Value::Null);
 
             // Reject an argument that is passed both by position and by name.
             if values.next().is_some() {
+                return Ok(false);
+            }
+
+            // The master that sealed a value has matched it. No master has matched an argument
+            // that only contains a sealed value.
+            if sensitive::is_within(value) {
+                if Sensitive::of(value).is_some_and(|sealed| sealed.matches(pattern)) {
+                    continue;
+                }
                 return Ok(false);
             }
 
@@ -129,6 +139,7 @@ impl CallPattern {
                 return Ok(false);
             };
 
+            let text = matched_text(value);
             budget.spend(steps_per_byte.saturating_mul(text.len() as u64))?;
             if !regex.is_match(&text) {
                 return Ok(false);
@@ -147,8 +158,13 @@ impl CallPattern {
         let mut names = Vec::new();
         for (key, value) in key_by_parameter(parameters, &call.arguments, &call.keywords) {
             let ArgumentKey::Named(name) = key else { continue };
-            let text = matched_text(Some(value));
-            if patterns.iter().any(|(other, pattern)| *other == key && spells_out(pattern, &text)) {
+            let sealed = Sensitive::of(value);
+            let text = matched_text(value);
+            let pins = |pattern: &str| match &sealed {
+                Some(sealed) => sealed.is_spelled_out_by(pattern),
+                None => spells_out(pattern, &text),
+            };
+            if patterns.iter().any(|(other, pattern)| *other == key && pins(pattern.as_str())) {
                 names.push(name.to_owned());
             }
         }
@@ -157,11 +173,11 @@ impl CallPattern {
 }
 
 /// Returns the text of an argument that its pattern must match.
-fn matched_text(value: Option<&Value>) -> String {
+fn matched_text(value: &Value) -> String {
     match value {
-        None | Some(Value::Null) => String::new(),
-        Some(Value::String(text)) => text.clone(),
-        Some(other) => other.to_string(),
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
     }
 }
 
@@ -212,6 +228,26 @@ impl fmt::Display for CallPattern {
             self.args.iter().cloned().chain(named).collect::<Vec<_>>().join(", ")
         )
     }
+}
+
+/// Records in `sealed`, which holds `value`, which of the argument patterns `regexes` match it and
+/// which spell it out. A pattern that is too expensive does not match.
+pub(crate) fn match_sealed(sealed: Sensitive, value: &Value, regexes: &[String]) -> Sensitive {
+    let text = matched_text(value);
+    let mut budget = Budget::full();
+
+    let mut matching = Vec::new();
+    for pattern in regexes {
+        if let Ok(Some((regex, steps_per_byte))) = compile_anchored(pattern, &mut budget)
+            && budget.spend(steps_per_byte.saturating_mul(text.len() as u64)).is_ok()
+            && regex.is_match(&text)
+        {
+            matching.push(pattern);
+        }
+    }
+
+    let spelling = regexes.iter().filter(|pattern| spells_out(pattern, &text));
+    sealed.matching(matching).spelled_out_by(spelling)
 }
 
 /// Labels each positional and named item (an argument, or the pattern for one) with the parameter

@@ -8,6 +8,7 @@ use super::format_patterns;
 use super::{AccessError, Denied, Grant, PATTERNS_MAX, ReadScope, Role, check_globs, excerpt};
 use crate::MinionId;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX};
+use crate::sensitive::Sensitive;
 use crate::target::Glob;
 use crate::value::MASK;
 
@@ -37,8 +38,24 @@ impl Grant {
     ///
     /// Fails unless the role is admin, or `url` stays below one of the prefixes in `urls`.
     pub fn may_request_url(&self, caller: &str, url: &str) -> Result<(), Denied> {
-        let is_listed = self.urls.iter().any(|prefix| prefix == "*" || is_below(prefix, url));
+        self.require_url(caller, self.url_prefixes_of(url).next().is_some(), url)
+    }
 
+    /// Does the same as [`Self::may_request_url`] for a URL that a master has sealed.
+    ///
+    /// Fails unless the role is admin, or that master has found the URL below one of `urls`.
+    pub fn may_request_sealed_url(&self, caller: &str, url: &Sensitive) -> Result<(), Denied> {
+        let is_listed = self.urls.iter().any(|prefix| prefix == "*" || url.matches(prefix));
+        self.require_url(caller, is_listed, &url.to_string())
+    }
+
+    /// Returns the prefixes in `urls` that allow `url`.
+    pub(crate) fn url_prefixes_of(&self, url: &str) -> impl Iterator<Item = &String> {
+        self.urls.iter().filter(move |prefix| *prefix == "*" || is_below(prefix, url))
+    }
+
+    /// Allows a request for `url` to admins, and to operators for whom it `is_listed`.
+    fn require_url(&self, caller: &str, is_listed: bool, url: &str) -> Result<(), Denied> {
         // The path and the user information of a URL often contain a password.
         // Viewers can read this message in the history of a rule.
         let allowed: Vec<String> = self.urls.iter().map(|prefix| site_of(prefix)).collect();

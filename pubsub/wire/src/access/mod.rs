@@ -29,7 +29,7 @@ mod rules;
 mod union;
 
 pub use call::{CallPattern, CallPatternError};
-pub(crate) use call::{compile_anchored, spells_out};
+pub(crate) use call::{compile_anchored, match_sealed, spells_out};
 pub use codes::{MasterAction, NameKind, PatternList};
 pub use identity::{Identity, Provider, user_token_id};
 pub(crate) use masters::masked_url;

@@ -146,6 +146,12 @@ impl Grant {
         distinct(self.targets.iter().chain(self.sets.iter().flat_map(|set| &set.targets)))
     }
 
+    /// Returns the regular expressions of all argument patterns of this grant.
+    pub fn argument_regexes(&self) -> Vec<String> {
+        let patterns = self.calls.iter().chain(self.sets.iter().flat_map(|set| &set.calls));
+        distinct(patterns.flat_map(|pattern| pattern.kwargs.values().chain(&pattern.args)))
+    }
+
     /// Returns the lists of globs of the minions on which this operator's grant allows a call.
     ///
     /// Fails if no set allows the call, or if matching exceeds `budget`.

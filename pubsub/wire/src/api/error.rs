@@ -2,6 +2,7 @@
 
 use crate::id::IdError;
 use crate::refusal::{CommandError, RefusalKind};
+use crate::sensitive::SensitiveError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -126,6 +127,18 @@ pub struct ApiErrorBody {
 impl From<IdError> for ApiError {
     fn from(error: IdError) -> Self {
         Self::new(ApiErrorCode::Invalid, error.to_string())
+    }
+}
+
+impl From<SensitiveError> for ApiError {
+    fn from(error: SensitiveError) -> Self {
+        let code = match error {
+            SensitiveError::NoKey(_) => ApiErrorCode::Busy,
+            SensitiveError::Unreadable | SensitiveError::AlreadySealed | SensitiveError::Masked => {
+                ApiErrorCode::Invalid
+            }
+        };
+        Self::new(code, error.to_string())
     }
 }
 

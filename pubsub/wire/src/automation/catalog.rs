@@ -5,32 +5,12 @@
 
 use super::orchestration::Form;
 use super::runner::{Client, KeyChange, RunnerCall};
-use crate::access::masked_url;
 use crate::build_table::BuildTable;
 use crate::catalog::{ANYTHING, Parameter, ParameterKind, text, usage, value};
 use crate::function::{ArgumentParseError, Invocation};
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
-use crate::value::MASK;
+use crate::sensitive;
 use crate::{Map, Value};
-
-/// The keywords of `http.query` that the events of a call show. All others are masked, because they
-/// may hold a password or a token.
-///
-/// The state machine writes those events, so changing this list needs a new feature level. Adding a
-/// parameter to the runner does not, because every build masks it.
-const PUBLIC_HTTP_KEYWORDS: [&str; 11] = [
-    "url",
-    "method",
-    "username",
-    "status",
-    "headers",
-    "text",
-    "decode",
-    "decode_type",
-    "raise_error",
-    "verify_ssl",
-    "timeout",
-];
 
 /// One built-in function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -646,31 +626,11 @@ impl RunnerCall {
         }
     }
 
-    /// Returns the call as others may see it. Of an HTTP request, only the host and the options are
-    /// shown, because the path of a webhook is its password.
-    ///
-    /// The state machine stores the result, so masking more or less needs a new feature level.
-    pub fn masked(&self) -> Self {
-        let mut call = self.clone();
-        if call.function != "http.query" {
-            return call;
-        }
-
-        for url in call.arguments.iter_mut().chain(call.keywords.get_mut("url")) {
-            *url = masked_url(url.as_str().unwrap_or_default()).into();
-        }
-        for (name, argument) in &mut call.keywords {
-            if !PUBLIC_HTTP_KEYWORDS.contains(&name.as_str()) {
-                *argument = MASK.into();
-            }
-        }
-        call
-    }
-
     /// Returns the masked arguments as Salt's `fun_args`: the positional ones, followed by a map of
     /// the keyword arguments if there are any.
     pub fn public_arguments(&self) -> Vec<Value> {
-        let Self { mut arguments, keywords, .. } = self.masked();
+        let Self { mut arguments, mut keywords, .. } = self.clone();
+        sensitive::mask(&mut arguments, &mut keywords);
         if !keywords.is_empty() {
             arguments.push(keywords.into());
         }
@@ -728,23 +688,5 @@ mod tests {
             let error = classify(&call(line)).expect_err(line).to_string();
             assert!(error.contains(message), "{line}: {error}");
         }
-    }
-
-    #[test]
-    fn the_public_arguments_of_a_request_show_no_password() {
-        let request = call("http.query https://me:pw@chat.example/hooks/pw method=PUT password=pw");
-
-        assert_eq!(
-            Value::from(request.public_arguments()),
-            json!(["https://chat.example/(secret)", {"method": "PUT", "password": MASK}])
-        );
-    }
-
-    #[test]
-    fn a_parameter_that_only_a_later_version_knows_is_masked() {
-        let mut request = call("http.query https://chat.example/");
-        request.keywords.insert("client_key".into(), "pw".into());
-
-        assert_eq!(request.public_arguments()[1], json!({ "client_key": MASK }));
     }
 }

@@ -156,6 +156,14 @@ pub enum PeerDenied {
 pub struct Callees(Vec<Vec<Matcher>>);
 
 impl Peers {
+    /// Returns the regular expressions of all argument patterns under `peer`.
+    pub fn argument_regexes(&self) -> Vec<String> {
+        let permissions = self.jobs.iter().flat_map(|entry| &entry.permissions);
+        let patterns = permissions.filter_map(|permission| permission.arguments.as_ref());
+        let regexes = patterns.flat_map(|each| each.kwargs.values().chain(&each.args));
+        regexes.cloned().collect()
+    }
+
     /// Returns the minions on which `caller` may make the first of `calls`, which implies the
     /// others.
     ///

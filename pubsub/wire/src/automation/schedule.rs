@@ -110,13 +110,12 @@ impl Schedule {
         }
     }
 
-    /// Replaces the value of each argument with `mask`, because arguments may contain passwords.
-    pub fn mask_arguments(&mut self, mask: &str) {
-        let (arguments, keywords) = match &mut self.request {
-            Request::Job(job) => (&mut job.arguments, &mut job.keywords),
-            Request::Runner(call) => (&mut call.arguments, &mut call.keywords),
-        };
-        arguments.iter_mut().chain(keywords.values_mut()).for_each(|value| *value = mask.into());
+    /// Returns the positional and the keyword arguments of the schedule's job or runner call.
+    pub fn arguments_mut(&mut self) -> (&mut [Value], &mut Map) {
+        match &mut self.request {
+            Request::Job(job) => (job.arguments.as_mut_slice(), &mut job.keywords),
+            Request::Runner(call) => (call.arguments.as_mut_slice(), &mut call.keywords),
+        }
     }
 
     /// Parses one entry of `schedule`, without its keys `allow` and `name`.

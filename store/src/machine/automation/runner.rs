@@ -23,6 +23,7 @@ use saltern_wire::event::{Cause, Origin, SentEvent, check_custom_tag};
 use saltern_wire::opaque::Opaque;
 use saltern_wire::reason::{Message, Reason};
 use saltern_wire::refusal::AutomationRefusal;
+use saltern_wire::sensitive::Sensitive;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use std::collections::BTreeMap;
 
@@ -49,8 +50,11 @@ pub(super) fn authorize(
             // Both ways to pass the URL are checked, so that neither can hide the other.
             let call = &action.call;
             let mut urls = call.arguments.first().into_iter().chain(call.keywords.get("url"));
-            let may_request = |url: Option<&Value>| {
-                granted.may_request_url(caller, url.and_then(Value::as_str).unwrap_or_default())
+            let may_request = |url: Option<&Value>| match url.and_then(Sensitive::of) {
+                Some(sealed) => granted.may_request_sealed_url(caller, &sealed),
+                None => {
+                    granted.may_request_url(caller, url.and_then(Value::as_str).unwrap_or_default())
+                }
             };
             may_request(urls.next())?;
             urls.try_for_each(|url| may_request(Some(url)))

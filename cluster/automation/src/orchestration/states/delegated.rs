@@ -6,7 +6,7 @@ use super::job::plain_request;
 use super::results::{Absence, MinionResult, Returned};
 use super::size::{CHANGES_BYTES_MAX, changes_or_note};
 use super::{Finished, OTHER_WORK, Surroundings, declared_function};
-use saltern_sls::compile::{State, is_requisite};
+use saltern_sls::compile::is_requisite;
 use saltern_sls::run::{Call, StateCall};
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::args::ArgumentError;
@@ -114,17 +114,19 @@ pub(super) fn state(call: &StateCall, surroundings: &Surroundings<'_>) -> Invoca
     }
 }
 
-/// Returns the result that the orchestration minion has reported for `state`.
+/// Returns the result that the orchestration minion has reported for its state.
 ///
 /// Fails with the reason if the minion did not run the state.
 pub(super) fn result_of(
-    state: &State,
     surroundings: &Surroundings<'_>,
     finished: Finished,
 ) -> Result<StateResult, String> {
     let (jid, _, value) = only_return(surroundings, finished)?;
-    let mut entries = value.as_object().into_iter().flat_map(|entries| entries.values());
-    let entry = entries.find(|entry| entry["__id__"] == state.id && entry.get("result").is_some());
+    let entries = value.as_object().into_iter().flat_map(|entries| entries.values());
+
+    // The state's ID may be masked. It is the last state of the job, after a possible trigger.
+    let results = entries.filter(|entry| entry.get("result").is_some());
+    let entry = results.max_by_key(|entry| entry["__run_num__"].as_u64());
     let entry = entry.ok_or_else(|| failure(jid, &value))?;
 
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);

@@ -236,7 +236,7 @@ impl Task {
                 }
                 Ok(result)
             }
-            (Self::Delegated(_), finished) => delegated::result_of(state, surroundings, finished),
+            (Self::Delegated(_), finished) => delegated::result_of(surroundings, finished),
             (
                 Self::Done(_) | Self::Job(_) | Self::Runner(_) | Self::Parallel(_) | Self::Wait(_),
                 _,

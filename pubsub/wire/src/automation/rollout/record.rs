@@ -15,6 +15,7 @@ use crate::fetch::Revisions;
 use crate::function::Invocation;
 use crate::job::{Job, Progress, bitmap};
 use crate::plan::{APPLY_PLAN, PLAN};
+use crate::sensitive::Sensitive;
 use crate::target::Target;
 use crate::{JobId, LogicalTime, Map, Value, cast};
 use roaring::RoaringBitmap;
@@ -33,6 +34,9 @@ pub struct RolloutSpec {
     pub id: JobId,
     /// The operator's options. The plan id includes exactly the returns that the waves are made of.
     pub request: RolloutRequest,
+    /// The URL to check, if it may contain a password. `request.check_url` then has its mask.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed_url: Option<Sensitive>,
     /// The target expression of the plan.
     pub target: Target,
     /// The positional arguments of the plan.

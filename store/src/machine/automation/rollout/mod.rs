@@ -111,7 +111,10 @@ pub(crate) fn check_start(
         crate::machine::files::require_usable(index, &spec.revisions_for(purpose))?;
     }
     if let Some(url) = &spec.request.check_url {
-        let allowed = grant.may_request_url(&actor.name, url);
+        let allowed = match &spec.sealed_url {
+            Some(sealed) => grant.may_request_sealed_url(&actor.name, sealed),
+            None => grant.may_request_url(&actor.name, url),
+        };
         allowed.map_err(CommandError::Denied)?;
     }
 
