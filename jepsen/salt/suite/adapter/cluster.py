@@ -96,6 +96,9 @@ def write_master_config(config, master):
     groups = config.get("nodegroups") or {}
     nodegroups = {name: group for name, group in groups.items() if "_loop_" not in name}
 
+    # The tests compare the values of external pillar in returns, so they must not be masked.
+    sources = [source for source in config.get("ext_pillar", []) if "cmd_yaml" in source]
+
     settings = {
         "id": "m1",
         "interface": master.address,
@@ -104,7 +107,7 @@ def write_master_config(config, master):
         "socket": master.socket,
         "file_roots": config["file_roots"],
         "pillar_roots": config["pillar_roots"],
-        "ext_pillar": [source for source in config.get("ext_pillar", []) if "cmd_yaml" in source],
+        "ext_pillar": [{**source, "secret": False} for source in sources],
         "nodegroups": nodegroups,
         "file_ignore_glob": ignored,
         # The tests publish broken SLS files on purpose.

@@ -22,7 +22,7 @@ const TOOLS: &str = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/pillar-tools/bin";
 const SOURCES: &str = "pillar_host_access: true
 vault: {url: 'http://VAULT', token_secret: vault/token}
 ext_pillar:
-  - cmd_yaml: 'echo \"command: for-%s\"'
+  - {cmd_yaml: 'echo \"command: for-%s\"', secret: false}
   - cmd_json: cat $LAB/inventory.json
   - http_json: {url: 'http://WEB/<kernel>/%s', with_grains: true}
   - vault: path=secret/minions/{minion}
@@ -109,7 +109,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     lab.retry("saltern pillar show minion-1 | grep from-prod")
         .context("the top file of a watched directory counts")?;
     lab.push("pillar", &[("top.sls", "base: {'*': [sops]}")])?;
-    lab.check_output("saltern pillar show minion-1", 0, &["from-sops"])
+    lab.check_output("saltern pillar show minion-1", 0, &["encrypted", "(secret)"])
         .context("without pillar_host_access")?;
 
     // With all sources configured, the minion's pillar has a value from each.
@@ -133,7 +133,21 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         "from-kv1",
     ];
 
-    lab.check_output("salt minion-1 pillar.items unmask=True", 0, &expected_values)?;
+    // Values that may be secret are masked in returns, so a state writes the pillar to a file.
+    let dump = "$LAB/dump: {file.serialize: [serializer: json, dataset: {{ pillar | json }}]}";
+    lab.push("salt", &[("dump.sls", dump)])?;
+    lab.check_output(
+        "salt minion-1 state.apply dump > /dev/null && cat $LAB/dump",
+        0,
+        &expected_values,
+    )?;
+
+    lab.check_output(
+        "salt minion-1 pillar.items unmask=True | tee $LAB/shown; \
+         lacks 'from-(gpg|sops|http|kv)' cat $LAB/shown",
+        0,
+        &["(secret)", "from-host", "for-minion-1"],
+    )?;
     lab.check_output("saltern pillar explain minion-1 nested:first", 0, &["ext_pillar 5 (vault)"])?;
 
     // A value that changes in Vault is visible at once.

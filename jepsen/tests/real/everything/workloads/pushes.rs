@@ -20,8 +20,8 @@ const ENVIRONMENT: &str = "pushed";
 
 /// The SLS file. It and the script each cause one run, whose note is the number of their push.
 const STATES: &str = "
-first: {cmd.run: [name: 'MARK {{ pillar.token }}-sls 1 NUMBER']}
-second: {cmd.script: [source: salt://script, args: '{{ pillar.token }}-script']}
+first: {cmd.run: [name: 'MARK {{ pillar.label }}-sls 1 NUMBER']}
+second: {cmd.script: [source: salt://script, args: '{{ pillar.label }}-script']}
 ";
 
 /// The script, which a stock minion fetches only after the first state has run.
@@ -77,7 +77,7 @@ impl Workload for Pushes {
         let token = self.token(round);
         let targets = minions_of(round);
         let mut job = job(targets, "state.apply", "pushed");
-        let keywords = json!({"saltenv": ENVIRONMENT, "pillar": {"token": token}, "queue": true});
+        let keywords = json!({"saltenv": ENVIRONMENT, "pillar": {"label": token}, "queue": true});
         job.keywords = serde_json::from_value(keywords)?;
         let outcome = operator.submit(&job).await;
 

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The change that is rolled out.
-const CHANGE: &str = "change: {cmd.run: [name: 'MARK {{ pillar.token }} 1 {{ pillar.note }}']}\n";
+const CHANGE: &str = "change: {cmd.run: [name: 'MARK {{ pillar.label }} 1 {{ pillar.note }}']}\n";
 
 /// The note with which the change fails.
 const BAD: &str = "fail";
@@ -65,7 +65,7 @@ impl Workload for Rollouts {
         let budget: usize = operator.rng.random_range(1..=2);
         let note = if round % 3 == 1 { BAD } else { "good" };
 
-        let pillar = format!("pillar={}", json!({"token": token, "note": note}));
+        let pillar = format!("pillar={}", json!({"label": token, "note": note}));
         let arguments = ["plan", "minion-*", "change", &pillar, "--timeout", "30", "-o", "json"];
         let output = operator.saltern(&arguments).await?;
         let printed: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();

@@ -256,7 +256,7 @@ impl Model {
         self.lab.test_cluster.kill_master(0)?;
         if !std::mem::replace(&mut self.has_external, true) {
             let config = self.lab.test_cluster.cluster.fleet.masters[0].config();
-            let source = "ext_pillar: [cmd_yaml: cat $LAB/external]";
+            let source = "ext_pillar: [{cmd_yaml: cat $LAB/external, secret: false}]";
             self.lab.run(&format!("echo \"{source}\" >> {}", config.display()))?;
         }
         for minion in &self.lab.test_cluster.cluster.fleet.minions {

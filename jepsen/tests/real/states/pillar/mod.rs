@@ -8,6 +8,7 @@ mod controls;
 mod hostile;
 mod secrets;
 mod selection;
+mod sensitive;
 
 pub use hostile::call_until_rendered;
 

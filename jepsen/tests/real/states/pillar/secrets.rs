@@ -137,6 +137,7 @@ pub fn never_leak(lab: &PillarLab) -> Result<()> {
     are_masked_while_their_run_lasts(lab)?;
     read_everything(lab)?;
     save_rows(lab)?;
+    lab.run("grep -q db/password $LAB/rows")?;
 
     // Search all files of the cluster, including logs and collected output.
     let matching_files = lab.run("cd $LAB; grep -rlaF -f out/wanted . | sort | xargs")?;
@@ -224,9 +225,9 @@ impl Encoded for ReturnRow {
     const KIND: u8 = 65;
 }
 
-/// Saves a backup and writes its rows uncompressed to a file. Backups, tables and state runs are
-/// compressed, which would hide a leaked secret from `grep`.
-fn save_rows(lab: &PillarLab) -> Result<()> {
+/// Saves a backup and writes its rows uncompressed to `$LAB/rows`. Backups, tables and state runs
+/// are compressed, which would hide a leaked secret from `grep`.
+pub(super) fn save_rows(lab: &PillarLab) -> Result<()> {
     lab.run("saltern snapshot save $LAB/archive")?;
     let dir = lab.test_cluster.dir.path();
     let mut plain = Vec::new();
@@ -245,5 +246,5 @@ fn save_rows(lab: &PillarLab) -> Result<()> {
 
     ensure!(returns > 0, "no row of the backup was recognised as a return");
     fs::write(dir.join("rows"), plain)?;
-    lab.run("grep -q db/password $LAB/rows && grep -qF '(secret)' $LAB/rows").map(drop)
+    lab.run("grep -qF '(secret)' $LAB/rows").map(drop)
 }

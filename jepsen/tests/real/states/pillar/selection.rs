@@ -15,14 +15,14 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 
 /// Master settings with a node group and external pillar sources. `SERVER` represents the address
-/// of a fake HTTP server.
+/// of a fake HTTP server. The sources are not secret, so that masking cannot hide a leak.
 const SOURCES: &str = "nodegroups: {databases: 'L@minion-1'}
 vault: {url: 'http://SERVER', token_secret: vault/token}
 ext_pillar:
-  - cmd_yaml: 'test %s = minion-2 || echo command: loot-command'
-  - http_json: {url: 'http://SERVER/inventory/%s'}
-  - vault: path=kv/{minion}
-  - vault: {conf: 'path=kv/{pillar[team]}', nesting_key: team_keys}
+  - {cmd_yaml: 'test %s = minion-2 || echo command: loot-command', secret: false}
+  - {http_json: {url: 'http://SERVER/inventory/%s'}, secret: false}
+  - {vault: 'path=kv/{minion}', secret: false}
+  - {vault: {conf: 'path=kv/{pillar[team]}', nesting_key: team_keys}, secret: false}
 ";
 
 const TOP: &str = "base:
