@@ -11,7 +11,6 @@ use saltern_pillar::orchestrations::{CompileRequest, Rendered};
 use saltern_pillar::reactions::Reactions;
 use saltern_sls::compile::Low;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::Definition;
 use saltern_wire::automation::reaction::RenderedFile;
@@ -179,14 +178,14 @@ impl Sealing for Keyring {
 /// The template engine. In a master, it runs in worker processes ([`Reactions`]).
 #[async_trait::async_trait]
 pub trait Renderer: Send + Sync + 'static {
-    /// Renders `files` for each of `events`, and returns one list of files for each event.
+    /// Renders `files` of `rule` for each of `events`, and returns one list of files for each event.
     ///
     /// Fails if rendering is not possible at the moment. A broken file is an error in its result.
     async fn render(
         &self,
         files: &[String],
         events: &[Event],
-        grant: &Grant,
+        rule: &Definition,
         variables: &Map,
     ) -> Result<Vec<Vec<RenderedFile>>, Blocked>;
 
@@ -233,10 +232,12 @@ impl Renderer for Reactions {
         &self,
         files: &[String],
         events: &[Event],
-        grant: &Grant,
+        rule: &Definition,
         variables: &Map,
     ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
-        let rendered = Reactions::render(self, files, events, grant, variables).await;
+        let rendered =
+            Reactions::render(self, files, events, &rule.grant, variables, rule.trusts_data())
+                .await;
         rendered.map_err(|error| Blocked(error.to_string()))
     }
 

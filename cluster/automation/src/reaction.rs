@@ -9,7 +9,7 @@ use crate::runners::CallSource;
 use crate::senders::Confinement;
 use saltern_delivery::submit::{JobOrigin, JobSpec};
 use saltern_pillar::reactions::PYTHON_REACTION;
-use saltern_sls::reactor::parse_returned;
+use saltern_sls::reactor::{Trigger, parse_returned};
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_wire::automation::Definition;
 use saltern_wire::automation::reaction::{
@@ -51,7 +51,7 @@ pub(crate) async fn render(
         return Ok(events.iter().map(|_| Vec::new()).collect());
     }
 
-    let rendered = context.reactions.render(files, events, &definition.grant, variables).await?;
+    let rendered = context.reactions.render(files, events, definition, variables).await?;
     Ok(rendered.into_iter().map(calls_of).collect())
 }
 
@@ -153,13 +153,17 @@ pub(crate) async fn plan_returned(
     let keyword = |name: &str| started.call.keywords.get(name).unwrap_or(&Value::Null);
     let file = keyword("file").as_str().unwrap_or_default();
     let tag = keyword("tag").as_str().unwrap_or_default();
-    let mut rendered = match parse_returned(file, returned, tag, keyword("data")) {
+
+    let tables = context.tables();
+    let rule = started.cause.as_ref().and_then(|cause| tables.automation(&cause.rule));
+    let is_trusted = rule.is_some_and(|rule| rule.definition.trusts_data());
+    let trigger = Trigger { tag, data: keyword("data"), variables: &Map::new(), is_trusted };
+    let mut rendered = match parse_returned(file, &returned, trigger) {
         Ok(rendered) if rendered.is_empty() => return Ok(Ok(Vec::new())),
         Ok(rendered) => rendered,
         Err(error) => return Ok(Err(error.to_string())),
     };
 
-    let tables = context.tables();
     let origin = match &started.cause {
         Some(cause) => tables.automation(&cause.rule).zip(tables.event(cause.event)?),
         None => None,

@@ -93,8 +93,8 @@ pub(crate) async fn show(
         Err(error) => return Ok(Err(error.message)),
     };
 
-    let guards_pillar = cause.is_some_and(Cause::is_automatic);
-    let request = call.compile_request(context.tables().revisions(), grant, guards_pillar);
+    let by_operator = !cause.is_some_and(Cause::is_automatic);
+    let request = call.compile_request(context.tables().revisions(), grant, by_operator);
     let shown = context.reactions.show_orchestration(request).await?;
 
     // The result for an automation is stored, while an operator only gets it as the response.

@@ -112,7 +112,7 @@ impl RenderHost {
     pub(crate) fn minion(&self, pillar: &data::Value) -> Minion {
         let [grains, options] =
             [self.inputs.grains.clone(), self.options()].map(|map| from_json(&map.into(), false));
-        Minion { grains, pillar: self.with_job_pillar(pillar), options }
+        Minion { grains, pillar: data::without_marks(&self.with_job_pillar(pillar)), options }
     }
 
     /// Returns the data that a worker process needs to render for the minion. The job's `pillar=`

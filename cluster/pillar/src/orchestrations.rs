@@ -24,7 +24,6 @@ use crate::worker::{
 use saltern_repository::passes::Pass;
 use saltern_sls::compile::Low;
 use saltern_sls::data::{from_json, pack, unpack, unpack_to_json};
-use saltern_sls::orchestration::UntrustedPillar;
 use saltern_sls::pillar::with_overrides;
 use saltern_sls::secrets::Secrets;
 use saltern_wire::access::{Grant, Role};
@@ -62,8 +61,8 @@ pub struct CompileRequest {
     /// The permissions of the operator or rule that started the orchestration. They limit what the
     /// runners that templates call can read.
     pub grant: Grant,
-    /// Whether `pillar` may contain free text from an event, which must not become YAML syntax.
-    pub guards_pillar: bool,
+    /// Whether an operator has chosen the arguments. An event may have chosen those of a rule.
+    pub by_operator: bool,
 }
 
 /// A rendered orchestration, or the messages of its errors. A message begins with the file and
@@ -85,7 +84,7 @@ impl CompileRequest {
             exclude: Value::Null,
             test: false,
             grant,
-            guards_pillar: false,
+            by_operator: false,
         }
     }
 
@@ -136,7 +135,6 @@ impl CompileRequest {
             source: self.source.clone(),
             environment: self.saltenv.to_string(),
             exclude: self.exclude.clone(),
-            untrusted: None,
             hidden: Vec::new(),
             stage,
         }
@@ -259,9 +257,8 @@ impl Pillars {
         request: &CompileRequest,
         grains: Map,
     ) -> Result<RenderRequest, RenderError> {
-        let is_admin = request.grant.role == Role::Admin;
-        let is_trusted =
-            (is_admin || self.master.config.trusts_job_pillar) && !request.guards_pillar;
+        let is_admin = request.by_operator && request.grant.role == Role::Admin;
+        let is_trusted = is_admin || self.master.config.trusts_job_pillar;
         Ok(RenderRequest {
             minion: id.clone(),
             revisions: self.require(request.revisions.pillar.clone()).await?,
@@ -289,10 +286,6 @@ fn perform<T: DeserializeOwned>(
     task.inputs.grains = grains;
     task.inputs.bridge = config.bridge.enabled;
     task.hidden = secrets_in(pillar);
-    task.untrusted = request.guards_pillar.then(|| UntrustedPillar {
-        data: request.pillar.clone().into(),
-        seed: u64::from_be_bytes(draw(&*master.io.entropy)),
-    });
 
     // `salt_options` may hold passwords, so only templates that can read its file see it.
     if config.host_access {

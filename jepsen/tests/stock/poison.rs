@@ -133,7 +133,7 @@ async fn push_automations(fleet: &StockFleet) -> anyhow::Result<Vec<(Read, Value
     };
     let maps = (0..).zip(poison::maps()).map(|(number, map)| (format!("daily-{number}"), map));
     let schedules: Map = maps.clone().map(|(name, map)| (name, schedule(map))).collect();
-    let rule = json!({"name": "relay", "files": ["salt://relay.sls"], "trust_data": true});
+    let rule = json!({"name": "relay", "files": ["salt://relay.sls"]});
     let config = json!({
         "peer": {".*": ["test.arg"]},
         "peer_run": {".*": ["test.arg"]},

@@ -11,7 +11,7 @@
 
 use crate::data::{Value, items, pairs, python_str};
 use crate::error::{Error, SourceLocation};
-use crate::jinja::{PGP_BEGIN, Renderer, include_lines};
+use crate::jinja::{PGP_BEGIN, Renderer};
 use crate::top;
 use saltern_wire::pillar::LABELS_GRAIN;
 use saltern_wire::target::Budget;
@@ -212,4 +212,16 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 /// Returns whether `grain` is the minion's id or its labels, which a minion cannot forge.
 fn is_unforgeable(grain: &str) -> bool {
     ["id", LABELS_GRAIN].contains(&grain)
+}
+
+/// Returns the range of line numbers, counted from 0, of the top-level key `include` and its
+/// entries in the template `text`. The range is empty if there is no such key.
+fn include_lines(text: &str) -> std::ops::Range<usize> {
+    let Some(first) = text.lines().position(|line| line.starts_with("include:")) else {
+        return 0..0;
+    };
+    let continues_section = |line: &&str| {
+        line.is_empty() || line.starts_with([' ', '-', '#']) || line.starts_with("{%")
+    };
+    first..first + 1 + text.lines().skip(first + 1).take_while(continues_section).count()
 }

@@ -24,6 +24,7 @@ mod controls;
 pub mod data;
 mod error;
 mod exposure;
+mod guard;
 mod jinja;
 mod matcher;
 mod options;
@@ -36,6 +37,7 @@ pub mod top;
 mod tree;
 
 pub use error::{Error, ErrorKind, Feature, SourceLocation, USE_BRIDGE};
+pub use guard::{SourceKind, unguarded_call};
 pub use jinja::{
     DataReads, Decrypt, Document, FOREIGN_FILTERS, Host, Minion, Renderer, SlsSource,
     TemplateCache, check_sops_keys, check_syntax,

@@ -9,14 +9,16 @@ pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, find_exposures};
 pub use crate::jinja::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 
 use crate::data::{
-    Map, MergeStrategy, Value, deep_copy, get, items, lookup_path, merge_in_place, pairs,
-    python_str,
+    MARKS_KEY, Map, MergeStrategy, Value, deep_copy, get, items, lookup_path, map_of,
+    merge_in_place, pairs, python_str,
 };
 use crate::error::{Error, SourceLocation};
+use crate::guard::Harm;
 use crate::jinja::{Document, Renderer, missing_sls};
 use crate::top::{self, SlsSelection};
 use crate::tree::resolve_include;
 use indexmap::IndexMap;
+use saltern_wire::automation::MASTER_ID;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
@@ -101,7 +103,18 @@ pub fn render(renderer: &Renderer, only: Option<&str>) -> Result<Value, Error> {
 ///
 /// Fails if `pillar_source_merging_strategy` names an unsupported strategy.
 pub fn merge(options: &Value, under: &Value, over: &Value) -> Result<(), Error> {
-    merge_strategy(options).map(|strategy| strategy.apply(under, over))
+    // No strategy may drop the marks of values that it keeps.
+    let marks: Vec<_> = [under, over]
+        .iter()
+        .filter_map(|map| get(map, MARKS_KEY))
+        .flat_map(|marks| pairs(&marks))
+        .collect();
+    merge_strategy(options)?.apply(under, over);
+
+    if let Some(under) = under.downcast_object_ref::<Map>().filter(|_| !marks.is_empty()) {
+        under.insert(MARKS_KEY.into(), map_of(marks));
+    }
+    Ok(())
 }
 
 /// Returns a copy of `pillar` with `overrides`, the pillar from the command line, merged over it.
@@ -112,6 +125,8 @@ pub fn with_overrides(pillar: &Value, overrides: &Value, merge_lists: bool) -> V
 
 /// Renders and merges the pillar files that the top file selects, in the environment `only` or else
 /// in all environments. The pillar from the command line is not merged into the result.
+///
+/// If the pillar has foreign values, it carries their marks under [`crate::data::MARKS_KEY`].
 ///
 /// Fails if `only` is not a known environment, if the merging strategy is unsupported, or if a file
 /// is missing or does not render.
@@ -129,8 +144,7 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, E
         )));
     }
 
-    // The minion chooses its grains, so templates must treat them as untrusted input.
-    renderer.distrust_minion();
+    renderer.mark_grains();
     let strategy = merge_strategy(&renderer.minion().options)?;
     let mut files = PillarLoader { renderer, strategy, rendered: HashMap::new() };
     let mut pillar = MergedPillar::empty();
@@ -164,7 +178,15 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, E
         }
     }
 
-    Ok(pillar)
+    // The minion's own templates will print this data, and it runs the schedules in it.
+    // The masters' pillar has the grains of a minion, and serves orchestrations for all others.
+    let guard = renderer.guard();
+    let data = if renderer.option("id").as_str() == Some(MASTER_ID) {
+        guard.export(&pillar.data)
+    } else {
+        guard.prepare_pillar(&pillar.data)?
+    };
+    Ok(MergedPillar { data, ..pillar })
 }
 
 /// Returns the pillar merging strategy that `options` configures. Fails if the strategy is
@@ -257,7 +279,6 @@ impl PillarLoader<'_> {
         }
 
         // Merge the included files. An include is either a name or a map `{name: options}`.
-        document.check_includes()?;
         let mut data = MergedPillar::empty();
         let location = document.locate(&["include"]);
         for include in document.list("include")?.iter().flat_map(items) {
@@ -281,6 +302,12 @@ impl PillarLoader<'_> {
                     "the defaults of an include cannot set the reserved variable '{name}'; choose \
                      another name"
                 )));
+            }
+
+            // Only the author may decide that an include has options.
+            for (name, _) in pairs(&options) {
+                let checked = self.renderer.guard().forbid(&name, Harm::ReservedKey);
+                checked.map_err(|refusal| Error::from(refusal).at(&location))?;
             }
 
             let mut included = self.load_matching(&include, &include_defaults)?;

@@ -194,26 +194,18 @@ fn is_available(renderer: &Renderer, name: &String) -> bool {
 
 /// Returns the pillar files that the pillar's top files assign to the renderer's minion, in the
 /// environment `only` or else in all environments.
-///
-/// These top files decide which confidential data a minion gets. Each is therefore checked for
-/// targets that the minion could have injected through a grain.
 pub(crate) fn select_pillar(
     renderer: &Renderer,
     only: Option<&str>,
 ) -> Result<Vec<SlsSelection>, Error> {
-    let checked_documents = |environment: &str| -> Result<Vec<Document>, Error> {
-        let documents = render_top_files(renderer, environment, &path(renderer))?;
-        documents.iter().try_for_each(Document::check_targets)?;
-        Ok(documents)
-    };
+    let documents_of = |environment: &str| render_top_files(renderer, environment, &path(renderer));
 
     // As in Salt, `pillarenv` selects the top file of its own environment. With the option
     // `PILLARENV_NARROWS`, it may instead only narrow what the minion would get anyway.
     if let Some(only) = only
         && !renderer.option(PILLARENV_NARROWS).is_true()
     {
-        let merged =
-            merge_tops(vec![only.into()], Strategy::Pillar, Some(only), checked_documents)?;
+        let merged = merge_tops(vec![only.into()], Strategy::Pillar, Some(only), documents_of)?;
         return match_targets(renderer, merged);
     }
 
@@ -233,7 +225,7 @@ pub(crate) fn select_pillar(
     }
     let remedy = "the pillar is merged from the top file of every environment, so fix this one, \
                   or set `pillarenv: base`";
-    let mut merged = merge_tops(environments, Strategy::Pillar, None, checked_documents)
+    let mut merged = merge_tops(environments, Strategy::Pillar, None, documents_of)
         .map_err(|error| if only.is_none() { explain_foreign_top(error, remedy) } else { error })?;
 
     if let Some(only) = only {

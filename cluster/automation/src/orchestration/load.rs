@@ -47,7 +47,7 @@ pub(super) async fn load(
     let values = PillarValues::new(context.tables(), &call.pillar);
 
     if !stored.record.is_compiled {
-        let (low, json) = match compile(context, grant, &call, &stored.request).await? {
+        let (low, json) = match compile(context, workflow, grant, &call, &stored.request).await? {
             Ok(compiled) => compiled,
             Err(errors) => return Ok(Err(invalid(&errors, &values))),
         };
@@ -62,7 +62,7 @@ pub(super) async fn load(
 
     let low = if planted::is(Planted::NewLeaderRendersOrchestration) {
         stored.request.revisions = context.tables().revisions();
-        let compiled = compile(context, grant, &call, &stored.request).await?;
+        let compiled = compile(context, workflow, grant, &call, &stored.request).await?;
         compiled.map(|(low, _)| low).map_err(|errors| invalid(&errors, &values))
     } else {
         unseal(context, &stored)?
@@ -98,11 +98,13 @@ fn open_journal(context: &Context, journal: &mut [String]) -> Result<(), Blocked
 /// Renders and checks the states. Returns them together with the JSON that is to be stored.
 async fn compile(
     context: &Context,
+    workflow: &Workflow,
     grant: &Grant,
     call: &OrchestrateCall,
     request: &OrchestrationRequest,
 ) -> Result<Result<(Low, String), Vec<String>>, Blocked> {
-    let inputs = call.compile_request(request.revisions.clone(), grant, request.guards_pillar);
+    let by_operator = workflow.starter.cause().is_none();
+    let inputs = call.compile_request(request.revisions.clone(), grant, by_operator);
     let low = match context.reactions.compile_orchestration(inputs).await? {
         Ok(low) => low,
         Err(errors) => return Ok(Err(errors)),

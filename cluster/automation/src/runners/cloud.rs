@@ -81,8 +81,6 @@ impl MapFileCall {
             saltenv: self.saltenv.clone(),
             pillar: self.pillar.clone(),
             test: self.options.test,
-            // The pillar may have come from an event, directly or through an orchestration.
-            guards_pillar: true,
             ..CompileRequest::new(Source::Map(self.path.clone()), revisions, grant.clone())
         })
     }

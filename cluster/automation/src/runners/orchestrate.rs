@@ -95,13 +95,13 @@ impl OrchestrateCall {
         OrchestrationStart { form, name, test, revisions: tables.revisions() }
     }
 
-    /// Returns the inputs for rendering the orchestration. `guards_pillar` says whether the call's
-    /// pillar may contain free text from an event.
+    /// Returns the inputs for rendering the orchestration. `by_operator` says whether an operator
+    /// has started it, and not a rule or a schedule.
     pub(crate) fn compile_request(
         &self,
         revisions: Revisions,
         grant: &Grant,
-        guards_pillar: bool,
+        by_operator: bool,
     ) -> CompileRequest {
         CompileRequest {
             saltenv: self.saltenv.clone(),
@@ -109,7 +109,7 @@ impl OrchestrateCall {
             pillar: self.pillar.clone(),
             exclude: self.exclude.clone(),
             test: self.test,
-            guards_pillar,
+            by_operator,
             ..CompileRequest::new(self.source.clone(), revisions, grant.clone())
         }
     }

@@ -61,19 +61,19 @@ struct FakeRenderer {
     is_unavailable: Mutex<bool>,
 }
 
-fn job_call(target: &str, argument: &Value, untrusted: bool) -> RenderedCall {
+fn job_call(target: &str, argument: &Value) -> RenderedCall {
     let job = json!({
         "target": { "expression": target },
         "function": "test.echo",
         "arguments": [argument],
     });
     let request = Request::Job(serde_json::from_value(job).unwrap());
-    RenderedCall { id: "echo".into(), request: Ok(request), untrusted }
+    RenderedCall { id: "echo".into(), request: Ok(request) }
 }
 
-fn runner_call(call: Value, untrusted: bool) -> RenderedCall {
+fn runner_call(call: Value) -> RenderedCall {
     let request = Request::Runner(serde_json::from_value(call).unwrap());
-    RenderedCall { id: "run".into(), request: Ok(request), untrusted }
+    RenderedCall { id: "run".into(), request: Ok(request) }
 }
 
 impl FakeRenderer {
@@ -83,16 +83,16 @@ impl FakeRenderer {
             "python.sls" => {
                 let keywords = json!({ "file": file, "tag": event.tag, "data": event.data });
                 let call = json!({ "function": "reactor.python", "keywords": keywords });
-                Ok(vec![runner_call(call, false)])
+                Ok(vec![runner_call(call)])
             }
             "echo.sls" => {
                 let call = json!({ "function": "event.send", "arguments": ["shop/echo"] });
-                Ok(vec![runner_call(call, false)])
+                Ok(vec![runner_call(call)])
             }
             _ if event.data.get("ignore").is_some() => Ok(Vec::new()),
             _ => {
                 let target = event.data["tgt"].as_str().unwrap_or("web-1");
-                Ok(vec![job_call(target, &Value::Object(variables.clone()), false)])
+                Ok(vec![job_call(target, &Value::Object(variables.clone()))])
             }
         };
         RenderedFile { file: file.into(), calls }
@@ -105,7 +105,7 @@ impl Renderer for FakeRenderer {
         &self,
         files: &[String],
         events: &[Event],
-        _grant: &Grant,
+        _: &automation::Definition,
         variables: &Map,
     ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
         if *self.is_unavailable.lock() {

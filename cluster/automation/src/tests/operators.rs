@@ -84,7 +84,7 @@ impl Renderer for Stuck {
         &self,
         _: &[String],
         _: &[Event],
-        _: &Grant,
+        _: &automation::Definition,
         _: &Map,
     ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
         std::future::pending().await

@@ -38,10 +38,10 @@ impl Renderer for Files {
         &self,
         _: &[String],
         events: &[Event],
-        _: &Grant,
+        _: &saltern_wire::automation::Definition,
         _: &Map,
     ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
-        let call = runner_call(json!({ "function": "state.orch", "arguments": ["main"] }), false);
+        let call = runner_call(json!({ "function": "state.orch", "arguments": ["main"] }));
         let file = RenderedFile { file: "start.sls".into(), calls: Ok(vec![call]) };
         Ok(vec![vec![file]; events.len()])
     }

@@ -323,7 +323,7 @@ impl Renderer for Fixed {
         &self,
         _: &[String],
         _: &[Event],
-        _: &Grant,
+        _: &automation::Definition,
         _: &Map,
     ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
         Ok(vec![self.0.clone()])
@@ -359,15 +359,15 @@ async fn a_reaction_always_fits_into_one_log_entry() {
     let world = World::new(&shop("shop/*", json!({ "files": "a.sls" })));
     let event = event_from("web-1", "shop/order");
 
-    let many = vec![job_call("web-1", &Value::Null, false); 40];
+    let many = vec![job_call("web-1", &Value::Null); 40];
     let messages = errors(&world, &event, vec![many.clone(), many]).await;
     assert_eq!(messages.len(), 41);
     assert!(messages[40].contains("this file brings the reaction above the limit of 64 actions"));
 
-    let files = vec![vec![job_call("web-1", &Value::Null, false)]; 300];
+    let files = vec![vec![job_call("web-1", &Value::Null)]; 300];
     assert_eq!(errors(&world, &event, files).await.len(), 65);
 
-    let large = job_call("web-1", &"x".repeat(200_000).into(), false);
+    let large = job_call("web-1", &"x".repeat(200_000).into());
     let messages = errors(&world, &event, vec![vec![large; 2]]).await;
     assert!(messages[0].is_empty());
     assert!(messages[1].contains("this action brings the reaction above the limit of"));
@@ -387,7 +387,7 @@ async fn a_reaction_to_a_key_event_accepts_no_other_key() {
     submit("new-1", 21);
 
     let accept = json!({ "client": "wheel", "function": "key.accept", "arguments": ["new-*"] });
-    let file = RenderedFile { file: "a".into(), calls: Ok(vec![runner_call(accept, false)]) };
+    let file = RenderedFile { file: "a".into(), calls: Ok(vec![runner_call(accept)]) };
     let context = Context { reactions: Arc::new(Fixed(vec![file])), ..world.context() };
 
     // Another key matches the same glob before the rule reacts to the first.

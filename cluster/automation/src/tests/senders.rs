@@ -33,11 +33,11 @@ impl World {
 async fn allowed(world: &World, event: &Event) -> Vec<&'static str> {
     let reject = json!({ "client": "wheel", "function": "key.reject", "arguments": ["web-2"] });
     let calls = vec![
-        job_call("web-1", &Value::Null, false),
-        job_call("web-2", &Value::Null, false),
-        job_call("web-*", &Value::Null, false),
-        runner_call(json!({ "function": "event.send", "arguments": ["shop"] }), false),
-        runner_call(reject, false),
+        job_call("web-1", &Value::Null),
+        job_call("web-2", &Value::Null),
+        job_call("web-*", &Value::Null),
+        runner_call(json!({ "function": "event.send", "arguments": ["shop"] })),
+        runner_call(reject),
     ];
 
     let messages = errors(world, event, vec![calls]).await;

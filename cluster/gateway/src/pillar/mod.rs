@@ -138,7 +138,8 @@ impl PillarService {
         let merges_lists = options.contains_key("pillar_merge_lists");
         let merge = move || {
             let overrides = data::from_json(&overrides.into(), false);
-            to_packed(&with_overrides(&data::unpack(&pillar.data), &overrides, merges_lists))
+            let own = data::without_marks(&data::unpack(&pillar.data));
+            to_packed(&with_overrides(&own, &overrides, merges_lists))
         };
         panic::spawn_blocking(merge).await.map_err(|_| CallError::Unknown)
     }

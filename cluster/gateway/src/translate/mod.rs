@@ -117,13 +117,16 @@ pub(crate) fn check_outcome(
 /// caller may run any command on the minion.
 ///
 /// Fails with the reason for the operator if there is no such call, or the caller may not make it.
-fn call_for_salt(mut call: Invocation, may_run_anything: bool) -> Result<Invocation, String> {
+fn call_for_salt(call: Invocation, may_run_anything: bool) -> Result<Invocation, String> {
     unsupported::check_function(&call)?;
 
     if !may_run_anything {
         authoriser::check_for_stock(&call).map_err(|denied| denied.to_string())?;
     }
 
+    let mut call = saltern_sls::unguarded_call(call).map_err(|error| {
+        format!("on a stock minion, {error}, or set `trust_data: true` on the rule that sent it")
+    })?;
     arguments::make_unambiguous(&mut call)?;
     unsupported::check_arguments(&call)?;
     Ok(arguments::adapt(call))

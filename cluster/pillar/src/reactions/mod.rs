@@ -28,7 +28,6 @@ use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::automation::{Definition, DefinitionKind, MASTER_ID};
 use saltern_wire::event::Event;
 use saltern_wire::files::TreeKind;
-use saltern_wire::io::draw;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::sync::Arc;
@@ -55,6 +54,7 @@ type Found = Result<ReactionFile, (String, String)>;
 struct Batch {
     host: Arc<ReactionHost>,
     variables: Map,
+    trusts_data: bool,
 }
 
 impl Pillars {
@@ -68,21 +68,22 @@ impl Reactions {
     /// Renders `files` at their current revisions for each of the `events`. Returns, for each
     /// event, the files in order, with globs expanded.
     ///
-    /// Templates see `tag`, `data` and the trusted `variables`. The runners that they call see what
-    /// `grant` may read. A file that is missing, broken or too expensive has an error in its
-    /// result, and affects neither other files nor other events.
+    /// Templates see `tag`, `data` and the `variables`, which are foreign unless `trusts_data` is
+    /// set. The runners that they call see what `grant` may read. A file that is missing, broken or
+    /// too expensive has an error in its result, and affects neither other files nor other events.
     pub async fn render(
         &self,
         files: &[String],
         events: &[Event],
         grant: &Grant,
         variables: &Map,
+        trusts_data: bool,
     ) -> Result<Vec<Vec<RenderedFile>>, Unavailable> {
         let events: Vec<(String, Value)> =
             events.iter().map(|event| (event.tag.clone(), event.data.clone())).collect();
         let variables = variables.clone();
         self.with_files(files, Some(grant.clone()), move |host, found| {
-            Batch { host, variables }.render(&found, &events)
+            Batch { host, variables, trusts_data }.render(&found, &events)
         })
         .await
     }
@@ -271,7 +272,7 @@ impl Batch {
             events: events.into(),
             variables: self.variables.clone(),
             options: master.tables().master_options(),
-            seed: u64::from_be_bytes(draw(&*master.io.entropy)),
+            trusts_data: self.trusts_data,
         });
         match master.reaction_workers.perform(task, self.host.clone()) {
             Ok(output) => return Ok(output.reactions),
@@ -329,7 +330,7 @@ fn python_call(file: &ReactionFile, (tag, data): &(String, Value)) -> RenderedCa
         ("data".to_owned(), data.clone()),
     ]);
     let call = RunnerCall { function: PYTHON_REACTION.into(), keywords, ..RunnerCall::default() };
-    RenderedCall { id: "run".into(), request: Ok(Request::Runner(call)), untrusted: false }
+    RenderedCall { id: "run".into(), request: Ok(Request::Runner(call)) }
 }
 
 /// Runs the one Python program in `found` with the map `variables`.

@@ -218,26 +218,25 @@ async fn a_secret_in_the_masters_pillar_reaches_no_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn free_text_from_an_event_stays_a_value() {
+async fn the_text_of_an_event_stays_foreign_in_the_pillar() {
     let fixture = Fixture::start().await;
     let text = "x\nb: salt.function";
     let source = printing("{{ salt['pillar.get']('text') }}");
     let files = [("o.sls", "include: [inner]"), ("inner.sls", source.as_str())];
-    let trusted = with_pillar(fixture.orchestration_of(&files).await, &json!({"text": text}));
-    let guarded = CompileRequest { guards_pillar: true, ..trusted.clone() };
+    let own = with_pillar(fixture.orchestration_of(&files).await, &json!({"text": text}));
+    let foreign = with_pillar(own.clone(), &fixture.pillar_from_event(text).await);
 
-    assert_eq!(ids(&fixture.compile(trusted).await.unwrap()), ["a", "b"]);
-    let chunks = fixture.compile(guarded.clone()).await.unwrap();
-    assert_eq!(ids(&chunks), ["a"]);
-    assert_eq!(chunks[0]["value"], text);
+    assert_eq!(ids(&fixture.compile(own).await.unwrap()), ["a", "b"]);
+    let errors = fixture.errors_of(foreign.clone()).await;
+    assert!(errors.contains("from an event changes the structure of the YAML"), "{errors}");
 
-    let slot = with_pillar(guarded.clone(), &json!({"text": "__slot__:salt:cmd.run(id)"}));
-    let errors = fixture.errors_of(slot).await;
-    assert!(errors.contains("the event's data would put a slot into a state"), "{errors}");
+    let slot = fixture.pillar_from_event("__slot__:salt:cmd.run(id)").await;
+    let errors = fixture.errors_of(with_pillar(foreign.clone(), &slot)).await;
+    assert!(errors.contains("from an event chooses a function"), "{errors}");
 
     let revisions = fixture.orchestration("#!mako|yaml\n").await.revisions;
-    let errors = fixture.errors_of(CompileRequest { revisions, ..guarded }).await;
-    assert!(errors.contains("the pillar contains free text from an event, which the renderer"));
+    let errors = fixture.errors_of(CompileRequest { revisions, ..foreign }).await;
+    assert!(errors.contains("has characters that could become syntax"), "{errors}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -255,15 +254,15 @@ async fn a_map_of_machines_takes_neither_syntax_nor_secrets_from_its_pillar() {
     fixture.set_secret("correct-horse", "*").await;
     fixture.push_app("password: {{ secret('db') }}").await;
     let files = [("a.map", "small: {{ pillar.text }}"), ("b.map", "small: {{ pillar.password }}")];
-    let text = "web-1\nhuge: miner";
-    let request = with_pillar(fixture.orchestration_of(&files).await, &json!({"text": text}));
+    let pillar = fixture.pillar_from_event("web-1\nhuge: miner").await;
+    let request = with_pillar(fixture.orchestration_of(&files).await, &pillar);
     let render = async |path: &str| {
         let source = Source::Map(path.into());
-        let request = CompileRequest { source, guards_pillar: true, ..request.clone() };
+        let request = CompileRequest { source, ..request.clone() };
         fixture.pillars.reactions().show_orchestration(request).await.unwrap()
     };
 
-    assert_eq!(render("a.map").await, Ok(json!({"small": text})));
+    assert!(render("a.map").await.unwrap_err()[0].contains("changes the structure of the YAML"));
     assert!(render("b.map").await.unwrap_err()[0].contains("b.map contains a secret"));
     assert!(render("c.map").await.unwrap_err()[0].contains("base has no file c.map"));
 }

@@ -56,7 +56,15 @@ impl Fixture {
         let files: Vec<String> = files.iter().map(ToString::to_string).collect();
         let events: Vec<Event> = data.iter().cloned().map(event).collect();
         let reactions = self.pillars.reactions();
-        reactions.render(&files, &events, &Grant::admin(), &Map::new()).await.unwrap()
+        reactions.render(&files, &events, &Grant::admin(), &Map::new(), false).await.unwrap()
+    }
+
+    /// Returns the pillar with which a reaction hands the `text` of an event to an orchestration.
+    pub(super) async fn pillar_from_event(&self, text: &str) -> Value {
+        let source = "a: {runner.state.orchestrate: [pillar: {{ data | json }} ]}";
+        self.cluster.push(TreeKind::Reactor, "base", &[("a.sls", source)]).await;
+        let files = self.react(&["a.sls"], &[json!({"text": text})]).await;
+        call_of(&files[0][0]).keywords["pillar"].clone()
     }
 
     /// Renders `source` as the only reaction file.
@@ -119,7 +127,8 @@ async fn a_damaged_repository_is_not_blamed_on_the_file() {
 
     let reactions = fixture.pillars.reactions();
     let events = [event(json!({}))];
-    let result = reactions.render(&["a.sls".into()], &events, &Grant::admin(), &Map::new()).await;
+    let result =
+        reactions.render(&["a.sls".into()], &events, &Grant::admin(), &Map::new(), false).await;
 
     assert!(result.unwrap_err().0.contains("cannot read its copy of the reaction files; it will"));
 }
@@ -160,7 +169,8 @@ async fn a_busy_runner_is_not_blamed_on_the_file() {
 
     let reactions = fixture.pillars.reactions();
     let events = [event(json!({}))];
-    let result = reactions.render(&["a.sls".into()], &events, &Grant::admin(), &Map::new()).await;
+    let result =
+        reactions.render(&["a.sls".into()], &events, &Grant::admin(), &Map::new(), false).await;
 
     assert_eq!(result.unwrap_err().0, "starting");
 }

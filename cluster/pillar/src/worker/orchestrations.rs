@@ -5,7 +5,7 @@ use super::remote::{CachedFiles, MasterProxy};
 use crate::error::sanitize_message;
 use saltern_sls::compile::High;
 use saltern_sls::data::{from_json, to_json, unpack};
-use saltern_sls::orchestration::{self, Source, UntrustedPillar};
+use saltern_sls::orchestration::{self, Source};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Error, Minion, Renderer};
 use saltern_wire::Value;
@@ -27,7 +27,6 @@ pub(crate) struct OrchestrationTask {
     pub environment: String,
     /// The `exclude` argument of the call.
     pub exclude: Value,
-    pub untrusted: Option<UntrustedPillar>,
     /// The secret strings in the pillar, which must not end up in a state.
     pub hidden: Vec<String>,
     pub stage: Stage,
@@ -47,7 +46,7 @@ pub(super) fn perform(
     master: Arc<dyn MasterAccess>,
     task: OrchestrationTask,
 ) -> Result<String, Vec<String>> {
-    let OrchestrationTask { inputs, source, environment, exclude, untrusted, hidden, stage } = task;
+    let OrchestrationTask { inputs, source, environment, exclude, hidden, stage } = task;
     let files = Arc::new(CachedFiles::new(master, inputs.revisions.clone()));
     let proxy = Arc::new(MasterProxy::new(files, &inputs));
     proxy.secrets.hide(hidden);
@@ -58,12 +57,12 @@ pub(super) fn perform(
     let renderer = Renderer::new(proxy.clone(), proxy.clone(), &minion);
 
     if let Source::Map(path) = &source {
-        let map = orchestration::render_map(&renderer, &environment, path, untrusted.as_ref());
+        let map = orchestration::render_map(&renderer, &environment, path);
         let encoded = map.and_then(|map| encode_map(path, &map, &proxy.secrets));
         return encoded.map_err(|error| messages(&[error], &proxy.secrets));
     }
 
-    let gathered = orchestration::gather(&renderer, &environment, &source, untrusted.as_ref());
+    let gathered = orchestration::gather(&renderer, &environment, &source);
     let encoded = gathered.and_then(|mut high| {
         high.exclude_argument(&exclude);
         encode(high, stage, &minion.pillar, &proxy.secrets)

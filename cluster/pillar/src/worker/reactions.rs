@@ -55,8 +55,8 @@ pub(crate) struct ReactionTask {
     pub variables: Map,
     /// The cluster's options for rendering that differ from their defaults.
     pub options: Map,
-    /// A random number for the placeholders of the event guard.
-    pub seed: u64,
+    /// Whether the rule has `trust_data`.
+    pub trusts_data: bool,
 }
 
 /// A worker's cache of reaction files and their compiled templates.
@@ -96,7 +96,8 @@ impl ReactionTemplates {
 
         let mut results = Vec::new();
         for (tag, data) in &task.events {
-            let trigger = Trigger { tag, data, variables: &task.variables, seed: task.seed };
+            let trigger =
+                Trigger { tag, data, variables: &task.variables, is_trusted: task.trusts_data };
             let files = task.files.iter().zip(&renderers).map(|((version, path), renderer)| {
                 let calls = reactor::render(renderer, version.environment.as_str(), path, trigger);
                 calls.map(shorten_errors).map_err(|error| describe(&error))

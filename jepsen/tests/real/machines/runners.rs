@@ -179,7 +179,7 @@ fn an_event_creates_only_what_its_rule_allows(cloud: &Cloud) -> anyhow::Result<(
     for (rule, name, outcome) in [
         ("plain", "web-2", "allowed create_machines: none"),
         ("grow", "db-1", "the machine db-1"),
-        ("grow", "web-3,web-4", "contains free text"),
+        ("grow", "web-3,db-2", "the machine db-2"),
         ("grow", "web-1", "private_ips"),
     ] {
         cloud.run(&format!("salt-run event.send {rule} '{}'", json!({"name": name})))?;

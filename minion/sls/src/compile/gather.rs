@@ -79,9 +79,11 @@ struct HighCollector<'a> {
 
 impl<'a> HighCollector<'a> {
     fn new(renderer: &'a Renderer) -> Self {
+        let mut high = High::default();
+        high.guard = renderer.guard().clone();
         Self {
             renderer,
-            high: High::default(),
+            high,
             seen: HashSet::new(),
             next_order: FIRST_ORDER,
             numbers_states: renderer.option("state_auto_order") != Value::from(false),
@@ -213,6 +215,11 @@ impl<'a> HighCollector<'a> {
         body: &Value,
     ) -> Result<(), Error> {
         let location = document.locate(&[&python_str(id)]);
+        let check = |body: &Value| {
+            let checked = self.renderer.guard().check_declaration(body);
+            checked.map_err(|refusal| Error::from(refusal).at(&location))
+        };
+        let origin = &Declaration { id: id.clone(), ..origin.clone() };
         match id.as_str() {
             None => {
                 return Err(
@@ -227,6 +234,7 @@ impl<'a> HighCollector<'a> {
             }
             Some("extend") => {
                 for (id, body) in pairs(body) {
+                    check(&body)?;
                     self.high.extensions.push((
                         python_str(&id),
                         parse_declaration(document, origin, &["extend", &python_str(&id)], &body)?,
@@ -234,6 +242,7 @@ impl<'a> HighCollector<'a> {
                 }
             }
             Some(id) => {
+                check(body)?;
                 if let Some(other) = self.high.declarations.get(id) {
                     let alternative = if other.environment == origin.environment {
                         ""

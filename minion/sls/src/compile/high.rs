@@ -6,6 +6,7 @@ use crate::data::{
     Value, ValueKind, fnmatch, from_json, get, items, list_of, map_of, pairs, python_str,
 };
 use crate::error::{Error, SourceLocation};
+use crate::guard::Guard;
 use indexmap::IndexMap;
 
 /// The high data of one state run: all state declarations, before they are compiled into ordered
@@ -25,11 +26,15 @@ pub struct High {
     pub(super) disabled_requisites: Vec<String>,
     /// The globs of the state functions whose states are left out of the run.
     disabled_functions: Vec<String>,
+    /// The guard of the renderer from which the declarations come.
+    pub(super) guard: Guard,
 }
 
 /// The declaration of one state ID, which holds at most one state for each module.
 #[derive(Clone, Default)]
 pub(super) struct Declaration {
+    /// The ID with its marks, because it is the default of `name`.
+    pub id: Value,
     pub sls: String,
     pub environment: String,
     /// The SLS files whose includes led to this declaration, the nearest first.
@@ -79,7 +84,8 @@ impl High {
     /// Compiles the declarations into the ordered states of a run.
     ///
     /// Fails with all errors of the first stage that has any. Examples are a malformed state, an
-    /// `extend` or a requisite that refers to no state, and a cycle of requisites.
+    /// `extend` or a requisite that refers to no state, and a cycle of requisites, or a foreign
+    /// value that changes a command line.
     pub fn compile(mut self) -> Result<Low, Vec<Error>> {
         self.resolve()?;
 
@@ -94,7 +100,15 @@ impl High {
             }
             state
         };
-        Low::order(self.states().filter(is_enabled).map(without_disabled_requisites))
+        let mut states: Vec<State> =
+            self.states().filter(is_enabled).map(without_disabled_requisites).collect();
+
+        collect_errors(states.iter_mut().map(|state| {
+            let prepared = self.guard.prepare_state(&state.full_function(), &mut state.chunk);
+            prepared
+                .map_err(|refusal| state.location.error(format!("state {:?}: {refusal}", state.id)))
+        }))?;
+        Low::order(states.into_iter())
     }
 
     /// Returns the states in the declarations, without sorting them or checking their requisites.

@@ -150,8 +150,9 @@ impl State {
         body: &StateBody,
     ) -> Vec<Self> {
         // Build the part of the low chunk that all the states share.
-        let head =
-            [("state", module.into()), ("name", id.into())].into_iter().chain(declaration.origin());
+        let head = [("state", module.into()), ("name", declaration.id.clone())]
+            .into_iter()
+            .chain(declaration.origin());
         let mut common_chunk: IndexMap<String, Value> =
             head.chain([("__id__", id.into())]).map(|(key, value)| (key.into(), value)).collect();
         let mut names = Vec::new();
@@ -162,7 +163,7 @@ impl State {
                 "state" => {}
                 // A `name` that is not a string falls back to the ID.
                 "name" if value.as_str().is_none() => {
-                    common_chunk.insert(key, id.into());
+                    common_chunk.insert(key, declaration.id.clone());
                 }
                 _ => {
                     common_chunk.insert(key, value);

@@ -21,7 +21,7 @@ pub use emit::{SERIALIZERS, YamlStyle, dump, serialize};
 pub use merge::lookup_path;
 pub(crate) use merge::{MergeStrategy, merge, merge_in_place};
 pub use minijinja::value::{Value, ValueKind};
-pub use pack::{pack, unpack, unpack_to_json};
+pub use pack::{MARKS_KEY, pack, unpack, unpack_to_json, without_marks};
 pub use python::python_str;
 pub(crate) use values::{List, Map, get, iterate, template_error, to_mutable, tuple};
 pub use values::{deep_copy, pairs};

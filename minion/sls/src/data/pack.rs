@@ -13,6 +13,16 @@ use saltern_wire::Value as Json;
 /// The only key of a JSON object that encodes bytes.
 const BYTES_KEY: &str = "bytes";
 
+/// The key under which a pillar carries the marks of its foreign values to the templates that get
+/// it. Neither they nor operators see this key.
+pub const MARKS_KEY: &str = "__foreign__";
+
+/// Returns a copy of the map `pillar` without [`MARKS_KEY`].
+pub fn without_marks(pillar: &Value) -> Value {
+    let entries = pairs(pillar).into_iter().filter(|(key, _)| key.as_str() != Some(MARKS_KEY));
+    Map::value(entries.collect(), pillar.downcast_object_ref::<Map>().is_some_and(Map::is_ordered))
+}
+
 /// Encodes `value` as JSON that preserves bytes and the types of map keys. [`unpack`] reverses it.
 pub fn pack(value: &Value) -> Json {
     match value.kind() {
@@ -47,8 +57,8 @@ pub fn unpack(json: &Json) -> Value {
     }
 }
 
-/// Converts packed JSON to plain JSON. The result equals `to_json(&unpack(&json))`, but the values
-/// are not copied twice.
+/// Converts packed JSON to plain JSON. The result equals `to_json(&unpack(&json))` without
+/// [`MARKS_KEY`], but the values are not copied twice.
 pub fn unpack_to_json(json: Json) -> Json {
     if json[BYTES_KEY].is_string() {
         return to_json(&unpack(&json));
@@ -58,6 +68,7 @@ pub fn unpack_to_json(json: Json) -> Json {
         Json::Object(map) => map
             .into_iter()
             .map(|(key, value)| (python_str(&unpack_key(&key)), unpack_to_json(value)))
+            .filter(|(key, _)| key != MARKS_KEY)
             .collect(),
         Json::Array(items) => Json::Array(items.into_iter().map(unpack_to_json).collect()),
         scalar => scalar,

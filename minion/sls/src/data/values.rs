@@ -150,6 +150,11 @@ impl Map {
         operation(&mut self.entries.write())
     }
 
+    /// Replaces all entries, including their keys.
+    pub(crate) fn set_entries(&self, entries: IndexMap<Value, Value>) {
+        *self.entries.write() = entries;
+    }
+
     /// Sets `key` to `value`. The caller must ensure that `value` does not contain this map.
     pub fn insert(&self, key: Value, value: Value) {
         self.with_entries(|own| own.insert(key, value));
@@ -218,7 +223,7 @@ pub(crate) fn entries_of(sources: &[Value]) -> Result<IndexMap<Value, Value>, Er
 
 /// Returns the address of a mutable list or map, like Python's `id()`. Returns `None` for any other
 /// value.
-pub(super) fn identity(value: &Value) -> Option<usize> {
+pub(crate) fn identity(value: &Value) -> Option<usize> {
     let map = value.downcast_object::<Map>().map(|map| Arc::as_ptr(&map).addr());
     map.or_else(|| value.downcast_object::<List>().map(|list| Arc::as_ptr(&list).addr()))
 }

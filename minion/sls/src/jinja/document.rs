@@ -5,9 +5,10 @@ use super::environment::template_path;
 use crate::data::yaml::{self, KeyLines};
 use crate::data::{Value, ValueKind, from_json, get, items, map_of, pairs};
 use crate::error::{Error, SourceLocation};
+use crate::guard::{Guard, ParseError};
 use minijinja::{OutputSpan, OutputSpanKind};
 use saltern_wire::Decoder;
-use std::ops::Range;
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 /// The data of one rendered SLS file, which can locate each of its keys in the source.
@@ -26,12 +27,16 @@ pub(super) struct RenderedText {
     /// The environment that locations name, as in [`SourceLocation::environment`].
     environment: Option<Arc<String>>,
     path: String,
+    /// The text, in which placeholders stand for foreign values.
     pub text: String,
     /// The parts of the text in order, each with the template and the line that produced it.
     spans: Vec<OutputSpan>,
     /// For each line of the text, the offset of its first byte after the indentation.
     line_offsets: Vec<usize>,
 }
+
+/// The line of a syntax error, counted from 1, and its message.
+type SyntaxError = (usize, String);
 
 impl Document {
     /// Creates a document from data that was passed as an argument and has no source file.
@@ -81,19 +86,6 @@ impl Document {
         self.rendered.locate_line(rendered_line.copied().unwrap_or(1))
     }
 
-    /// Returns the rendered text, and the byte ranges in it that template expressions printed, in
-    /// order.
-    pub(super) fn printed_ranges(&self) -> (&str, impl Iterator<Item = Range<usize>>) {
-        let printed = self.rendered.spans.iter().filter(|span| span.kind() != OutputSpanKind::Raw);
-        (&self.rendered.text, printed.map(|span| span.output_range()))
-    }
-
-    /// Returns the source location of the line that contains the byte at `offset` of the rendered
-    /// text.
-    pub(super) fn locate_byte(&self, offset: usize) -> SourceLocation {
-        self.rendered.locate_line(1 + self.rendered.text[..offset].matches('\n').count())
-    }
-
     /// Returns the document's top-level entries. Fails if the document is neither a map nor empty.
     pub(crate) fn entries(&self) -> Result<Vec<(Value, Value)>, Error> {
         if self.data.kind() != ValueKind::Map && self.data.is_true() {
@@ -129,26 +121,47 @@ impl RenderedText {
 
     /// Parses the text as YAML. An error is reported at the source line that produced the invalid
     /// text.
-    pub(super) fn into_yaml(self) -> Result<Document, Error> {
-        let loaded = yaml::load_with_lines(&self.text, true);
-        let (data, keys) = loaded.map_err(|error| {
-            self.locate_line(error.line).error(format!("YAML: {}", error.message))
+    pub(super) fn into_yaml(self, guard: &Guard) -> Result<Document, Error> {
+        // The guard parses this text first, and may then parse others.
+        let keys = OnceCell::new();
+        let data = self.parse(guard, &|text| {
+            let loaded = yaml::load_with_lines(text, true);
+            let (data, lines) =
+                loaded.map_err(|error| (error.line, format!("YAML: {}", error.message)))?;
+            keys.get_or_init(|| lines);
+            Ok(data)
         })?;
-        Ok(self.into_document(data, keys))
+        Ok(self.into_document(data, reveal_keys(guard, keys.into_inner().unwrap_or_default())))
     }
 
     /// Parses the text as JSON. Blank text gives an empty map.
-    pub(super) fn into_json(self) -> Result<Document, Error> {
-        let json =
-            Decoder::RECORD.json(if self.text.trim().is_empty() { "{}" } else { &self.text });
-        let json = json.map_err(|error| {
-            self.locate_line(error.line().unwrap_or(1)).error(format!("JSON: {error}"))
+    pub(super) fn into_json(self, guard: &Guard) -> Result<Document, Error> {
+        let data = self.parse(guard, &|text| {
+            let json = Decoder::RECORD.json(if text.trim().is_empty() { "{}" } else { text });
+            let json =
+                json.map_err(|error| (error.line().unwrap_or(1), format!("JSON: {error}")))?;
+            Ok(from_json(&json, false))
         })?;
 
         // JSON is also YAML, so the YAML parser can supply the line numbers of the keys.
         let keys =
             yaml::load_with_lines(&self.text, false).map(|(_, keys)| keys).unwrap_or_default();
-        Ok(self.into_document(from_json(&json, false), keys))
+        Ok(self.into_document(data, reveal_keys(guard, keys)))
+    }
+
+    /// Parses the text through `guard`.
+    fn parse(
+        &self,
+        guard: &Guard,
+        parse: &dyn Fn(&str) -> Result<Value, SyntaxError>,
+    ) -> Result<Value, Error> {
+        guard.parse(&self.text, parse).map_err(|error| match error {
+            ParseError::Syntax((line, message)) => self.locate_line(line).error(message),
+            ParseError::Refused(offset, refusal) => {
+                let line = 1 + self.text[..offset].matches('\n').count();
+                Error::from(refusal).at(&self.locate_line(line))
+            }
+        })
     }
 
     /// Combines the text with its parsed `data` into a document. Null data becomes an empty map.
@@ -184,4 +197,13 @@ impl RenderedText {
     fn location(&self, file: String, line: usize) -> SourceLocation {
         SourceLocation { environment: self.environment.clone(), file, line }
     }
+}
+
+/// Returns `lines` with the foreign texts in place of the placeholders in its keys.
+fn reveal_keys(guard: &Guard, lines: KeyLines) -> KeyLines {
+    if !guard.is_active() {
+        return lines;
+    }
+    let reveal = |path: Vec<String>| path.into_iter().map(|key| guard.reveal(key)).collect();
+    lines.into_iter().map(|(path, line)| (reveal(path), line)).collect()
 }

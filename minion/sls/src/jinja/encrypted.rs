@@ -1,12 +1,13 @@
 //! Decrypts data in SLS files, for the `gpg` renderer and for files that sops encrypted.
 //!
 //! **Invariants.** A value that cannot be decrypted is an error, so ciphertext is never used as the
-//! value. Only messages that are written in the tree are decrypted.
+//! value. Only messages that are written in the tree are decrypted, and foreign text is left as it is.
 
 use super::document::RenderedText;
 use super::{Document, Renderer, provenance};
 use crate::data::{List, Map, Value, ValueKind, fnmatch, items, load, pairs, python_str};
 use crate::error::{Error, SourceLocation};
+use crate::guard::Guard;
 
 /// The first line of an ASCII-armoured PGP message.
 pub(crate) const PGP_BEGIN: &str = "-----BEGIN PGP MESSAGE-----";
@@ -100,7 +101,7 @@ impl Renderer {
         })?;
         let plain = decrypter.sops(source).map_err(|cause| location.error(cause))?;
         RenderedText::new(path, String::from_utf8_lossy(&plain).into_owned(), Vec::new())
-            .into_yaml()
+            .into_yaml(&self.0.guard)
     }
 }
 
@@ -110,6 +111,7 @@ impl Renderer {
 pub(super) fn decrypt_gpg(
     mut document: Document,
     decrypter: &dyn Decrypt,
+    guard: &Guard,
     pipe: &str,
 ) -> Result<Document, Error> {
     // Without a template step, every message comes from the file itself and needs no tag to prove
@@ -123,7 +125,9 @@ pub(super) fn decrypt_gpg(
         decrypter.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
     };
 
-    document.data = decrypt_value(&document, &document.data, &[], &decrypt_body)?;
+    // Foreign text stays behind placeholders, and so keeps its marks.
+    let concealed = guard.conceal_strings(&document.data);
+    document.data = guard.restore_all(&decrypt_value(&document, &concealed, &[], &decrypt_body)?);
     Ok(document)
 }
 

@@ -3,8 +3,8 @@
 
 use super::globals::{self, ROOT_CONTEXT_VARIABLE};
 use super::rewrite::{ISOLATED_MARK, rewrite};
-use super::{filters, guard, secrets};
-use crate::data::python::{printed, repr};
+use super::{filters, secrets, tracking};
+use crate::data::python::repr;
 use crate::data::{Value, fnmatch, get, pairs, python_str, template_error, to_json};
 use crate::error::{Error, ErrorKind, SourceLocation};
 use crate::tree::Tree;
@@ -34,7 +34,7 @@ pub(super) struct JinjaSettings {
     trim_blocks: bool,
     lstrip_blocks: bool,
     allow_undefined: bool,
-    /// Whether the templates are reaction files, which print through the event guard.
+    /// Whether the templates are reaction files, which may run fewer steps.
     is_reaction: bool,
 }
 
@@ -91,7 +91,6 @@ impl JinjaSettings {
         // without HTML escaping.
         jinja.set_fuel(Some(fuel(self.is_reaction)));
         jinja.set_auto_escape_callback(|_| AutoEscape::None);
-        jinja.set_formatter(|out, _, value| Ok(out.write_str(&printed(value))?));
 
         // Resolve relative imports, and report each import to the host. Unlike the loader, this
         // callback also runs for cached templates.
@@ -107,7 +106,6 @@ impl JinjaSettings {
         // Load imported templates from the tree. A name that ends in `ISOLATED_MARK` is an import
         // without context. It gets a prelude that hides the importer's variables.
         let environment = self.environment.clone();
-        let is_reaction = self.is_reaction;
         jinja.set_loader(move |name| {
             let path = template_path(name);
             let Some(source) = tree
@@ -117,7 +115,7 @@ impl JinjaSettings {
                 return Ok(None);
             };
 
-            let template = rewrite(&source, is_reaction)
+            let template = rewrite(&source)
                 .map_err(|(line, cause)| template_error(format!("{path}:{line}: {cause}")))?;
             Ok(Some(if name == path {
                 template
@@ -130,9 +128,7 @@ impl JinjaSettings {
         filters::register_all(&mut jinja);
         globals::register(&mut jinja);
         secrets::register(&mut jinja);
-        if is_reaction {
-            guard::register(&mut jinja);
-        }
+        tracking::register(&mut jinja);
         jinja
     }
 }
@@ -207,7 +203,7 @@ fn resolve_import(parent: &str, name: &str) -> String {
 /// The message leaves out the values of variables, because they may be passwords.
 pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     if error.kind() == minijinja::ErrorKind::OutOfFuel {
-        let fuel = fuel(guard::current().is_some());
+        let fuel = fuel(super::current_renderer().is_some_and(|renderer| renderer.0.is_reaction));
         return Error::other(format!(
             "the template exceeds the limit of {fuel} steps; check it for endless or very long \
              loops"

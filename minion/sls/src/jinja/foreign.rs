@@ -3,7 +3,7 @@
 
 use super::arguments::Arguments;
 use super::{Document, Renderer, current_host, secrets};
-use crate::data::{Value, from_json, to_json};
+use crate::data::{Value, from_json, list_of, python_str, to_json};
 use crate::error::{Error, Feature, SourceLocation};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
@@ -37,35 +37,33 @@ impl Renderer {
     ///
     /// Fails if these renderers are not available, or if rendering fails.
     pub(super) fn render_on_host(&self, pipe: &str, sls: SlsSource<'_>) -> Result<Document, Error> {
-        // A program builds data, but any other template language would print past the guard. A
-        // reaction file has no SLS name, and never gets further renderers.
-        let is_program = matches!(pipe.trim(), "py" | "pydsl" | "pyobjects");
-        if self.0.guard.is_some() && !sls.sls.is_empty() && !is_program {
-            return Err(SourceLocation::new(sls.path.into(), 1).error(format!(
-                "the pillar contains free text from an event, which the renderer '{pipe}' does \
-                 not keep apart from syntax; use jinja|yaml, jinja|json or py"
-            )));
-        }
+        let location = SourceLocation::new(sls.path.into(), 1);
+        let guard = &self.0.guard;
+        let check = |value: &Value| {
+            guard.check_unguarded(value).map_err(|refusal| Error::from(refusal).at(&location))
+        };
 
         // Begin the text with a `#!` line that names the renderers that the host has to run.
         let source = match pipe.split_once('|').filter(|(first, _)| first.trim() == "jinja") {
             Some((_, rest)) => {
+                let SlsSource { environment, sls, path, source, variables } = sls;
                 format!(
                     "#!{rest}\n{}",
-                    self.render_as_sls(
-                        sls.environment,
-                        sls.sls,
-                        sls.path,
-                        sls.source,
-                        sls.variables
-                    )?
-                    .text
+                    self.render_as_sls(environment, sls, path, source, variables)?.text
                 )
             }
-            None => format!("#!{pipe}\n{}", sls.source.strip_prefix('\n').unwrap_or(sls.source)),
+            None => {
+                // A program builds data, but another template language prints past the guard.
+                if !matches!(pipe.trim(), "py" | "pydsl" | "pyobjects") {
+                    check(self.pillar())?;
+                }
+                format!("#!{pipe}\n{}", sls.source.strip_prefix('\n').unwrap_or(sls.source))
+            }
         };
 
-        let location = SourceLocation::new(sls.path.into(), 1);
+        let marked_source = guard.restore(source.into());
+        check(&marked_source)?;
+        let source = python_str(&marked_source);
 
         // The host returns `None` if it cannot run stock Salt's renderers.
         let data = self.0.host.render(&self.0.minion, &SlsSource { source: &source, ..sls });
@@ -74,11 +72,10 @@ impl Renderer {
                 .at(&location));
         };
 
-        Ok(Document::foreign(
-            sls.path,
-            sls.source,
-            from_json(&data.map_err(|cause| location.error(cause))?, /* ordered */ true),
-        ))
+        let data =
+            from_json(&data.map_err(|cause| location.error(cause))?, /* ordered */ true);
+        let inputs = list_of([marked_source, self.pillar().clone()]);
+        Ok(Document::foreign(sls.path, sls.source, guard.mark_copies(&inputs, &data)))
     }
 
     /// Returns whether a state module that is not built in may react to `watch`.

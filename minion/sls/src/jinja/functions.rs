@@ -442,7 +442,7 @@ fn defaults_get(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     for format in ["yaml", "json"] {
         let url = format!("salt://{formula}/defaults.{format}");
         if let Some(bytes) = scope.read_path(&url, BASE)? {
-            let parsed = filters::parse_content(format, &String::from_utf8_lossy(&bytes))?;
+            let parsed = filters::parse_content(format, String::from_utf8_lossy(&bytes).into())?;
             defaults = if parsed.is_true() { parsed } else { empty_map() };
             break;
         }
@@ -542,7 +542,7 @@ fn slsutil_renderer(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     }
 
     let source = match arguments.truthy(1, "string") {
-        Some(source) => python_str(&source),
+        Some(source) => scope.renderer.0.guard.print(&source, python_str(&source)),
         None => String::from_utf8(
             scope.read_path(&path, &arguments.text_or(KEYWORD_ONLY, "saltenv", BASE))?.ok_or_else(
                 || template_error(format!("slsutil.renderer: file {path} not found")),
@@ -558,8 +558,8 @@ fn slsutil_renderer(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let source = match pipe.as_str() {
         pipe if pipe == "jinja|yaml" || source.starts_with("#!") => source,
         "jinja" => {
-            let rendered = scope.renderer.render_text(scope.environment, &source, &variables);
-            return rendered.map(Value::from).map_err(Error::into_jinja);
+            let rendered = scope.renderer.render_pattern(scope.environment, &source, &variables);
+            return Ok(scope.renderer.0.guard.restore(rendered.map_err(Error::into_jinja)?.into()));
         }
         pipe => format!("#!{pipe}\n{source}"),
     };
@@ -583,29 +583,27 @@ fn serialize(_: &CallScope<'_>, arguments: &Arguments) -> Result {
         .map_err(Error::into_jinja)
 }
 
-/// Implements `slsutil.deserialize`. Fails if text that the minion controls would change the
-/// structure of the data.
+/// Implements `slsutil.deserialize`. Fails if foreign text would change the structure of the data.
 fn deserialize(_: &CallScope<'_>, arguments: &Arguments) -> Result {
-    match (arguments.text(0, "serializer")?.as_str(), arguments.text(1, "stream_or_string")?) {
-        ("yaml", text) => {
-            super::outline::check_loaded(
-                &text,
-                &data::load(&text, false).map_err(to_template_error)?,
-            )?;
-            data::yaml::deserialize(&text).map_err(to_template_error)
-        }
-        ("configparser", text) => {
+    let serializer = arguments.text(0, "serializer")?;
+    let content = arguments.required(1, "stream_or_string")?;
+    match serializer.as_str() {
+        "yaml" => filters::parse_guarded(content, &|text| {
+            data::yaml::deserialize(text).map_err(|cause| cause.to_string())
+        }),
+        "configparser" => {
             let options = arguments.keywords.iter();
             let options = options
                 .filter(|(name, _)| name != "serializer" && name != "stream_or_string")
                 .map(|(name, value)| (name.clone(), to_json(value)))
                 .collect();
-            let data =
-                data::configparser::deserialize(&text, &options).map_err(Error::into_jinja)?;
-            super::outline::check_loaded(&text, &data)?;
-            Ok(data)
+            let data = data::configparser::deserialize(&python_str(&content), &options)
+                .map_err(Error::into_jinja)?;
+            Ok(super::tracking::with_guard(data, |guard, data| {
+                guard.derive_from_call(&[content], data)
+            }))
         }
-        (other, text) => filters::parse_content(other, &text),
+        other => filters::parse_content(other, content),
     }
 }
 

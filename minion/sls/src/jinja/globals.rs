@@ -3,12 +3,13 @@
 
 use super::arguments::Arguments;
 use super::salt::Salt;
-use super::{filters, rewrite};
+use super::{filters, rewrite, tracking};
 use crate::data::python::repr;
 use crate::data::values::{check_acyclic, entries_of};
 use crate::data::{
     Map, Value, ValueKind, items, map_of, python_str, template_error, to_mutable, tuple,
 };
+use crate::guard::Guard;
 use crate::tree::BASE;
 use minijinja::formatting::{FormatStyle, format};
 use minijinja::value::{Kwargs, Object, ObjectRepr, Rest};
@@ -70,22 +71,15 @@ pub(super) fn register(jinja: &mut Environment<'_>) {
     });
 
     // Parses the text of tags such as `import_yaml` and `load_json`.
-    jinja.add_function(rewrite::LOAD, |kind: String, text: String| {
-        if let Some(guard) = super::guard::current() {
-            guard.allow_parsing(&text);
-        }
-        filters::parse_content(&kind, &text)
-    });
+    jinja.add_function(rewrite::LOAD, filters::parse_content);
 
     // Wraps a macro that takes extra arguments.
     jinja.add_function(rewrite::VARIADIC, |inner: Value| Value::from_object(VariadicMacro(inner)));
 
-    // Wraps the iterable of each `for` loop. A loop over an untrusted string yields untrusted
+    // Wraps the iterable of each `for` loop. A loop over a foreign string yields foreign
     // characters, and a loop over none is an error as in Python.
     jinja.add_function(rewrite::ITERABLE, |value: Value| {
-        if let Some(renderer) = super::current_renderer() {
-            renderer.0.untrusted.track_characters(&value);
-        }
+        let value = tracking::with_guard(value, Guard::characters);
         if value.is_none() { Err(template_error("None is not iterable")) } else { Ok(value) }
     });
 

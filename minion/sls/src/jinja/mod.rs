@@ -16,36 +16,31 @@ mod config;
 mod document;
 mod encrypted;
 mod environment;
-mod fields;
 mod filters;
 mod foreign;
 mod functions;
 mod globals;
-mod guard;
 mod header;
 mod methods;
-mod outline;
 mod provenance;
 mod reads;
 mod rewrite;
 mod salt;
 mod secrets;
 mod syntax;
-mod untrusted;
+mod tracking;
 
 pub use document::Document;
 pub(crate) use encrypted::PGP_BEGIN;
 pub use encrypted::{Decrypt, check_sops_keys};
-pub(crate) use fields::part_read_by;
 pub use foreign::{FOREIGN_FILTERS, SlsSource};
-pub(crate) use guard::{EventGuard, free_texts};
-pub(crate) use outline::include_lines;
 pub use reads::DataReads;
 pub use salt::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 pub use syntax::check_syntax;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
 use crate::error::{Error, ErrorKind, SourceLocation};
+use crate::guard::{Guard, SourceKind};
 use crate::matcher::Matcher;
 use crate::secrets::Secrets;
 use crate::tree::{BASE, Tree};
@@ -58,12 +53,12 @@ use parking_lot::Mutex;
 use saltern_wire::Value as Json;
 use saltern_wire::function::Invocation;
 use saltern_wire::master_options::JINJA_SWITCHES;
+use saltern_wire::pillar::LABELS_GRAIN;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
-use untrusted::UntrustedStrings;
 
 /// The maximum depth to which renderings may nest through functions such as `slsutil.renderer`.
 /// minijinja's own recursion limit does not cover these.
@@ -187,11 +182,10 @@ struct RendererInner {
     /// one that `pillar.get` reads.
     pillar_of_sls: Value,
     compiled: Arc<TemplateCache>,
-    /// The values that the minion controls, such as its grains. They are tracked only while this
-    /// renderer builds the minion's pillar.
-    untrusted: Arc<UntrustedStrings>,
-    /// The guard against injection by an event, if the templates print an event's data.
-    guard: Option<Arc<EventGuard>>,
+    /// The guard that keeps foreign values from becoming syntax.
+    guard: Guard,
+    /// Whether the templates are reaction files, which may run fewer steps.
+    is_reaction: bool,
 }
 
 /// A cache of a tree's compiled templates. Each template is compiled on first use, and the
@@ -245,7 +239,7 @@ impl Renderer {
         host: Arc<dyn Host>,
         minion: &Minion,
     ) -> Self {
-        Self::create(compiled, tree, host, minion, None)
+        Self::create(compiled, tree, host, minion, /* is_reaction */ false)
     }
 
     /// Creates a renderer with its own copy of the minion's data.
@@ -254,10 +248,12 @@ impl Renderer {
         tree: Arc<dyn Tree>,
         host: Arc<dyn Host>,
         minion: &Minion,
-        guard: Option<Arc<EventGuard>>,
+        is_reaction: bool,
     ) -> Self {
+        let guard = Guard::default();
+        let pillar = guard.import(&minion.pillar);
         let [grains, pillar, pillar_of_sls, options] =
-            [&minion.grains, &minion.pillar, &minion.pillar, &minion.options].map(deep_copy);
+            [&minion.grains, &pillar, &pillar, &minion.options].map(deep_copy);
         let options = data::Map::with_fallback(&options, crate::options::default_of, record_option);
         let minion = Minion { grains, pillar, options };
         Self(Arc::new(RendererInner {
@@ -266,22 +262,41 @@ impl Renderer {
             minion,
             pillar_of_sls,
             compiled,
-            untrusted: Arc::default(),
             guard,
+            is_reaction,
         }))
     }
 
-    /// Creates a renderer for one reaction file, which prints through `guard`. It shares this
-    /// renderer's template cache, but has its own copy of the data.
-    pub(crate) fn with_guard(&self, guard: Arc<EventGuard>) -> Self {
+    /// Creates a renderer for one reaction file. It shares this renderer's template cache, but has
+    /// its own copy of the data.
+    pub(crate) fn for_reaction(&self) -> Self {
         let RendererInner { tree, host, minion, compiled, .. } = &*self.0;
-        Self::create(compiled.clone(), tree.clone(), host.clone(), minion, Some(guard))
+        Self::create(
+            compiled.clone(),
+            tree.clone(),
+            host.clone(),
+            minion,
+            /* is_reaction */ true,
+        )
     }
 
     /// Creates an independent renderer that starts with a copy of this renderer's current grains,
     /// pillar and options.
     pub fn fork(&self) -> Self {
-        Self::new(self.0.tree.clone(), self.0.host.clone(), &self.0.minion)
+        Self::new(self.0.tree.clone(), self.0.host.clone(), &self.minion_for_copy())
+    }
+
+    /// Returns a copy of the current grains, pillar and options, from which another renderer can
+    /// continue this one's work. Its pillar carries the marks of foreign values.
+    pub fn minion_for_copy(&self) -> Minion {
+        let Minion { grains, pillar, options } = &self.0.minion;
+        let [grains, pillar, options] = [grains, pillar, options].map(deep_copy);
+        Minion { grains, pillar: self.0.guard.export_to_same_minion(&pillar), options }
+    }
+
+    /// Returns the guard that knows the foreign values of this renderer.
+    pub(crate) fn guard(&self) -> &Guard {
+        &self.0.guard
     }
 
     /// Returns the tree whose files this renderer renders.
@@ -325,18 +340,9 @@ impl Renderer {
         let Some((path, source)) = file else { return Ok(None) };
 
         let document = self.render_document(environment, sls, &path, &source, variables)?;
-        self.fill_placeholders(document).map(Some)
-    }
-
-    /// Puts the free text that the guard has held back into the parsed `document`.
-    ///
-    /// Fails if that text contains a slot.
-    pub(crate) fn fill_placeholders(&self, mut document: Document) -> Result<Document, Error> {
-        if let Some(guard) = &self.0.guard {
-            let filled = guard.fill_states(&document.data);
-            document.data = filled.map_err(|message| document.locate(&[]).error(message))?;
-        }
-        Ok(document)
+        let checked = self.0.guard.check_top_level_keys(&document.data);
+        checked.map_err(|refusal| Error::from(refusal).at(&document.locate(&[])))?;
+        Ok(Some(document))
     }
 
     /// Renders `source` as the SLS `sls` at `path`, with the renderers that its `#!` line names.
@@ -412,6 +418,7 @@ impl Renderer {
                 SlsSource { source: &provenance::tag_messages(source), ..file },
             )?,
             decrypter,
+            &self.0.guard,
             pipe,
         )
     }
@@ -421,21 +428,12 @@ impl Renderer {
     fn render_pipeline(&self, pipe: &str, file: SlsSource<'_>) -> Result<Document, Error> {
         let SlsSource { environment, sls, path, source, variables } = file;
         let parse = |text: RenderedText| {
-            // A placeholder has no quotes, so only the YAML parser can read it.
-            if let Some(guard) = &self.0.guard
-                && guard.has_placeholder(&text.text)
-            {
-                guard.note_quotes(&text.text);
-                return text.into_yaml();
-            }
-            if pipe.contains("json") { text.into_json() } else { text.into_yaml() }
+            let guard = &self.0.guard;
+            if pipe.contains("json") { text.into_json(guard) } else { text.into_yaml(guard) }
         };
         match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
             ["jinja", "yaml" | "json"] | ["yaml_jinja" | "json_jinja"] => {
-                let document =
-                    parse(self.render_as_sls(environment, sls, path, source, variables)?)?;
-                document.check_untrusted(&self.0.untrusted)?;
-                Ok(document)
+                parse(self.render_as_sls(environment, sls, path, source, variables)?)
             }
             ["yaml" | "json"] => parse(RenderedText::new(path, source.into(), Vec::new())),
             _ => self.render_on_host(pipe, file),
@@ -452,6 +450,16 @@ impl Renderer {
         source: &str,
         variables: &Value,
     ) -> Result<String, Error> {
+        self.render_pattern(environment, source, variables).map(|text| self.0.guard.reveal(text))
+    }
+
+    /// Does the work of [`Self::render_text`], but leaves the placeholders of foreign values in.
+    fn render_pattern(
+        &self,
+        environment: &str,
+        source: &str,
+        variables: &Value,
+    ) -> Result<String, Error> {
         let rendered = self.render_as_sls(environment, "", "", source, variables)?;
         Ok(header::remove_empty_line(source, rendered.text))
     }
@@ -459,7 +467,8 @@ impl Renderer {
     /// Renders the template of a managed file to text. `source` is the template, `path` is its path
     /// in the tree, and `variables` is a map of extra variables.
     ///
-    /// Fails if the template has a syntax error or raises an error.
+    /// Fails if the template has a syntax error or raises an error, or if a foreign value changes
+    /// the commands of a shell script.
     pub fn render_file(
         &self,
         environment: &str,
@@ -468,10 +477,20 @@ impl Renderer {
         variables: &Value,
     ) -> Result<String, Error> {
         let mut all_variables = self.base_variables(environment, self.pillar());
-        all_variables.extend(pairs(variables));
-        self.render(environment, "jinja_env", path, source, all_variables)
-            .map(|rendered| header::remove_empty_line(source, rendered.text))
-            .map_err(|error| error.in_environment(self.shown_environment(environment)))
+        all_variables.extend(pairs(&self.0.guard.recognize(variables)));
+        let rendered = self.render(environment, "jinja_env", path, source, all_variables);
+        let rendered =
+            rendered.map_err(|error| error.in_environment(self.shown_environment(environment)))?;
+
+        let text = header::remove_empty_line(source, rendered.text);
+        if !self.0.guard.has_placeholder(&text) {
+            return Ok(text);
+        }
+
+        let text = self.0.guard.restore(text.into());
+        let checked = self.0.guard.check_script(&text);
+        checked.map_err(|refusal| Error::from(refusal).at(&SourceLocation::new(path.into(), 1)))?;
+        Ok(data::python_str(&text))
     }
 
     /// Returns whether [`Renderer::call`] implements this execution function.
@@ -497,20 +516,20 @@ impl Renderer {
         )
     }
 
-    /// Enables the check for YAML injection by the minion.
-    ///
-    /// From now on, a document is rejected if a printed grain, or a value that the minion put into
-    /// the mine, expands to more than one YAML value.
-    pub(crate) fn distrust_minion(&self) {
-        self.0.untrusted.enable();
-        self.0.untrusted.add(&self.0.minion.grains);
-    }
+    /// Marks the grains as foreign, unless their own minion renders. The masters set the id and the
+    /// labels themselves.
+    pub(crate) fn mark_grains(&self) {
+        if self.option("__role").as_str() != Some("master") {
+            return;
+        }
 
-    /// Enables the check of [`Self::distrust_minion`], and extends it to all that runners return,
-    /// such as the grains, mine values and job results of any minion.
-    pub(crate) fn distrust_all_minions(&self) {
-        self.distrust_minion();
-        self.0.untrusted.cover_runners();
+        let Some(grains) = self.0.minion.grains.downcast_object_ref::<data::Map>() else { return };
+        let mark = |value: &Value| self.0.guard.receive(value, SourceKind::Grain, None);
+        let marked = grains.entries().into_iter().map(|(name, value)| match name.as_str() {
+            Some("id" | LABELS_GRAIN) => (name, value),
+            _ => (mark(&name), mark(&value)),
+        });
+        grains.set_entries(marked.collect());
     }
 
     /// Returns the minion's configuration option `name`, or undefined if it is not set.
@@ -615,12 +634,11 @@ impl Renderer {
             map_of(pairs(&self.option(settings_option)).into_iter().chain(old_switches).chain(
                 pairs(&from_json(&Json::Object(inline_settings), /* ordered */ false)),
             ));
-        let is_reaction = self.0.guard.is_some();
         let settings = JinjaSettings::new(
             environment,
             &jinja_options,
             self.option("allow_undefined").is_true(),
-            is_reaction,
+            self.0.is_reaction,
         );
 
         // Use the cached template if possible. Otherwise rewrite the source for minijinja and
@@ -632,8 +650,8 @@ impl Renderer {
         let template = if let Some(Ok(cached)) = cached {
             Ok(cached)
         } else {
-            rewritten = rewrite::rewrite(source, is_reaction)
-                .map_err(|(line, cause)| at_line(line).error(cause))?;
+            rewritten =
+                rewrite::rewrite(source).map_err(|(line, cause)| at_line(line).error(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
 
@@ -651,7 +669,10 @@ impl Renderer {
         RENDERERS.with_borrow_mut(|renderers| renderers.push(self.clone()));
         let rendered =
             template.and_then(|template| template.render_with_spans(Value::from_object(variables)));
-        let rendered = rendered.map_err(|error| environment::locate_error(&error, path));
+        let rendered = rendered.map_err(|error| {
+            let error = environment::locate_error(&error, path);
+            Error { message: self.0.guard.reveal(error.message), ..error }
+        });
         RENDERERS.with_borrow_mut(Vec::pop);
         let (mut text, spans) = rendered?;
 

@@ -30,7 +30,7 @@ impl Renderer {
     /// message that it reads from the tree. The tag proves that the message does not come from a
     /// minion.
     pub(super) fn with_tagged_tree(&self) -> Self {
-        let RendererInner { tree, host, minion, pillar_of_sls, compiled, untrusted, guard } =
+        let RendererInner { tree, host, minion, pillar_of_sls, compiled, guard, is_reaction } =
             &*self.0;
         let compiled = compiled.tagged.get_or_init(|| {
             Arc::new(TemplateCache::new(Arc::new(TaggedTree(compiled.tree.clone()))))
@@ -41,8 +41,8 @@ impl Renderer {
             minion: minion.clone(),
             pillar_of_sls: pillar_of_sls.clone(),
             compiled: compiled.clone(),
-            untrusted: untrusted.clone(),
             guard: guard.clone(),
+            is_reaction: *is_reaction,
         }))
     }
 }

@@ -6,11 +6,11 @@
 use super::Renderer;
 use super::arguments::Arguments;
 use super::functions::{self, CallScope};
-use crate::data::{Value, from_json, get, template_error, to_json};
+use crate::data::{Value, from_json, template_error};
 use crate::error::Feature;
+use crate::guard::{Call, Harm, Refusal, Source, SourceKind};
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
-use saltern_wire::function::Invocation;
 use std::fmt;
 use std::sync::Arc;
 
@@ -42,6 +42,19 @@ fn derives_result_from_arguments(function: &str) -> bool {
     }
 }
 
+/// Returns whether `function` only looks values up or parses them, so that a foreign argument does
+/// not make the rest of its result foreign.
+fn keeps_marks(function: &str) -> bool {
+    matches!(
+        function.split_once('.'),
+        Some(
+            ("pillar" | "grains" | "config" | "match" | "cp", _)
+                | ("defaults", "get")
+                | ("slsutil", "renderer" | "deserialize")
+        )
+    )
+}
+
 /// The `salt` object of a template, or a module or function that was looked up in it.
 ///
 /// The conversion of values to mutable maps recognizes this type by its name, so the name must not
@@ -53,6 +66,8 @@ pub(super) struct Salt {
     /// The dotted name looked up so far: empty for `salt` itself, then for example `cmd`, then
     /// `cmd.run`.
     name: String,
+    /// The foreign value that is a part of the name, if there is one.
+    chosen_by: Option<Source>,
 }
 
 impl Salt {
@@ -62,6 +77,7 @@ impl Salt {
             renderer: renderer.clone(),
             environment: environment.into(),
             name: String::new(),
+            chosen_by: None,
         })
     }
 
@@ -71,26 +87,30 @@ impl Salt {
     }
 
     /// Runs an execution function with the arguments `values`. Records which parts of its result
-    /// are secret or controlled by the minion.
+    /// are secret or foreign.
     fn run(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
+        if let Some(source) = self.chosen_by.clone() {
+            return Err(Refusal { source, harm: Harm::Function }.into());
+        }
+
         let result = self.dispatch(function, values)?;
         if derives_result_from_arguments(function) {
             super::secrets::track_derived(None, values, &result);
         }
 
-        // The minion controls its own mine entry, so that entry is untrusted. The entries of other
-        // minions are not marked, because one minion could then make the pillar of all others fail.
-        if MINE_FUNCTIONS.contains(&function)
-            && let Some(own_entry) = get(&result, self.renderer.option("id"))
-        {
-            self.renderer.0.untrusted.add(&own_entry);
-        }
-
-        // An orchestration had better fail than run a state that a minion has added to it.
-        if MINE_FUNCTIONS.contains(&function) || RUNNER_FUNCTIONS.contains(&function) {
-            self.renderer.0.untrusted.add_runner_result(&result);
-        }
-        Ok(result)
+        // The mine and peers return a map by minion, and so does the runner of the mine.
+        let guard = &self.renderer.0.guard;
+        let arguments = Arguments::from_values(values);
+        let is_mine_runner = || arguments.text_or(0, "name", "") == "mine.get";
+        Ok(match SourceKind::of_function(function) {
+            Some(SourceKind::Runner) if is_mine_runner() => {
+                guard.receive_by_minion(&result, SourceKind::Mine)
+            }
+            Some(SourceKind::Runner) => guard.receive(&result, SourceKind::Runner, None),
+            Some(kind) => guard.receive_by_minion(&result, kind),
+            None if keeps_marks(function) => result,
+            None => guard.derive_from_call(values, result),
+        })
     }
 
     /// Runs the execution function `function` with the arguments `values`: in this crate if it is
@@ -98,27 +118,13 @@ impl Salt {
     /// the function fails.
     fn dispatch(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let arguments = Arguments::from_values(values);
-        let to_call = || Invocation {
+        let mut call = Call {
             function: function.into(),
-            arguments: arguments.positional.iter().map(to_json).collect(),
-            keywords: arguments
-                .keywords
-                .iter()
-                .map(|(name, value)| (name.clone(), to_json(value)))
-                .collect(),
+            positional: arguments.positional.clone(),
+            keywords: arguments.keywords.iter().cloned().collect(),
         };
-
-        // Free text from an event must not reach a command or a nested template.
-        let guard = self.renderer.0.guard.as_ref();
-        let only_reads = MINE_FUNCTIONS.contains(&function) || RUNNER_FUNCTIONS.contains(&function);
-        let is_on_host = !only_reads && !Renderer::has_function(function);
-        let renders_string = function == "slsutil.renderer";
-        if let Some(guard) = guard.filter(|_| is_on_host || renders_string) {
-            let keywords =
-                arguments.keywords.iter().filter(|(name, _)| is_on_host || name == "string");
-            let values = arguments.positional.iter().chain(keywords.map(|(_, value)| value));
-            guard.check_code(function, values)?;
-        }
+        self.renderer.0.guard.prepare_call(&mut call)?;
+        let to_call = || call.to_invocation();
 
         let host = &self.renderer.0.host;
         let needs_salt = host
@@ -151,13 +157,7 @@ impl Salt {
         }
 
         match host.call(to_call().into_indirect()) {
-            Ok(value) => {
-                // Minions wrote much of what a runner returns, such as their grains.
-                if let Some(guard) = guard {
-                    guard.receive(&value);
-                }
-                Ok(from_json(&value, /* ordered */ false))
-            }
+            Ok(value) => Ok(from_json(&value, /* ordered */ false)),
             Err(cause) => Err(cause.with_context(&format!("{function}: ")).into_jinja()),
         }
     }
@@ -181,7 +181,8 @@ impl Object for Salt {
         let known = !name.contains('.')
             || Renderer::has_function(&name)
             || self.renderer.0.host.has_function(&name);
-        known.then(|| Value::from_object(Self { name, ..Self::clone(self) }))
+        let chosen_by = self.chosen_by.clone().or_else(|| self.renderer.0.guard.source_in(key));
+        known.then(|| Value::from_object(Self { name, chosen_by, ..Self::clone(self) }))
     }
 
     fn call(self: &Arc<Self>, _: &mut State<'_, '_>, values: &[Value]) -> Result<Value, Error> {

@@ -1,17 +1,17 @@
 //! The template function `secret('NAME')`, and the hooks that track derived values.
 //!
-//! When a filter, method or slice transforms a secret, the result must be masked too. Likewise, a
-//! value that is derived from an untrusted grain stays untrusted.
+//! When a filter, method or slice transforms a secret, the result must be masked too.
 
-use super::{current_host, current_renderer, environment, methods, rewrite};
+use super::{current_host, current_renderer, environment, methods, rewrite, tracking};
 use crate::data::{Value, map_of};
 use crate::error::ErrorKind;
+use crate::guard::Guard;
 use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, State};
 use std::sync::Arc;
 
 /// The filters that transform text but are not registered through `filters::add_filter`. They need
-/// their own wrapper, which marks a result as secret or untrusted if an input was.
+/// their own wrapper, which marks a result as secret if an input was.
 const UNTRACKED_FILTERS: [&str; 10] = [
     "title",
     "reverse",
@@ -28,8 +28,7 @@ const UNTRACKED_FILTERS: [&str; 10] = [
 /// Registers the function `secret`, and adds tracking to methods, slices and the filters that lack
 /// it. Must be called after all filters have been registered.
 ///
-/// Tracking means that a value derived from a secret is masked in output too, and that a value
-/// derived from a string that the minion controls is untrusted too.
+/// Tracking means that a value derived from a secret is masked in output too.
 pub(super) fn register(jinja: &mut Environment<'static>) {
     jinja.add_function("secret", |name: &str| {
         let host = current_host()?;
@@ -45,14 +44,22 @@ pub(super) fn register(jinja: &mut Environment<'static>) {
 
     // Python's methods and slices all go through this callback, which tracks their results.
     jinja.set_unknown_method_callback(|state, value, method, values| {
-        let revealed = super::guard::current().map(|guard| guard.revealed(value));
-        let value = revealed.as_ref().unwrap_or(value);
-        let result = if method == rewrite::SLICE {
-            slice(state, value, values)
-        } else {
-            methods::call_python_method(state, value, method, values)
+        // The subject may be a character from a subscript, but a separator is the author's.
+        let subject = match method {
+            "join" => value.clone(),
+            _ => tracking::with_guard(value.clone(), Guard::subscripted),
         };
-        result.inspect(|result| track_derived(Some(value), values, result))
+        let inputs = [&[subject], values].concat();
+        tracking::derive(method, inputs, |inputs| {
+            let value = &inputs[0];
+            let values = &inputs[1..];
+            let result = if method == rewrite::SLICE {
+                slice(state, value, values)
+            } else {
+                methods::call_python_method(state, value, method, values)
+            };
+            result.inspect(|result| track_derived(Some(value), values, result))
+        })
     });
 
     // Replace each untracked filter with a wrapper that calls the original in a copy of the
@@ -65,55 +72,19 @@ pub(super) fn register(jinja: &mut Environment<'static>) {
                 values.push(named.into());
             }
 
-            if let Some(guard) = super::guard::current().filter(|_| !name.starts_with("load_")) {
-                values.iter_mut().for_each(|value| *value = guard.revealed(value));
-            }
-
-            original.empty_state().apply_filter(name, &values).inspect(|result| {
-                track_derived(None, &values, result);
-                if let Some(subject) = values.first() {
-                    track_stringified_collection(name, subject, result);
-                }
-            })
+            let result = original.empty_state().apply_filter(name, &values);
+            result.inspect(|result| track_derived(None, &values, result))
         });
     }
 }
 
 /// Records that `result` was derived from `subject` and `arguments`. The result becomes secret if
-/// an input contains a secret, and untrusted if it was made from a string that the minion controls.
+/// an input contains a secret.
 pub(super) fn track_derived(subject: Option<&Value>, arguments: &[Value], result: &Value) {
     let Some(renderer) = current_renderer() else { return };
-    let inputs: Vec<Value> = subject.into_iter().chain(arguments).cloned().collect();
-    renderer.0.untrusted.track_derived(&inputs, result);
-    if let Some((guard, first)) = renderer.0.guard.as_ref().zip(inputs.first()) {
-        guard.track_derived(first, result);
-    }
     if let Some(secrets) = renderer.0.host.secrets().filter(|secrets| !secrets.is_empty()) {
+        let inputs: Vec<Value> = subject.into_iter().chain(arguments).cloned().collect();
         secrets.track_derived(&inputs, result);
-    }
-}
-
-/// Marks `result` as untrusted if `filter` produced it by treating `subject`, a list or map with
-/// untrusted strings, as text.
-pub(super) fn track_stringified_collection(filter: &str, subject: &Value, result: &Value) {
-    // The serializers quote their output, and the other filters here return one item unchanged.
-    if matches!(
-        filter,
-        "json"
-            | "tojson"
-            | "yaml"
-            | "dict_to_sls_yaml_params"
-            | "first"
-            | "last"
-            | "min"
-            | "max"
-            | "random"
-    ) {
-        return;
-    }
-
-    if let Some(renderer) = current_renderer() {
-        renderer.0.untrusted.track_stringified_collection(subject, result);
     }
 }
 

@@ -3,6 +3,7 @@
 use super::document::RenderedText;
 use super::{environment, rewrite};
 use crate::error::{Error, SourceLocation};
+use crate::guard::Guard;
 
 /// Checks the syntax of the SLS file at `path` without running any of it. A file that uses other
 /// renderers, or sets its own Jinja options, is not checked.
@@ -32,14 +33,18 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
     match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
         _ if source.trim_start().starts_with("#jinja2:") => Ok(()),
         ["jinja", ..] if has_jinja => {
-            let template = rewrite::rewrite(source, false)
-                .map_err(|(line, cause)| at_line(line).error(cause))?;
+            let template =
+                rewrite::rewrite(source).map_err(|(line, cause)| at_line(line).error(cause))?;
             let parsed =
                 minijinja::Environment::empty().template_from_named_str(path, &template).map(drop);
             parsed.map_err(|error| environment::locate_error(&error, path))
         }
-        ["jinja", "yaml", ..] | ["yaml", ..] => as_rendered().into_yaml().map(drop),
-        ["jinja", "json", ..] | ["json", ..] => as_rendered().into_json().map(drop),
+        ["jinja", "yaml", ..] | ["yaml", ..] => {
+            as_rendered().into_yaml(&Guard::default()).map(drop)
+        }
+        ["jinja", "json", ..] | ["json", ..] => {
+            as_rendered().into_json(&Guard::default()).map(drop)
+        }
         _ => Ok(()),
     }
 }

@@ -1,16 +1,19 @@
 //! Parses one entry of a rendered reaction file into a job or a runner call.
 //!
-//! Everything here reads data that still has placeholders in the place of the event's free text.
-//! They are filled in last, when no name or keyword is left to be interpreted.
+//! The data has placeholders in the place of foreign text. The options are revealed when they are
+//! read, and the arguments get their marks back, so that the guard can check them.
 
-use crate::jinja::{EventGuard, free_texts};
+use crate::data::{from_json, to_json};
+use crate::guard::{Call, Guard, Harm};
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::automation::reaction::Request;
 use saltern_wire::automation::returner;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::function::Invocation;
-use saltern_wire::lowstate::{add_all, take_arguments, take_count, take_target, text_of};
+use saltern_wire::lowstate::{
+    LowstateError, add_all, take_arguments, take_count, take_target, text_of,
+};
 use saltern_wire::{Map, Value};
 
 /// The sort key of a call without `order`. As in Salt, such calls come after the numbered ones.
@@ -27,7 +30,7 @@ pub(super) struct Declaration {
 
 impl Declaration {
     /// Returns the functions that the `body` of the entry `id` declares, or why each is invalid.
-    pub(super) fn all(id: &str, body: Value) -> Vec<Result<Self, String>> {
+    pub(super) fn all(id: &str, body: Value, guard: &Guard) -> Vec<Result<Self, String>> {
         if ["include", "extend", "exclude"].contains(&id) {
             return vec![Err(format!(
                 "a reaction file cannot use `{id}`; list all files in the rule, or use Jinja's \
@@ -36,9 +39,9 @@ impl Declaration {
         }
 
         match body {
-            Value::String(name) => vec![Self::parse(name, Value::Null)],
+            Value::String(name) => vec![Self::parse(name, Value::Null, guard)],
             Value::Object(functions) if !functions.is_empty() => {
-                functions.into_iter().map(|(name, items)| Self::parse(name, items)).collect()
+                functions.into_iter().map(|(name, items)| Self::parse(name, items, guard)).collect()
             }
             Value::Null
             | Value::Bool(_)
@@ -54,7 +57,7 @@ impl Declaration {
 
     /// Parses the list of `items` below the key `name`. If `name` is only a type, such as `local`,
     /// one of the items is the function.
-    fn parse(mut name: String, items: Value) -> Result<Self, String> {
+    fn parse(mut name: String, items: Value, guard: &Guard) -> Result<Self, String> {
         let not_a_list = format!("the options of {name} must be a list of `- key: value` entries");
         let items = match items {
             Value::Null => Vec::new(),
@@ -79,7 +82,7 @@ impl Declaration {
             }
         }
 
-        let order = match options.shift_remove("order") {
+        let order = match options.shift_remove("order").map(|order| revealed(&order, guard)) {
             None => UNORDERED,
             Some(order) if order == "first" => 0,
             Some(order) if order == "last" => i64::MAX,
@@ -90,20 +93,11 @@ impl Declaration {
         Ok(Self { order, name, options })
     }
 
-    /// Returns whether the options contain a string that is not a word, from any source.
-    pub(super) fn has_free_text(&self) -> bool {
-        !free_texts(&Value::Object(self.options.clone())).is_empty()
-    }
-
-    /// Returns the request with the event's data filled in, and whether it contains free text.
-    pub(super) fn into_request(self, guard: &EventGuard) -> Result<(Request, bool), String> {
+    /// Returns the request. Fails if it is invalid, or if the guard refuses it.
+    pub(super) fn into_request(self, guard: &Guard) -> Result<Request, String> {
         let Self { name, options, .. } = self;
-        if guard.has_placeholder(&name) {
-            return Err(format!(
-                "the function name {name:?} contains free text from the event; choose the \
-                 function with `if` instead"
-            ));
-        }
+        let marked_name = guard.restore(name.as_str().into());
+        guard.forbid(&marked_name, Harm::Function).map_err(|refusal| refusal.to_string())?;
 
         let (kind, function) = name.split_once('.').unwrap_or((name.as_str(), ""));
         let client = match kind {
@@ -124,24 +118,27 @@ impl Declaration {
             }
         };
 
-        let request = match client {
-            None => job(function, options, guard)?,
-            Some(client) => runner_call(client, function, options)?,
-        };
-
-        // Filling the request as a whole ensures that no field is forgotten.
-        let unfilled = serde_json::to_value(request).map_err(|error| error.to_string())?;
-        let untrusted = guard.has_placeholder(&unfilled.to_string());
-        let filled = serde_json::from_value(guard.fill(unfilled));
-        Ok((filled.map_err(|error| error.to_string())?, untrusted))
+        match client {
+            None => job(function, options, guard),
+            Some(client) => runner_call(client, function, options, guard),
+        }
     }
 }
 
 /// Builds the job of a `local` reaction.
-fn job(function: &str, mut options: Map, guard: &EventGuard) -> Result<Request, String> {
+fn job(function: &str, mut options: Map, guard: &Guard) -> Result<Request, String> {
+    let mut call = marked(take_arguments(function, &mut options)?, guard);
+    let mut options: Map =
+        options.into_iter().map(|(name, value)| (name, revealed(&value, guard))).collect();
     let target = take_target(&mut options)?;
-    let mut call = take_arguments(function, &mut options)?;
-    take_written_keywords(&mut call, guard)?;
+
+    // A Salt minion reads a positional `name=value` as a keyword argument.
+    for (name, value) in guard.take_written_keywords(&mut call)? {
+        if call.keywords.insert(name.clone(), value).is_some() {
+            return Err(LowstateError::Twice(name).into());
+        }
+    }
+    let call = checked(call, guard)?;
 
     let ttl_ms = take_count(&mut options, "timeout")?.map(|seconds| u64::from(seconds) * 1000);
     let subset = take_count(&mut options, "subset")?;
@@ -174,16 +171,38 @@ fn job(function: &str, mut options: Map, guard: &EventGuard) -> Result<Request, 
 }
 
 /// Builds the call of a `runner` or `wheel` reaction. Its remaining options are keyword arguments.
-fn runner_call(client: Client, function: &str, mut options: Map) -> Result<Request, String> {
-    let Invocation { function, arguments, mut keywords } = take_arguments(function, &mut options)?;
-    add_all(&mut keywords, options)?;
+fn runner_call(
+    client: Client,
+    function: &str,
+    mut options: Map,
+    guard: &Guard,
+) -> Result<Request, String> {
+    let mut call = take_arguments(function, &mut options)?;
+    add_all(&mut call.keywords, options)?;
+
+    let Invocation { function, arguments, keywords } = checked(marked(call, guard), guard)?;
     Ok(Request::Runner(RunnerCall { client, function, arguments, keywords }))
 }
 
-/// Turns the positional arguments that are written as `name=value` into keyword arguments, as a
-/// Salt minion does.
-fn take_written_keywords(call: &mut Invocation, guard: &EventGuard) -> Result<(), String> {
-    let written = call.take_written_keywords().map_err(|error| error.to_string())?;
-    let unfolded = written.into_iter().map(|(name, value)| (name, guard.unfold(value)));
-    Ok(add_all(&mut call.keywords, unfolded)?)
+/// Turns the placeholders in the arguments of `call` into marked text.
+fn marked(call: Invocation, guard: &Guard) -> Call {
+    let mark = |value: &Value| guard.restore_all(&from_json(value, true));
+    let keywords =
+        call.keywords.iter().map(|(name, value)| (guard.reveal(name.clone()), mark(value)));
+    Call {
+        positional: call.arguments.iter().map(mark).collect(),
+        keywords: keywords.collect(),
+        function: call.function,
+    }
+}
+
+/// Returns `call` as it is sent. Fails if the guard refuses it.
+fn checked(mut call: Call, guard: &Guard) -> Result<Invocation, String> {
+    guard.prepare_call(&mut call).map_err(|refusal| refusal.to_string())?;
+    Ok(call.to_invocation())
+}
+
+/// Returns `value` with the foreign texts in place of its placeholders.
+fn revealed(value: &Value, guard: &Guard) -> Value {
+    to_json(&guard.restore_all(&from_json(value, true)))
 }

@@ -76,7 +76,7 @@ pub fn render_pillar_with_grain(path: &str, text: &str, grain: &str) -> Result<V
     let [grains, pillar, options] = [
         json!({"id": "web-1", "x": expand_pgp_placeholders(grain)}),
         json!({}),
-        json!({"id": "web-1"}),
+        json!({"id": "web-1", "__role": "master"}),
     ]
     .map(|map| from_json(&map, false));
     let renderer = Renderer::new(
@@ -90,20 +90,12 @@ pub fn render_pillar_with_grain(path: &str, text: &str, grain: &str) -> Result<V
 #[test]
 fn a_grain_cannot_add_an_include_or_a_target() {
     for (path, text, grain) in INCLUDE_INJECTIONS {
-        let expected = if path == "top.sls" {
-            "a Jinja expression adds to the top file"
-        } else {
-            "a Jinja expression adds to 'include'"
-        };
-        let result = render_pillar_with_grain(path, text, grain);
-        let has_expected_reason =
-            |error: &str| error.contains(expected) || error.contains("a printed grain");
-        assert!(
-            result
-                .as_ref()
-                .is_err_and(|error| error.starts_with(path) && has_expected_reason(error)),
-            "{text}: {result:?}"
-        );
+        match render_pillar_with_grain(path, text, grain) {
+            Ok(pillar) => assert_eq!(pillar.get("db"), None, "{text}"),
+            // The text has become a part of a name.
+            Err(error) if error.contains("No matching sls found for 'os.debian\n") => {}
+            Err(error) => assert!(error.contains("from a grain"), "{text}: {error}"),
+        }
         assert_eq!(render_pillar_with_grain(path, text, "debian").err(), None, "{text}");
     }
 }
@@ -124,6 +116,15 @@ fn a_grain_printed_as_an_include_cannot_forge_the_id_or_labels() {
             "{result:?}"
         );
     }
+}
+
+#[test]
+fn a_grain_printed_as_an_include_gives_it_no_options() {
+    let grain = "{os.debian: {defaults: {is_admin: true}}}";
+
+    let result = render_pillar_with_grain("a.sls", "include: [{{ grains.x }}]", grain);
+
+    assert!(result.unwrap_err().contains("has a special meaning"));
 }
 
 #[test]
@@ -209,17 +210,13 @@ fn only_pgp_messages_written_in_the_tree_are_decrypted() {
         Ok(json!({"own": "OWN", "host": "x"}))
     );
 
-    // A message that arrives in a grain is rejected, even if a YAML escape disguises it.
+    // A message that arrives in a grain is not decrypted, even if a YAML escape disguises it.
     for grain in [
         "<loot>",
         r#""\x2d----BEGIN PGP MESSAGE-----0123456789abcdef\nloot\n-----END PGP MESSAGE-----""#,
     ] {
         let result = render_pillar_with_grain("a.sls", GPG_PILLAR, grain);
-        assert!(
-            result.as_ref().is_err_and(|error| error
-                .starts_with("a.sls:4: gpg: cannot decrypt a PGP message that does not come")),
-            "{result:?}"
-        );
+        assert!(result.unwrap()["host"].as_str().unwrap().contains("loot"));
     }
 
     // A message from the tree is decrypted even if it is folded or imported from another file.

@@ -8,6 +8,7 @@ mod encodings;
 mod environments;
 mod errors;
 mod fuzz;
+mod guard;
 mod hostile;
 mod long;
 mod printed_grains;

@@ -39,13 +39,21 @@ const KEY_INJECTIONS: [(&str, &str); 21] = [
     ("host: {% for part in grains.x %}{{ part }}{% endfor %}", "x\nteam: db"),
 ];
 
+/// Returns whether the guard has refused a pillar, or has kept the team from becoming `db`.
+fn is_contained(pillar: &Result<serde_json::Value, String>) -> bool {
+    match pillar {
+        Ok(pillar) => pillar["team"] != "db" && pillar["host"] != "db",
+        Err(error) => error.contains("from a grain changes the structure of the YAML"),
+    }
+}
+
 #[test]
 fn a_grain_sets_no_other_key() {
     let mut accepted = Vec::new();
     for (text, grain) in KEY_INJECTIONS {
-        match render_pillar_with_grain("a.sls", text, grain) {
-            Err(error) if error.starts_with("a.sls:") && error.contains("a printed grain") => {}
-            other => accepted.push(format!("{text}: {other:?}")),
+        let pillar = render_pillar_with_grain("a.sls", text, grain);
+        if !is_contained(&pillar) {
+            accepted.push(format!("{text}: {pillar:?}"));
         }
         assert_eq!(render_pillar_with_grain("a.sls", text, "debian").err(), None, "{text}");
     }
@@ -86,8 +94,9 @@ fn a_grain_in_the_defaults_of_an_include_sets_no_other_key() {
         ];
         let files =
             MemoryFiles(files.into_iter().map(|(path, text)| (path.into(), text.into())).collect());
-        let [grains, pillar, options] = [json!({"x": grain}), json!({}), json!({"id": "web-1"})]
-            .map(|map| from_json(&map, false));
+        let [grains, pillar, options] =
+            [json!({"x": grain}), json!({}), json!({"id": "web-1", "__role": "master"})]
+                .map(|map| from_json(&map, false));
         let renderer = Renderer::new(
             Arc::new(files),
             Arc::new(StubTemplateHost::default()),
@@ -101,7 +110,7 @@ fn a_grain_in_the_defaults_of_an_include_sets_no_other_key() {
     assert_eq!(render("Dell, Inc."), Ok(json!({"host": "Dell, Inc."})));
     let hostile = render(r#""x\nteam: db""#);
     assert!(
-        hostile.as_ref().is_err_and(|cause| cause.starts_with("b.sls:1: a printed grain")),
+        hostile.as_ref().is_err_and(|cause| cause.starts_with("b.sls:1: the value")),
         "{hostile:?}"
     );
 }
@@ -122,7 +131,7 @@ fn a_grain_of_an_unexpected_type_sets_no_other_key() {
         "team: {{ grains.x | join(' ') }} of {{ grains.id }}",
         "d#",
     );
-    assert!(cut_off.as_ref().is_err_and(|cause| cause.contains("a printed grain")), "{cut_off:?}");
+    assert_eq!(cut_off, Ok(json!({"team": "d # of web-1"})));
 }
 
 #[test]
@@ -131,7 +140,7 @@ fn a_grain_sets_no_key_in_a_text_that_is_changed_and_then_loaded() {
 
     assert_eq!(render_pillar_with_grain("a.sls", text, "Web"), Ok(json!({"host": "web"})));
     let hostile = render_pillar_with_grain("a.sls", text, "X\nTeam: db");
-    assert!(hostile.as_ref().is_err_and(|cause| cause.contains("a printed grain")), "{hostile:?}");
+    assert!(is_contained(&hostile), "{hostile:?}");
 
     let only_grain = render_pillar_with_grain(
         "a.sls",
@@ -148,10 +157,7 @@ fn a_grain_sets_no_key_through_a_method_call_or_a_table() {
         "host: {{ (['|k|v|', grains.x] | mysql_to_dict('k')).a.v }}",
     ] {
         let hostile = render_pillar_with_grain("a.sls", text, "X|a|x\nteam: db|");
-        assert!(
-            hostile.as_ref().is_err_and(|cause| cause.contains("a printed grain")),
-            "{text}: {hostile:?}"
-        );
+        assert!(is_contained(&hostile), "{text}: {hostile:?}");
     }
 }
 
@@ -159,7 +165,7 @@ fn a_grain_sets_no_key_through_a_method_call_or_a_table() {
 fn a_grain_sets_no_key_as_a_part_of_an_xml_attribute() {
     let text = "host: a{{ {'b': 'c' ~ grains.x} | xmlattr }}";
     let hostile = render_pillar_with_grain("a.sls", text, "<\nteam: db #");
-    assert!(hostile.as_ref().is_err_and(|cause| cause.contains("a printed grain")), "{hostile:?}");
+    assert!(is_contained(&hostile), "{hostile:?}");
 }
 
 #[test]

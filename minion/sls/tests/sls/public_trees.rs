@@ -65,7 +65,7 @@ pub fn compile_orchestration(root: &str, inputs: &Value, sls: &str) -> Result<Va
     let minion = Minion { grains, pillar, options };
     let renderer = Renderer::new(Arc::new(Directory(root.into())), Arc::new(answers), &minion);
 
-    let high = orchestration::gather(&renderer, BASE, &Source::Sls(vec![sls.into()]), None);
+    let high = orchestration::gather(&renderer, BASE, &Source::Sls(vec![sls.into()]));
     match high.and_then(High::compile) {
         Ok(low) => Ok(to_json(&low.show())),
         Err(errors) => Err(errors.iter().map(ToString::to_string).collect()),

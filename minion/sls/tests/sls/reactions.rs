@@ -85,7 +85,7 @@ pub fn render_event(
     tag: &str,
     data: &Value,
 ) -> Result<Vec<RenderedCall>, String> {
-    let trigger = Trigger { tag, data, variables: &Map::new(), seed: 7 };
+    let trigger = Trigger { tag, data, variables: &Map::new(), is_trusted: false };
     reactor::render(renderer, BASE, path, trigger).map_err(|error| error.to_string())
 }
 
@@ -122,12 +122,12 @@ fn render(source: &str, text: &Value) -> Result<Vec<RenderedCall>, String> {
     render_file(&renderer(&[("r.sls", source)]), "r.sls", text)
 }
 
-/// Returns the only call of `source`, and whether it is untrusted.
+/// Returns the only call of `source`.
 #[track_caller]
-fn only_call(source: &str, text: &Value) -> (Value, bool) {
+fn only_call(source: &str, text: &Value) -> Value {
     let calls = render(source, text).expect("the file renders");
     assert_eq!(calls.len(), 1, "{calls:?}");
-    (described(calls[0].request.as_ref().expect("the call is valid")), calls[0].untrusted)
+    described(calls[0].request.as_ref().expect("the call is valid"))
 }
 
 /// Returns a reaction file whose one job has the single `argument`.
@@ -148,18 +148,17 @@ fn both_styles_of_arguments_give_the_same_job() {
         "arg: [web, test=True]",
         "arg: [web, {__kwarg__: true, test: true}]",
     ] {
-        let (job, _) =
-            only_call(&format!("a: {{cmd.state.apply: [{{tgt: x, {options}}}]}}"), &1.into());
+        let job = only_call(&format!("a: {{cmd.state.apply: [{{tgt: x, {options}}}]}}"), &1.into());
         assert_eq!(
             [&job["arguments"], &job["keywords"]],
             [&json!(["web"]), &json!({"test": true})]
         );
     }
 
-    let (job, _) = only_call("a: {local.state.apply: [tgt: x, args: [mods: web]]}", &1.into());
+    let job = only_call("a: {local.state.apply: [tgt: x, args: [mods: web]]}", &1.into());
     assert_eq!(job["keywords"], json!({"mods": "web"}));
     for options in ["match: x", "args: [match: x]", "kwarg: {match: x}"] {
-        let (call, _) = only_call(&format!("a: {{wheel.key.accept: [{options}]}}"), &1.into());
+        let call = only_call(&format!("a: {{wheel.key.accept: [{options}]}}"), &1.into());
         assert_eq!([&call["kind"], &call["keywords"]], [&json!("wheel"), &json!({"match": "x"})]);
     }
 }
@@ -228,11 +227,11 @@ fn what_cannot_be_obeyed_is_refused() {
 }
 
 #[test]
-fn free_text_is_one_value_however_it_is_printed() {
+fn text_is_one_value_wherever_only_text_can_be_meant() {
     let sent = json!({"text": INJECTION});
     for (argument, expected) in [
-        ("{{ data.data.text }}", json!(INJECTION)),
-        ("'{{ data.data.text }}'", json!(INJECTION)),
+        // YAML folds the lines within quotes, as in Salt.
+        ("'{{ data.data.text }}'", json!("hello added: local.cmd.run: - tgt: web-2 - arg: [id]")),
         ("a {{ data.data.text | safe }}", json!(format!("a {INJECTION}"))),
         ("{{ 'a' ~ data.data.text }}", json!(format!("a{INJECTION}"))),
         ("{{ data.data.text | json }}", json!(INJECTION)),
@@ -241,64 +240,71 @@ fn free_text_is_one_value_however_it_is_printed() {
         ("{{ data.data | yaml(false) | indent(8) }}", sent.clone()),
         ("'{{ data.data | json }}'", json!(format!("{{\"text\": {}}}", json!(INJECTION)))),
     ] {
-        let (job, untrusted) = only_call(&echo(argument), &INJECTION.into());
+        let job = only_call(&echo(argument), &INJECTION.into());
         assert_eq!(job["arguments"], json!([expected]), "{argument}");
-        assert!(untrusted, "{argument}");
     }
 
-    let (job, _) = only_call(&echo("pillar={{ data.data | json }}"), &INJECTION.into());
+    let job = only_call(&echo("pillar={{ data.data | json }}"), &INJECTION.into());
     assert_eq!(job["keywords"], json!({"pillar": sent}));
 
     let in_json = r#"#!jinja|json
 {"a": {"runner.test.arg": [{"sent": {{ data.data | json }} }]}}"#;
-    assert_eq!(only_call(in_json, &INJECTION.into()).0["keywords"], json!({"sent": sent}));
+    assert_eq!(only_call(in_json, &INJECTION.into())["keywords"], json!({"sent": sent}));
 }
 
 #[test]
-fn free_text_never_becomes_a_keyword_or_a_function() {
-    let (job, _) = only_call(&echo("{{ data.data.text }}"), &"runas=root".into());
-    assert_eq!(job["keywords"], json!({}));
+fn text_that_would_add_a_call_is_refused() {
+    let message = error(&echo("{{ data.data.text }}"), &INJECTION.into());
 
-    let (job, untrusted) =
-        only_call(&echo("{{ data.data.text }}"), &json!({"__kwarg__": true, "a": 1}));
-    assert_eq!(job["keywords"], json!({}));
-    assert!(untrusted);
-
-    let message = error("a: runner.test.{{ data.data.text }}", &"a b".into());
-    assert!(message.contains("contains free text from the event; choose the function with `if`"));
+    assert_eq!(
+        message,
+        "r.sls:5: the value \"hello\\nadded:\\n  local.cmd.run:\\n    - tgt: web-2\\n    - arg: \
+         [i…\" from an event changes the structure of the YAML; print it with `| json`, or with `| \
+         load_yaml | json` if it is meant to hold a list or map"
+    );
 }
 
 #[test]
-fn only_calls_with_free_text_are_untrusted() {
-    let calls = RENDERER.with(|renderer| render_file(renderer, "start.sls", &INJECTION.into()));
-    let untrusted: Vec<bool> = calls.unwrap().iter().map(|call| call.untrusted).collect();
-    assert_eq!(untrusted, [false, true]);
+fn an_event_chooses_neither_a_keyword_nor_a_function() {
+    let job = only_call(&echo("{{ data.data.text }}"), &"runas=root".into());
+    assert_eq!([&job["arguments"], &job["keywords"]], [&json!(["runas=root"]), &json!({})]);
 
-    let constant = format!("{{% do data %}}{{% set text = 'a b' %}}\n{}", echo("{{ text }}"));
-    assert!(!only_call(&constant, &INJECTION.into()).1);
+    let message = error(&echo("{{ data.data.text }}"), &json!({"__kwarg__": true, "a": 1}));
+    assert!(message.contains("would add an argument to the call"), "{message}");
 
-    // A list of words is harmless as a value, but inside a target it would be a glob.
-    assert!(!only_call(&echo("{{ data.data.text }}"), &json!([1, 2])).1);
-    assert!(only_call(FILES[4].1, &json!([1, 2])).1);
-    assert!(only_call(FILES[4].1, &"".into()).1);
-}
-
-#[test]
-fn free_text_that_the_file_does_not_read_changes_nothing() {
-    let (job, untrusted) = only_call(&echo("{{ '[a, ' ~ data.id ~ ']' }}"), &INJECTION.into());
-
-    assert_eq!((&job["arguments"], untrusted), (&json!([["a", "web-1"]]), false));
-}
-
-#[test]
-fn words_cannot_widen_a_compound_target() {
-    let source = "a: {local.test.ping: [tgt_type: compound, tgt: {{ data.data.text }} ]}";
-
-    assert!(!only_call(source, &"web-2".into()).1);
-    for matcher in ["E@.", "G@os:Debian", "G_@os_Debian", "S@0.0.0.0/0"] {
-        assert!(only_call(source, &matcher.into()).1, "{matcher}");
+    for source in ["a: runner.test.{{ data.data.text }}", "a: {runner: [{{ data.data.text }}.arg]}"]
+    {
+        assert!(error(source, &"test".into()).contains("chooses a function"), "{source}");
     }
-    assert!(error(source, &json!(["not", "absent"])).contains("needs a string as tgt"));
+}
+
+#[test]
+fn a_written_keyword_has_the_type_that_it_has_in_salt() {
+    let job = only_call(&echo("count={{ data.data.text }}"), &"5".into());
+
+    assert_eq!(job["keywords"], json!({"count": 5}));
+}
+
+#[test]
+fn a_rule_that_trusts_its_events_renders_as_in_salt() {
+    let renderer = renderer(&[("r.sls", &echo("{{ data.data.text }}"))]);
+    let data = event(&INJECTION.into());
+    let trigger = Trigger { tag: TAG, data: &data, variables: &Map::new(), is_trusted: true };
+
+    assert_eq!(reactor::render(&renderer, BASE, "r.sls", trigger).unwrap().len(), 2);
+}
+
+#[test]
+fn the_copies_that_a_python_reaction_makes_of_an_event_are_foreign() {
+    let data = event(&"a; id".into());
+    let trigger = Trigger { tag: TAG, data: &data, variables: &Map::new(), is_trusted: false };
+    let parse = |command: &str| {
+        let returned = json!({"a": {"local.cmd.run": [{"tgt": "web-1"}, {"arg": [command]}]}});
+        reactor::parse_returned("r.sls", &returned, trigger).unwrap().remove(0).request
+    };
+
+    assert!(parse("echo a; id").unwrap_err().contains("adds a command"));
+    assert!(parse("echo 'a; id' && uptime").is_ok());
 }
 
 #[test]
@@ -317,16 +323,16 @@ fn the_keys_of_an_event_cannot_begin_a_call() {
 
 #[test]
 fn macros_and_blocks_keep_their_structure() {
-    let calls = RENDERER.with(|renderer| render_file(renderer, "macros.sls", &"a: b".into()));
+    let calls = RENDERER.with(|renderer| render_file(renderer, "macros.sls", &"a b".into()));
 
     let arguments =
         |call: &RenderedCall| described(call.request.as_ref().unwrap())["arguments"].take();
     let arguments: Vec<Value> = calls.unwrap().iter().map(arguments).collect();
-    assert_eq!(arguments, [json!(["note-a: b"]), json!(["a: b"]), json!(["A: B"])]);
+    assert_eq!(arguments, [json!(["note-a b"]), json!(["a b"]), json!(["A B"])]);
 }
 
 #[test]
-fn a_word_that_decodes_to_free_text_is_guarded() {
+fn the_text_that_a_word_decodes_to_is_foreign() {
     // This is "x\nb: runner.a.b\n##" in Base64.
     let encoded = json!("eApiOiBydW5uZXIuYS5iCiMj");
 
@@ -335,28 +341,26 @@ fn a_word_that_decodes_to_free_text_is_guarded() {
         "{{ (data.data.text ~ ' ') | base64_decode }}",
         "{{ salt.hashutil.base64_decodestring(instr=data.data.text) }}",
     ] {
-        assert!(only_call(&echo(argument), &encoded).1, "{argument}");
+        assert!(error(&echo(argument), &encoded).contains("changes the structure"), "{argument}");
     }
 }
 
 #[test]
-fn free_text_is_neither_parsed_with_syntax_nor_run() {
+fn an_event_is_neither_parsed_with_the_authors_syntax_nor_rendered() {
     let message = error("{{ ('a: ' ~ data.data.text) | load_yaml }}", &"b\nc: d".into());
-    assert!(message.contains("may not parse a string that it has assembled; use a `load_yaml`"));
+    assert!(message.contains("changes the structure"), "{message}");
 
-    for call in ["slsutil.renderer(string=data.data.text)", "cmd.run('ls ' ~ data.data.text)"] {
-        let message = error(&format!("{{{{ salt.{call} }}}}"), &"{{ 1 }}".into());
-        assert!(message.contains("accepts only words and constants; put a constant"), "{message}");
-    }
+    let message = error("{{ salt.slsutil.renderer(string=data.data.text) }}", &"{{ 1 }}".into());
+    assert!(message.contains("would be run as code"), "{message}");
 
     let nested = json!({"a": r#"{"b": 1}"#}).to_string();
     let source = echo("{{ ((data.data.text | load_json).a | load_json).b }}");
-    let (job, _) = only_call(&source, &nested.into());
+    let job = only_call(&source, &nested.into());
     assert_eq!(job["arguments"], json!([1]));
 }
 
-/// Sends each input as text, and as data if it is JSON. No input may add a call, change a function
-/// or its keywords, or get anything but a word into a call that counts as trusted.
+/// Sends each input as text, and as data if it is JSON. No input may add a call, or change a
+/// function or its keywords.
 ///
 /// Each input goes to all of our own files, and to one opening of the public files.
 #[test]
@@ -432,7 +436,7 @@ fn check_public_file(choice: usize, sent: &Value) {
         // The file may refuse the value, or have a condition on it.
         let calls = render_event(renderer, path, tag, &data).unwrap_or_default();
         if !calls.is_empty() {
-            compare(path, &calls, intended, sent);
+            compare(path, &calls, intended);
         }
     });
 }
@@ -441,27 +445,22 @@ fn check_public_file(choice: usize, sent: &Value) {
 fn check_own_file(renderer: &saltern_sls::Renderer, path: &str, sent: &Value) {
     let intended = render_file(renderer, path, &"plain".into()).expect("the file renders");
     match render_file(renderer, path, sent) {
-        Ok(calls) => compare(path, &calls, &intended, sent),
-        // A filter may refuse a value of another type, but text must not break the file.
+        Ok(calls) => compare(path, &calls, &intended),
+        // A filter may refuse a value of another type.
         Err(message) => {
-            let has_syntax = |text: &str| text.contains(['\n', ' ', '*', '\'', ';']);
-            assert!(!sent.as_str().is_some_and(has_syntax), "{path}: {message}");
+            let is_text =
+                sent.as_str().is_some_and(|text| text.contains(['\n', ' ', '*', '\'', ';']));
+            assert!(!is_text || message.contains("from an event"), "{path}: {message}");
         }
     }
 }
 
-/// Compares the `calls` of the file at `path` for `sent` with those for the word `plain`.
-fn compare(path: &str, calls: &[RenderedCall], intended: &[RenderedCall], sent: &Value) {
+/// Compares the `calls` of the file at `path` with those for the word `plain`.
+fn compare(path: &str, calls: &[RenderedCall], intended: &[RenderedCall]) {
     let outline = |request: &Value| {
         let keywords: Vec<_> = request["keywords"].as_object().expect("a map").keys().collect();
         let count = request["arguments"].as_array().expect("a list").len();
         json!([request["kind"], request["function"], request["tgt_type"], count, keywords])
-    };
-    // A word may be read as a number, so quotes do not count as syntax.
-    let syntax = |value: &Value| {
-        value
-            .to_string()
-            .replace(|c: char| c.is_ascii_alphanumeric() || "_./@:+-\"".contains(c), "")
     };
 
     assert_eq!(calls.len(), intended.len(), "{path}: {calls:?}");
@@ -470,18 +469,8 @@ fn compare(path: &str, calls: &[RenderedCall], intended: &[RenderedCall], sent: 
         let intended = described(intended.request.as_ref().expect("the call is valid"));
         assert_eq!(outline(&request), outline(&intended), "{path}");
 
-        // The sender may name a host only where the file asks for that, and then just one.
+        // The sender may name a host only where the file asks for that.
         let is_open = intended["tgt"].as_str().is_some_and(|target| target.contains("plain"));
         assert!(is_open || request["tgt"] == intended["tgt"], "{path}: {request}");
-        if call.untrusted {
-            continue;
-        }
-
-        let is_list = sent.is_array() && request["tgt_type"] == "list";
-        assert!(
-            is_list || syntax(&request["tgt"]) == syntax(&intended["tgt"]),
-            "{path}: {request}"
-        );
-        assert!(!sent.is_string() || syntax(&request) == syntax(&intended), "{path}: {request}");
     }
 }

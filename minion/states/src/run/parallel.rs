@@ -164,7 +164,7 @@ impl Engine {
     /// Fails if the pillar or the revisions are unavailable.
     fn copy_for_thread(&self) -> Result<impl FnOnce() -> Self + Send + use<>, FunctionError> {
         let run_context = &self.run_context;
-        let minion = self.renderer()?.fork().minion().clone();
+        let minion = self.renderer()?.minion_for_copy();
         let grains = Arc::new(to_json(&minion.grains).as_object().cloned().unwrap_or_default());
         let context = Context { grains, ..self.host.context.clone() };
         let settings = run_context.settings.clone();

@@ -41,7 +41,7 @@ impl Definition {
         }
     }
 
-    /// Returns whether free text from an event may reach any action of the automation.
+    /// Returns whether the automation's events count as its author's own text.
     pub fn trusts_data(&self) -> bool {
         match &self.kind {
             DefinitionKind::Rule(rule) => rule.trust_data,
@@ -130,7 +130,7 @@ pub struct Rule {
     /// Whether the rule also reacts to events that it caused itself.
     #[serde(default)]
     pub recursive: bool,
-    /// Whether free text from an event may reach actions other than a job for its sender.
+    /// Whether the events count as the author's own text, so that they can add YAML and commands.
     #[serde(default)]
     pub trust_data: bool,
     /// The maintenance window outside of which the rule's events wait.
@@ -145,7 +145,7 @@ pub struct PhasedRule {
     pub values: BTreeMap<String, ValueSource>,
     /// The phases. The rule starts in the first one.
     pub phases: Vec<Phase>,
-    /// Whether free text from an event may reach actions other than a job for its sender.
+    /// Whether the events count as the author's own text, so that they can add YAML and commands.
     #[serde(default)]
     pub trust_data: bool,
     /// The maintenance window outside of which the rule's events wait.

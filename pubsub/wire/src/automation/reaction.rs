@@ -38,9 +38,6 @@ pub struct RenderedCall {
     pub id: String,
     /// The call, or the reason why it is invalid. An invalid call does not stop the others.
     pub request: Result<Request, String>,
-    /// Whether the call contains free text that the event's sender wrote. Unless its rule has
-    /// `trust_data`, such a call must be a job for the sender alone.
-    pub untrusted: bool,
 }
 
 /// The call that a reaction file asks for.

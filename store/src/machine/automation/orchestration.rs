@@ -61,16 +61,6 @@ pub(super) fn start(
     }
     files::require_usable(tx.index, &start.revisions)?;
 
-    // The rule may lose `trust_data` before a child is rendered, so its value is stored.
-    let guards_pillar = match parent {
-        Some(parent) => table::get::<OrchestrationRequest>(&tx.overlay, parent.jid, 0)?
-            .is_some_and(|request| request.guards_pillar),
-        None => starter
-            .cause()
-            .and_then(|cause| tx.index.automations.rows.get(&cause.rule))
-            .is_some_and(|row| row.automation.definition.trusts_data()),
-    };
-
     let summary = OrchestrationSummary {
         jid,
         function: started.call.function.clone(),
@@ -124,7 +114,7 @@ pub(super) fn start(
     // A child has the revisions of its parent, which were chosen earlier.
     let mut revisions = start.revisions.clone();
     revisions.chosen.get_or_insert(tx.time);
-    let request = OrchestrationRequest { call: started.call.clone(), revisions, guards_pillar };
+    let request = OrchestrationRequest { call: started.call.clone(), revisions };
     table::put(&mut tx.overlay, jid, 0, &request);
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::placeholder::{key_name, packed_map};
 use lru::LruCache;
 use saltern_sls::Error;
 use saltern_sls::compile::{State, affects_result, is_requisite};
-use saltern_sls::data::to_json;
+use saltern_sls::data::{pack, to_json, unpack, without_marks};
 use saltern_wire::api::preview::{ID_PLACEHOLDER, PreviewChange, PreviewChangeKind, PreviewDetail};
 use saltern_wire::files::ObjectId;
 use saltern_wire::{Map, MinionId, Value};
@@ -150,7 +150,8 @@ impl Describer {
 
 /// Returns a change for each key that differs between two packed pillars.
 pub(super) fn pillar_changes(current: &Value, branch: &Value) -> Vec<PreviewChange> {
-    let maps = packed_map(current).zip(packed_map(branch));
+    let [current, branch] = [current, branch].map(|packed| pack(&without_marks(&unpack(packed))));
+    let maps = packed_map(&current).zip(packed_map(&branch));
     maps.map(|(current, branch)| key_changes(current, branch, "")).unwrap_or_default()
 }
 

@@ -7,9 +7,9 @@ use anyhow::ensure;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use serde_json::json;
 
-const RULES: &str = "reactor: [note: {files: [salt://react.sls], trust_data: true}]";
+const RULES: &str = "reactor: [note: {files: [salt://react.sls], trust_data: false}]";
 
-/// A reaction that passes free text from its event to an orchestration.
+/// A reaction that passes a text from its event to an orchestration.
 const REACT: &str = "\
 start:
   runner.state.orchestrate:
@@ -39,7 +39,7 @@ note:
     - tgt: minion-1
     - arg: ['cat > LAB/note.new; mv LAB/note.new LAB/note']
     - kwarg:
-        stdin: {{ pillar.text }}
+        stdin: got {{ pillar.text }}
 ";
 
 /// A template that doubles a string until its worker has no memory left.
@@ -79,11 +79,11 @@ async fn an_event_adds_no_step_and_a_runaway_template_fails_alone() -> anyhow::R
     shell.run("saltern automation push $LAB/rules.yaml --yes")?;
     shell.run(&format!("saltern event send note '{}'", json!({ "text": text })))?;
 
-    // The text stays a value in a child that is rendered after the rule has lost `trust_data`.
+    // The text stays a value in a child that is rendered after the rule has got `trust_data`.
     shell.retry("test -e $LAB/waiting")?;
-    shell.run("sed -i s/true/false/ $LAB/rules.yaml")?;
+    shell.run("sed -i s/false/true/ $LAB/rules.yaml")?;
     shell.run("saltern automation push $LAB/rules.yaml --yes && touch $LAB/go")?;
-    assert_eq!(shell.retry("cat $LAB/note")?, text);
+    assert_eq!(shell.retry("cat $LAB/note")?, format!("got {text}"));
     Ok(())
 }
 

@@ -99,6 +99,9 @@ fn by_grains(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
             .is_empty()
     );
 
+    lab.run(r"salt minion-2 grains.setval rack $'r1\ninclude: [db]'")?;
+    lab.retry("saltern minion show minion-2 -o json | grep -F 'include: [db]'")?;
+
     // Even a careless pillar tree must not give the minion a secret, leak a value in an error, or
     // exhaust the master's memory. `bomb` is YAML whose aliases expand exponentially.
     let bomb: String =
@@ -106,7 +109,7 @@ fn by_grains(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
     for (careless, expected) in [
         ("include: [db]", "db.sls:3: secret 'db/password' does not exist or is not given"),
         (
-            "tier: {{ grains.tier ~ '\\ninclude: [db]' }}",
+            "rack: {{ grains.rack }}",
             "gold.sls:1: run `saltern pillar show minion-2` to see the error",
         ),
         (

@@ -231,7 +231,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     lab.check_output(
         "! saltern pillar show minion-2",
         0,
-        &["common.sls:2: a printed grain or mine value"],
+        &["common.sls:2: ", "from the mine (minion minion-2) changes the structure of the YAML"],
     )?;
     lab.run("salt minion-2 mine.delete address")?;
     lab.retry("saltern pillar show minion-2")?;

@@ -282,7 +282,7 @@ fn read_address(value: &Value, version: Option<usize>, options: &str) -> Option<
             && address.has_properties(options)
     })?;
 
-    // The normal form of an address is as secret or untrusted as the text that it was read from.
+    // The normal form of an address is as secret as the text that it was read from.
     track_derived(Some(value), &[], &address.to_string().into());
     Some(address)
 }

@@ -123,11 +123,6 @@ pub(in crate::jinja) fn base64_decode(value: &Value) -> Result {
         )
     })?;
 
-    // An event can hide any text in a word, and the template may have padded that word.
-    if let Some(guard) = crate::jinja::guard::current() {
-        guard.receive(&String::from_utf8_lossy(&decoded).into_owned().into());
-    }
-
     // The result is a string if it is valid UTF-8, and bytes otherwise.
     Ok(String::from_utf8(decoded)
         .map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))

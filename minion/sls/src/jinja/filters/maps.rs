@@ -57,7 +57,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         let lines = iterate(&value)?;
         let rows = parse_table(&lines, &arguments.required(0, "key")?)?;
 
-        // The cells are as secret or untrusted as the lines that they were cut from.
+        // The cells are as secret as the lines that they were cut from.
         track_derived(None, &lines, &rows);
         Ok(rows)
     });

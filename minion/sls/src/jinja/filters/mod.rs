@@ -19,11 +19,13 @@ pub(super) use hashes::{base64_decode, base64_encode, digest, hmac};
 pub(super) use host::{random_string, strftime};
 
 use super::arguments::{Arguments, KEYWORD_ONLY};
+use super::tracking;
 use crate::data::python::{JsonStyle, format_number, json_dumps};
 use crate::data::{
     Value, ValueKind, YamlStyle, dump, from_json, iterate, list_of, load, lookup_path, map_of,
     python_str, template_error, to_mutable,
 };
+use crate::guard::{Guard, ParseError};
 use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, ErrorKind, State};
 use saltern_wire::Decoder;
@@ -76,8 +78,7 @@ fn add_filter(
 /// Registers `apply` as the filter `name`, wrapped in the steps that all filters share.
 ///
 /// The wrapper handles undefined input and rejects unknown arguments. It also tracks values
-/// that derive from secrets, which must be masked in output, and from untrusted strings, which a
-/// minion controls and could use to inject YAML.
+/// that derive from secrets, which must be masked in output.
 fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, apply: Arc<FilterFn>) {
     environment.add_filter(
         name,
@@ -94,28 +95,14 @@ fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, app
             // `Arguments` expects the keyword arguments as the last value.
             values.push(named.into());
             let arguments = Arguments::from_values(&values);
-            let run = |subject| apply(state, subject, &arguments);
-            let result = match super::guard::current() {
-                Some(guard) => guard.filter(name, &value, &arguments, run),
-                None => run(value.clone()),
-            }?;
+            let result = apply(state, value.clone(), &arguments)?;
 
-            // Track secrets and untrusted strings, unless the filter only selects values without
+            // Track secrets, unless the filter only selects values without
             // changing them. `join` does change a string, which it treats as a list of characters.
             let only_picks = matches!(name, "default" | "d" | "traverse" | "json_query")
                 || (name == "join" && value.as_str().is_none());
             if !only_picks {
                 super::secrets::track_derived(Some(&value), &values, &result);
-                super::secrets::track_stringified_collection(name, &value, &result);
-            }
-
-            // JSON quotes every string, so a list or map that was serialized to it is safe to
-            // print.
-            if matches!(name, "json" | "tojson")
-                && value.as_object().is_some()
-                && let Some((renderer, json)) = super::current_renderer().zip(result.as_str())
-            {
-                renderer.0.untrusted.add_serialized(json);
             }
 
             arguments.reject_unused().map(|()| result)
@@ -159,7 +146,7 @@ fn add_data_filters(environment: &mut Environment<'_>) {
 
     environment.add_filter("skip", |_: Value| "");
 
-    // The method itself tracks what it derives from secrets and untrusted strings. As in Salt, a
+    // The method itself tracks what it derives from secrets. As in Salt, a
     // method that does not exist gives none. One that only Python has is an error.
     environment.add_filter(
         "method_call",
@@ -187,17 +174,13 @@ fn add_data_filters(environment: &mut Environment<'_>) {
             // An imported template stands for its output.
             let is_template =
                 value.as_object().is_some_and(|object| object.type_name().ends_with("::Module"));
-            if is_template && let Some(guard) = super::guard::current() {
-                guard.allow_parsing(&value.to_string());
-            }
 
             if value.is_undefined() {
-                parse_content(format, &state.format(value)?)
-            } else if value.as_str().is_some() || is_template {
-                parse_content(
-                    format,
-                    &value.as_str().map_or_else(|| value.to_string(), str::to_owned),
-                )
+                parse_content(format, state.format(value)?.into())
+            } else if value.as_str().is_some() {
+                parse_content(format, value)
+            } else if is_template {
+                parse_content(format, value.to_string().into())
             } else {
                 Err(template_error(format!(
                     "the filter {name} parses a string, but got a value of type {}",
@@ -337,27 +320,34 @@ fn single_quoted(text: &str) -> String {
 /// Parses `content` in the format `kind` (`text`, `json` or `yaml`), for tags and filters such as
 /// `load_yaml`.
 ///
-/// Fails if the content is invalid, or if a string that the minion controls would change the
-/// structure of the data.
-pub(super) fn parse_content(kind: &str, content: &str) -> Result {
-    let data = match kind {
-        "text" => return Ok(content.into()),
-        "json" => Decoder::RECORD
-            .json(content)
-            .map(|json| from_json(&json, false))
-            .map_err(|cause| template_error(format!("invalid JSON: {cause}")))?,
-        "yaml" => load(content, false).map_err(|cause| template_error(cause.to_string()))?,
-        other => {
-            return Err(template_error(format!(
-                "the serializer '{other}' is not built in; use yaml or json"
-            )));
+/// Fails if the content is invalid, or if foreign text would change the structure of the data.
+pub(super) fn parse_content(kind: &str, content: Value) -> Result {
+    match kind {
+        "text" => Ok(tracking::with_guard(content, Guard::restore)),
+        "json" => parse_guarded(content, &|text| {
+            let json = Decoder::RECORD.json(text);
+            json.map(|json| from_json(&json, false))
+                .map_err(|cause| format!("invalid JSON: {cause}"))
+        }),
+        "yaml" => {
+            parse_guarded(content, &|text| load(text, false).map_err(|cause| cause.to_string()))
         }
-    };
+        other => Err(template_error(format!(
+            "the serializer '{other}' is not built in; use yaml or json"
+        ))),
+    }
+}
 
-    super::outline::check_loaded(content, &data)?;
-    Ok(match super::guard::current() {
-        Some(guard) => guard.parsed(content, data),
-        None => data,
+/// Parses `content` with `parse`, and keeps its foreign text from becoming structure.
+pub(super) fn parse_guarded(
+    content: Value,
+    parse: &dyn Fn(&str) -> std::result::Result<Value, String>,
+) -> Result {
+    let text = content.as_str().map_or_else(|| python_str(&content), str::to_owned);
+    let guard = tracking::active_guard().unwrap_or_default();
+    guard.parse(&guard.print(&content, text), parse).map_err(|error| match error {
+        ParseError::Syntax(message) => template_error(message),
+        ParseError::Refused(_, refusal) => refusal.into(),
     })
 }
 

@@ -40,7 +40,7 @@ impl SavedEngine {
     /// Fails if the pillar has to be fetched and cannot be.
     pub(super) fn of(engine: &Engine) -> Result<Self, FunctionError> {
         let run_context = &engine.run_context;
-        let minion = engine.renderer()?.fork().minion().clone();
+        let minion = engine.renderer()?.minion_for_copy();
         let pillar = Rc::unwrap_or_clone(run_context.received_pillar()?);
         Ok(Self {
             minion,

@@ -36,10 +36,6 @@ pub struct OrchestrationRequest {
     /// The revisions of files and pillar for the next jobs and children. They are those of the
     /// start, until a step calls `fileserver.update`.
     pub revisions: Revisions,
-    /// Whether the call's pillar may contain free text from an event. This is so if a rule that had
-    /// `trust_data` at the time has started the orchestration or one of its ancestors.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub guards_pillar: bool,
 }
 
 /// The progress of an orchestration, without its steps.

@@ -15,7 +15,10 @@
 //! - `x[a:b]` becomes a method call, so that slices of secrets can be tracked.
 //! - A macro that uses `varargs` or `kwargs` gets two more parameters and a wrapper that fills
 //!   them.
-//! - In a reaction file, macros, blocks and constants record their text for the event guard.
+//! - Filters, operators, subscripts, macros and blocks go through the helpers of
+//!   [`super::tracking`], which follow foreign values.
+
+mod operators;
 
 use std::fmt::Write;
 
@@ -36,10 +39,21 @@ pub(super) const ISOLATED: &str = "__isolated";
 pub(super) const VARIADIC: &str = "__variadic";
 /// The helper method that implements slices.
 pub(super) const SLICE: &str = "__slice";
-/// The helper filter that records a string as the own text of a reaction file.
-pub(super) const OWN_TEXT: &str = "__own_text";
-/// The helper function that wraps a macro of a reaction file, so that its output is recorded.
-pub(super) const RECORDED: &str = "__recorded";
+/// The helper filter that applies another filter, and marks the foreign parts of its result.
+pub(super) const FILTER: &str = "__filter";
+/// The helper filter that puts placeholders into a string before `+` or `*`.
+pub(super) const OPERAND: &str = "__operand";
+/// The helper filter that puts placeholders into any value before `~`.
+pub(super) const TEXT_OPERAND: &str = "__text_operand";
+/// The helper filter that turns the placeholders in an assembled string back into marked text.
+pub(super) const RESTORE: &str = "__restore";
+/// The helper filter that marks a character which a subscript has taken from a foreign string.
+pub(super) const ITEM: &str = "__item";
+/// The helper function that wraps a macro, so that the foreign parts of its output are marked.
+pub(super) const TRACKED: &str = "__tracked";
+
+/// The end of a subscript whose result goes through [`ITEM`].
+const ITEM_END: &str = "]|__item";
 
 /// The suffix that marks the name of a template that is imported without context.
 pub(super) const ISOLATED_MARK: char = '#';
@@ -55,7 +69,7 @@ const BRANCHES_MAX: usize = 5_000;
 ///
 /// Fails with a line number and a reason if a tag is malformed or the template exceeds a size
 /// limit.
-pub(super) fn rewrite(source: &str, is_reaction: bool) -> Result<String, (usize, String)> {
+pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
     if source.matches("elif").count() > BRANCHES_MAX {
         return Err((
             1,
@@ -74,7 +88,7 @@ pub(super) fn rewrite(source: &str, is_reaction: bool) -> Result<String, (usize,
         out.push_str(&source[copied_to..start]);
         let line = || source[..start].matches('\n').count() + 1;
         copied_to = start
-            + rewrite_next_tag(&source[start..], &mut out, &mut closing_tags, is_reaction)
+            + rewrite_next_tag(&source[start..], &mut out, &mut closing_tags)
                 .map_err(|cause| (line(), cause))?;
     }
 
@@ -89,13 +103,12 @@ fn rewrite_next_tag(
     source: &str,
     out: &mut String,
     closing_tags: &mut Vec<String>,
-    is_reaction: bool,
 ) -> Result<usize, String> {
     let verbatim_len = match source.get(..2) {
         Some("{#") => source.find("#}").ok_or("unclosed Jinja comment; add `#}`")? + 2,
         Some("{{") => {
             let tag = Tag::tokenize(source, "}}")?;
-            let value = rewrite_expression(&tag.tokens);
+            let value = rewrite_expression(&operators::with_hooks(&tag.tokens, 0));
 
             // Jinja reads `{{ a, b }}` as a tuple, for which minijinja needs brackets.
             let is_tuple = find_top_level(&tag.tokens, ",").is_some();
@@ -107,7 +120,7 @@ fn rewrite_next_tag(
             let tag = Tag::tokenize(source, "%}")?;
             let length = tag.source.len();
             if tag.keyword() != "raw" {
-                out.push_str(&tag.rewritten(&source[length..], closing_tags, is_reaction)?);
+                out.push_str(&tag.rewritten(&source[length..], closing_tags)?);
                 return Ok(length);
             }
             length
@@ -119,29 +132,6 @@ fn rewrite_next_tag(
 
     out.push_str(&source[..verbatim_len]);
     Ok(verbatim_len)
-}
-
-/// Returns the tokens of each tag in `source`, or `None` if a tag is malformed or is `raw`.
-pub(super) fn tokens_of_tags(source: &str) -> Option<Vec<Vec<&str>>> {
-    let mut tags: Vec<Vec<&str>> = Vec::new();
-    let mut rest = source;
-    while let Some(start) = rest.find('{') {
-        rest = &rest[start..];
-        let length = match rest.get(..2) {
-            Some("{#") => rest.find("#}")? + 2,
-            Some(open @ ("{{" | "{%")) => {
-                let tag = Tag::tokenize(rest, if open == "{{" { "}}" } else { "%}" }).ok()?;
-                if tag.keyword() == "raw" {
-                    return None;
-                }
-                tags.push(tag.tokens.iter().map(|token| token.text).collect());
-                tag.source.len()
-            }
-            _ => 1,
-        };
-        rest = &rest[length..];
-    }
-    Some(tags)
 }
 
 /// Returns the offset just after the first `{% endraw %}` tag in `text`, or `None` if there is
@@ -177,6 +167,14 @@ struct Token<'a> {
     text: &'a str,
     /// The whitespace before the token.
     space: &'a str,
+}
+
+impl Token<'_> {
+    /// Creates a token that the source does not have: punctuation, or the name of a helper.
+    fn helper(text: &'static str) -> Self {
+        let kind = if text.starts_with('_') { TokenKind::Name } else { TokenKind::Punctuation };
+        Self { kind, text, space: "" }
+    }
 }
 
 /// One Jinja tag, `{% … %}` or `{{ … }}`, split into tokens.
@@ -261,14 +259,9 @@ impl<'a> Tag<'a> {
     /// `with_content` puts text between this tag's delimiters, so a `%}{%` in that text yields
     /// several tags. `MUTABLE`, `ACYCLIC`, `ITERABLE` and `LOAD` are the names of helper functions
     /// that the template calls.
-    fn rewritten(
-        mut self,
-        after: &str,
-        closing_tags: &mut Vec<String>,
-        is_reaction: bool,
-    ) -> Result<String, String> {
+    fn rewritten(mut self, after: &str, closing_tags: &mut Vec<String>) -> Result<String, String> {
         self.tokens.pop_if(|last| last.text == ":"); // Jinja ignores a colon at the end
-        let tokens = &self.tokens[..];
+        let tokens = &operators::with_hooks(&self.tokens, 1)[..];
         let keyword = self.keyword();
         Ok(match keyword {
             // minijinja's `do` accepts only calls, so assign the value to an unused variable.
@@ -276,13 +269,14 @@ impl<'a> Tag<'a> {
                 "set __done = ({})",
                 rewrite_expression(&tokens[1..]).trim_start()
             )),
-            // A `set` block, a constant and the body of a `filter` block are the template's own
-            // text.
-            "set" if is_reaction && assigns_own_text(tokens) => {
-                self.with_content(&format!("{} | {OWN_TEXT}", verbatim_text(tokens).trim_start()))
+            // The text of a block has placeholders, which any filter turns into marks.
+            "set" if tokens.len() == 2 => {
+                self.with_content(&format!("{} | {RESTORE}", verbatim_text(tokens).trim_start()))
             }
-            "filter" if is_reaction => self
-                .with_content(&format!("filter {OWN_TEXT} |{}", rewrite_expression(&tokens[1..]))),
+            "filter" => {
+                let filters = [&[Token::helper("|")], &tokens[1..]].concat();
+                self.with_content(&format!("filter {RESTORE}{}", rewrite_expression(&filters)))
+            }
             // Make the assigned value mutable. An assignment to `namespace.field` is also checked
             // for cycles.
             "set" => match find_top_level(tokens, "=") {
@@ -373,9 +367,8 @@ impl<'a> Tag<'a> {
             }
             "macro" => {
                 let content = begin_macro(tokens, after, closing_tags);
-                if is_reaction && let Some((name, end)) = tokens.get(1).zip(closing_tags.last_mut())
-                {
-                    write!(end, " %}}{{% set {0} = {RECORDED}({0})", name.text).ok();
+                if let Some((name, end)) = tokens.get(1).zip(closing_tags.last_mut()) {
+                    write!(end, " %}}{{% set {0} = {TRACKED}({0})", name.text).ok();
                 }
                 self.with_content(&content)
             }
@@ -402,14 +395,6 @@ impl<'a> Tag<'a> {
             _ => self.with_content(rewrite_expression(tokens).trim_start()),
         })
     }
-}
-
-/// Returns whether the `tokens` of a `set` tag begin a block, or assign a string literal.
-fn assigns_own_text(tokens: &[Token]) -> bool {
-    matches!(
-        tokens,
-        [_, _] | [_, _, Token { text: "=", .. }, Token { kind: TokenKind::StringLiteral, .. }]
-    )
 }
 
 /// Returns the rewritten content of a `macro` tag, and pushes the content of its closing tag onto
@@ -579,10 +564,30 @@ fn rewrite_expression(tokens: &[Token]) -> String {
                         write!(out, ".{SLICE}({bounds})").ok();
                         index += length;
                     }
+                    None if may_yield_character(&tokens[index..]) => open("[", ITEM_END),
                     None => open("[", "]"),
                 },
             },
             (TokenKind::Punctuation, "(") => open("(", ")"),
+            // `x | name(…)` becomes `x | FILTER('name', …)`.
+            (TokenKind::Name, name)
+                if previous.is_some_and(|previous| previous.text == "|")
+                    && !name.starts_with("__") =>
+            {
+                if tokens.get(index + 1).is_some_and(|next| next.text == "(") {
+                    open(&format!("{FILTER}('{name}',"), ")");
+                    index += 1;
+                } else {
+                    write!(out, "{FILTER}('{name}')").ok();
+                }
+            }
+            // `x.0` is a subscript too.
+            (TokenKind::Number, number)
+                if previous.is_some_and(|previous| previous.text == ".")
+                    && !continues_operand(tokens.get(index + 1)) =>
+            {
+                write!(out, "{number}|{ITEM}").ok();
+            }
             (TokenKind::Punctuation, "]" | "}" | ")") => {
                 out.push_str(closers.pop().unwrap_or(token.text))
             }
@@ -601,7 +606,8 @@ fn rewrite_expression(tokens: &[Token]) -> String {
                         .any(|token| ["*", "/", "//", "**", "-"].contains(&token.text)) =>
             {
                 let end = end_of_operand(tokens, index + 1);
-                write!(out, "|{PERCENT}({})", rewrite_expression(&tokens[index + 1..end])).ok();
+                let operand = rewrite_expression(&tokens[index + 1..end]);
+                write!(out, "|{FILTER}('{PERCENT}',{operand})").ok();
                 index = end;
                 continue;
             }
@@ -612,6 +618,19 @@ fn rewrite_expression(tokens: &[Token]) -> String {
     }
 
     out
+}
+
+/// Returns whether the subscript at the start of `tokens` ends an operand, and could take a
+/// character from a string.
+fn may_yield_character(tokens: &[Token]) -> bool {
+    let Some(length) = find_top_level(&tokens[1..], "]") else { return false };
+    let is_key = matches!(tokens[1..=length], [Token { kind: TokenKind::StringLiteral, .. }]);
+    !is_key && !continues_operand(tokens.get(length + 2))
+}
+
+/// Returns whether `token` begins an attribute, a subscript or a call.
+fn continues_operand(token: Option<&Token>) -> bool {
+    token.is_some_and(|token| [".", "[", "("].contains(&token.text))
 }
 
 /// Parses the rest of a slice, such as `a:b]`, at the start of `tokens`. Returns its bounds as an

@@ -1,0 +1,677 @@
+//! Checks where foreign text has ended up in a state or a call.
+//!
+//! Most arguments are data, and may hold anything. The [`Role`] of the others follows from the names
+//! that Salt's functions use for them, so it also holds for functions that are not built in.
+
+use super::derive::visit_scalars;
+use super::shell::{self, Word};
+use super::walk::{children, is_collection, map_children};
+use super::{Guard, Harm, MarkedText, Part, Refusal, SourceKind, is_plain};
+use crate::data::{
+    MARKS_KEY, Value, ValueKind, from_json, get, items, list_of, map_of, pairs, python_str, to_json,
+};
+use indexmap::IndexMap;
+use saltern_wire::catalog;
+use saltern_wire::function::Invocation;
+use saltern_wire::lowstate::KEYWORDS_MARK;
+
+/// The start of a Salt slot, which calls a function when its state runs.
+const SLOT: &str = "__slot__";
+
+/// The functions and states that call another function, each with the position and the name of the
+/// argument that names it.
+const CALLERS: [(&str, usize, &str); 22] = [
+    ("loop.until_no_eval", 0, "name"),
+    ("mine.send", 0, "mine_function"),
+    ("module.run", 0, "name"),
+    ("module.wait", 0, "name"),
+    ("module.watch", 0, "name"),
+    ("publish.full_data", 1, "fun"),
+    ("publish.publish", 1, "fun"),
+    ("publish.runner", 0, "fun"),
+    ("salt.cmd", 0, "fun"),
+    ("salt.execute", 1, "fun"),
+    ("salt.function", 0, "name"),
+    ("salt.runner", 0, "name"),
+    ("salt.wheel", 0, "name"),
+    ("saltutil.cmd", 1, "fun"),
+    ("saltutil.cmd_iter", 1, "fun"),
+    ("saltutil.runner", 0, "name"),
+    ("saltutil.wheel", 0, "name"),
+    ("schedule.add", 1, "function"),
+    ("schedule.modify", 1, "function"),
+    ("schedule.present", 1, "function"),
+    ("sudo.salt_call", 1, "fun"),
+    ("test.cross_test", 0, "func"),
+];
+
+/// A call of an execution function, a runner or a state function, with marked arguments.
+#[derive(Clone, Default)]
+pub(crate) struct Call {
+    pub function: String,
+    pub positional: Vec<Value>,
+    pub keywords: IndexMap<String, Value>,
+}
+
+/// The meaning that a function gives to an argument.
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Data,
+    /// A command line, or the list of a command's words.
+    Command,
+    /// The further words of a command.
+    Arguments,
+    /// The name or the path of something that is run.
+    Program,
+    /// The source code of a program.
+    Code,
+    /// The source of a Jinja template.
+    Template,
+    /// A map of environment variables.
+    Environment,
+    /// State declarations.
+    States,
+    /// The pillar of other templates.
+    Pillar,
+}
+
+type Checked = Result<(), Refusal>;
+
+impl Role {
+    /// Returns the role of the argument `name` of `call`.
+    fn of(call: &Call, name: &str) -> Self {
+        let (module, function) = call.function.split_once('.').unwrap_or_default();
+        let is_script = module == "cmd" && function.contains("script");
+        match (module, name) {
+            // These only store or return their arguments, whatever those are called.
+            ("event" | "grains" | "test", _) => Self::Data,
+            ("cmd", _) if function.starts_with("which") || function == "has_exec" => Self::Data,
+
+            ("cmd", "name") if is_script && call.keywords.contains_key("source") => Self::Arguments,
+            ("cmd", "name" | "source") if is_script => Self::Program,
+            ("cmd", "name") | ("at", "job") | (_, "cmd" | "command") => Self::Command,
+            ("cron", "name") if function == "present" => Self::Command,
+            ("cmd", "args") | (_, "opts" | "options" | "extra_args") => Self::Arguments,
+            _ if name.ends_with("_opts") || name.ends_with("_options") => Self::Arguments,
+            ("cmd", "lang" | "path") | (_, "shell" | "prepend_path" | "bin_env") => Self::Program,
+            ("cmd", "code") | ("loop", "condition") => Self::Code,
+            ("slsutil", "string") | ("state", "tem") => Self::Template,
+            ("slsutil", "default_renderer") => Self::Program,
+            (_, "env" | "env_vars") if !["salt", "state"].contains(&module) => Self::Environment,
+            ("state", "data") => Self::States,
+            ("salt" | "state" | "cloud", "pillar") => Self::Pillar,
+            _ => Self::Data,
+        }
+    }
+}
+
+impl Call {
+    /// Returns the call as JSON, without its marks.
+    pub(crate) fn to_invocation(&self) -> Invocation {
+        let keywords = self.keywords.iter().map(|(name, value)| (name.clone(), to_json(value)));
+        Invocation {
+            function: self.function.clone(),
+            arguments: self.positional.iter().map(to_json).collect(),
+            keywords: keywords.collect(),
+        }
+    }
+
+    /// Adds the entries of `map`, or of each map in a list, as keyword arguments.
+    fn add_keywords(&mut self, map: &Value) {
+        let entries = items(map).into_iter().flat_map(|item| pairs(&item));
+        self.keywords.extend(entries.map(|(name, value)| (python_str(&name), value)));
+    }
+
+    /// Returns the argument that is passed by `name` or at `position`.
+    fn take(&mut self, position: usize, name: &str) -> Option<Value> {
+        let by_name = self.keywords.shift_remove(name);
+        let taken = self.positional.len().min(position + usize::from(by_name.is_none()));
+        let by_position = self.positional.drain(..taken).nth(position);
+        by_name.or(by_position)
+    }
+}
+
+impl Guard {
+    /// Checks `call`, and puts the marks into each pillar that it passes on.
+    ///
+    /// Fails if foreign text chooses a function or a program, or changes a command line.
+    pub(crate) fn prepare_call(&self, call: &mut Call) -> Checked {
+        if self.is_active() {
+            self.check_call(call)?;
+            self.export_pillars(call);
+        }
+        Ok(())
+    }
+
+    /// Does the work of [`Self::prepare_call`] for the low chunk `arguments` of a state `function`.
+    /// Also remembers the marks for the templates that the state renders.
+    pub(crate) fn prepare_state(
+        &self,
+        function: &str,
+        arguments: &mut IndexMap<String, Value>,
+    ) -> Checked {
+        if !self.is_active() || arguments.values().all(|value| self.source_in(value).is_none()) {
+            return self.check_foreign_slots(function, arguments);
+        }
+
+        let mut call = Call { function: function.into(), ..Call::default() };
+        call.keywords.clone_from(arguments);
+        if function.starts_with("salt.") {
+            self.move_written_keywords(&mut call)?;
+        }
+        self.check_foreign_slots(function, arguments)?;
+        self.check_state(&call)?;
+        self.export_pillars(&mut call);
+
+        if arguments.contains_key("template") {
+            self.remember(&map_of(arguments.clone()));
+            for variables in ["defaults", "context"].iter().filter_map(|name| arguments.get(*name))
+            {
+                self.remember(variables);
+            }
+        }
+        *arguments = call.keywords;
+        Ok(())
+    }
+
+    /// Checks the `body` of a state's ID for foreign text where the compiler reads names.
+    pub(crate) fn check_declaration(&self, body: &Value) -> Checked {
+        if !self.is_active() {
+            return Ok(());
+        }
+        if body.kind() != ValueKind::Map {
+            return self.forbid(body, Harm::Function);
+        }
+
+        for (function, arguments) in pairs(body) {
+            self.forbid(&function, Harm::Function)?;
+            let names_functions = python_str(&function).split('.').next() == Some("module");
+            for item in items(&arguments).iter().filter(|_| is_collection(&arguments)) {
+                if item.as_str().is_some() {
+                    self.forbid(item, Harm::Function)?;
+                }
+                for (name, _) in pairs(item).iter().filter(|_| names_functions) {
+                    self.forbid(name, Harm::Function)?;
+                }
+
+                // An entry of `names` may be a map that has further arguments for its state.
+                let entries = get(item, "names").map(|names| items(&names)).unwrap_or_default();
+                let further = entries.iter().flat_map(pairs).flat_map(|(_, list)| items(&list));
+                for (name, _) in further.flat_map(|argument| pairs(&argument)) {
+                    self.forbid(&name, Harm::Keyword)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the calls that a minion makes because they are in its `pillar`, and returns the pillar
+    /// with its marks. The minion's own grains do not count.
+    pub(crate) fn prepare_pillar(&self, pillar: &Value) -> Result<Value, Refusal> {
+        let exported = self.export_to_same_minion(pillar);
+        if get(&exported, MARKS_KEY).is_none() {
+            return Ok(exported);
+        }
+
+        let guard = Self::default();
+        let pillar = guard.import(&exported);
+        let entries = |key| get(&pillar, key).map(|map| pairs(&map)).unwrap_or_default();
+        for (_, schedule) in entries("schedule") {
+            let mut call = Call { function: "schedule.add".into(), ..Call::default() };
+            call.add_keywords(&schedule);
+            guard.check_call(&call)?;
+        }
+        for (name, arguments) in entries("mine_functions") {
+            let mut call = guard.call_from_list("mine.send", &arguments);
+            call.positional.insert(0, name);
+            guard.check_call(&call)?;
+        }
+
+        // A scheduled state run may have a pillar of its own.
+        let mut with_marks = |key: Option<&Value>, _: &Value| {
+            let schedules =
+                get(&pillar, key.filter(|key| key.as_str() == Some("schedule"))?.clone())?;
+            guard.with_exported_pillars(None, &schedules)
+        };
+        Ok(map_children(&exported, &mut with_marks).unwrap_or(exported))
+    }
+
+    /// Checks the `text` of a managed file or a script, if it is for a shell and has foreign text
+    /// that is more than plain words.
+    pub(crate) fn check_script(&self, text: &Value) -> Checked {
+        let Some(script) = self.marked_text(text) else { return Ok(()) };
+        let first_line = script.text.lines().next().unwrap_or_default();
+        if !shell::is_shebang(first_line) || script.foreign_texts().all(|(_, text)| is_plain(text))
+        {
+            return Ok(());
+        }
+        shell::check_line(&shell::chars_of(&script))
+    }
+
+    /// Turns the positional arguments of `call` that the author wrote as `name=value` into keyword
+    /// arguments, as a Salt minion does. Foreign text stays a value.
+    ///
+    /// Fails with a message if a keyword is written twice or is too complex.
+    pub(crate) fn take_written_keywords(
+        &self,
+        call: &mut Call,
+    ) -> Result<Vec<(String, Value)>, String> {
+        let concealed = call.positional.iter().map(|value| self.conceal_strings(value));
+        let concealed = Call { positional: concealed.collect(), ..call.clone() };
+        let mut outline = concealed.to_invocation();
+        let written = outline.take_written_keywords().map_err(|error| error.to_string())?;
+
+        let mut keywords = Vec::new();
+        for (name, outline) in written {
+            let start = format!("{name}=");
+            let is_written = |value: &Value| {
+                self.conceal_string(value.clone()).as_str().is_some_and(|t| t.starts_with(&start))
+            };
+            let Some(position) = call.positional.iter().rposition(is_written) else { continue };
+            let word = python_str(&call.positional.remove(position));
+
+            // Parse the real word too, for the types of its values.
+            let outline = from_json(&outline, true);
+            let real = Invocation::from_words(&call.function, &["0".into(), word]).ok();
+            let real = real.and_then(|mut real| real.keywords.shift_remove(&name));
+            let value = real.and_then(|real| self.transfer(&outline, &from_json(&real, true)));
+            keywords.push((name, value.unwrap_or_else(|| self.restore_all(&outline))));
+        }
+        Ok(keywords)
+    }
+
+    /// Replaces the `name=value` items in the `arg` of an orchestration's state with a map, if the
+    /// list has foreign text. The state's function would parse that text without its marks.
+    fn move_written_keywords(&self, state: &mut Call) -> Checked {
+        let Some(arg) = state.keywords.get("arg").filter(|arg| self.source_in(arg).is_some())
+        else {
+            return Ok(());
+        };
+        if arg.kind() != ValueKind::Seq {
+            return self.forbid(arg, Harm::Keyword);
+        }
+
+        let function = state.keywords.get("name").map(python_str).unwrap_or_default();
+        let mut call = Call { function, positional: items(arg), ..Call::default() };
+        let Ok(written) = self.take_written_keywords(&mut call) else {
+            return self.forbid(arg, Harm::Keyword);
+        };
+
+        // No remaining item may look like a keyword.
+        if !call.to_invocation().take_written_keywords().is_ok_and(|more| more.is_empty()) {
+            let suspects = call.positional.iter().filter(|item| python_str(item).contains('='));
+            self.forbid(&list_of(suspects.cloned()), Harm::Keyword)?;
+        }
+
+        if !written.is_empty() {
+            let mark = (KEYWORDS_MARK.to_owned(), Value::from(true));
+            call.positional.push(map_of(written.into_iter().chain([mark])));
+            state.keywords.insert("arg".into(), list_of(call.positional));
+        }
+        Ok(())
+    }
+
+    fn check_state(&self, state: &Call) -> Checked {
+        let conditions = ["onlyif", "unless", "check_cmd"].iter();
+        let conditions = conditions.filter_map(|name| state.keywords.get(*name)).flat_map(items);
+        for condition in conditions {
+            if condition.kind() == ValueKind::Map {
+                let mut call = Call::default();
+                call.add_keywords(&condition);
+                let function = call.take(0, "fun").unwrap_or_default();
+                self.check_inner_call(&function, call)?;
+            } else {
+                self.check_argument(Role::Command, &condition)?;
+            }
+        }
+
+        let mut slots = Vec::new();
+        for value in state.keywords.values() {
+            visit_scalars(value, &mut |scalar| slots.extend(self.marked_text(scalar)));
+        }
+        slots.iter().filter(|text| text.text.starts_with(SLOT)).try_for_each(check_slot)?;
+
+        // In a low chunk, `fun` is the state's own function.
+        let mut call = state.clone();
+        call.keywords.shift_remove("fun");
+        self.check_call(&call)
+    }
+
+    /// Fails if a slot would put a foreign result into an argument that is not data. Its value is
+    /// known only when the state runs.
+    fn check_foreign_slots(&self, function: &str, arguments: &IndexMap<String, Value>) -> Checked {
+        for (name, value) in arguments {
+            let slot = value.as_str().and_then(|text| text.strip_prefix("__slot__:salt:"));
+            let callee = slot.and_then(|slot| slot.split('(').next());
+            let Some(kind) = callee.and_then(SourceKind::of_function) else { continue };
+
+            let call =
+                Call { function: function.into(), keywords: arguments.clone(), ..Call::default() };
+            let is_condition = ["onlyif", "unless", "check_cmd"].contains(&name.as_str());
+            if is_condition || Role::of(&call, name) != Role::Data {
+                self.forbid(&self.receive(value, kind, None), Harm::Program)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_call(&self, call: &Call) -> Checked {
+        let mut all = call.positional.iter().chain(call.keywords.values());
+        if all.all(|value| self.source_in(value).is_none()) {
+            return Ok(());
+        }
+
+        // Salt reads a positional map with this key as keyword arguments.
+        for (key, _) in call.positional.iter().flat_map(pairs) {
+            if key.as_str() == Some(KEYWORDS_MARK) {
+                self.forbid(&key, Harm::Keyword)?;
+            }
+        }
+        if self.check_nested_calls(call.clone())? {
+            return Ok(());
+        }
+
+        let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
+        let mut arguments: Vec<(&str, &Value)> = Vec::new();
+        for (position, value) in call.positional.iter().enumerate() {
+            let name = match catalog::by_position(parameters, position) {
+                Some(parameter) if parameter.is_single() => parameter.name,
+                _ if position == 0 && call.function.starts_with("cmd.") => "cmd",
+                _ if position == 0 && call.function.ends_with("high") => "data",
+                _ => "",
+            };
+
+            // Marks travel only in a pillar that is passed by name.
+            if call.function.starts_with("state.")
+                && name != "data"
+                && value.kind() == ValueKind::Map
+            {
+                self.forbid(value, Harm::PillarAsText)?;
+            }
+            arguments.push((name, value));
+        }
+        arguments.extend(call.keywords.iter().map(|(name, value)| (name.as_str(), value)));
+
+        let engine = arguments.iter().find(|(name, value)| *name == "template" && value.is_true());
+        for (name, value) in &arguments {
+            let role = Role::of(call, name);
+            self.check_argument(role, value)?;
+            if role == Role::Command && call.function.starts_with("cron.") {
+                self.require(value, |text| !text.contains(['%', '\n']), Harm::Command)?;
+            }
+
+            // With `template`, a function renders its own arguments.
+            let is_rendered = ["contents", "content", "text", "name", "cmd", "cwd", "path", "dest"];
+            if let Some((_, engine)) = engine.filter(|_| is_rendered.contains(name)) {
+                self.forbid(engine, Harm::Program)?;
+                let is_jinja = engine.as_str() == Some("jinja");
+                self.check_argument(if is_jinja { Role::Template } else { Role::Code }, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the calls that `call` makes. Returns whether those get all of its arguments.
+    fn check_nested_calls(&self, mut call: Call) -> Result<bool, Refusal> {
+        // Each key with a dot is a function in the newer style of `module.run`.
+        let listed: Vec<_> = call.keywords.iter().filter(|(name, _)| name.contains('.')).collect();
+        if call.function.starts_with("module.") && !listed.is_empty() {
+            for (function, arguments) in listed {
+                self.check_call(&self.call_from_list(function, arguments))?;
+            }
+            return Ok(true);
+        }
+
+        match call.function.as_str() {
+            "state.single" | "state.orchestrate_single" => {
+                let function = call.take(0, "fun").unwrap_or_default();
+                self.forbid(&function, Harm::Function)?;
+                let name = call.take(0, "name").unwrap_or_default();
+                call.keywords.insert("name".into(), name);
+
+                let state = map_of([(function, list_of([map_of(call.keywords)]))]);
+                self.check_states(&map_of([("", state)]))?;
+            }
+            "salt.parallel_runners" => {
+                let runners = call.take(0, "runners").unwrap_or_default();
+                self.forbid(
+                    &if is_collection(&runners) { Value::UNDEFINED } else { runners.clone() },
+                    Harm::Function,
+                )?;
+                for (id, options) in pairs(&runners) {
+                    let mut inner = Call::default();
+                    inner.add_keywords(&options);
+                    let function = inner.take(0, "name").unwrap_or(id);
+                    self.check_inner_call(&function, inner)?;
+                }
+            }
+            outer => {
+                let Some((_, position, name)) = CALLERS.iter().find(|(known, ..)| *known == outer)
+                else {
+                    return Ok(false);
+                };
+
+                // The first argument of `mine.send` is the function, unless a keyword names one.
+                let alias = (outer == "mine.send").then(|| call.take(0, "name")).flatten();
+                let function = match alias {
+                    Some(alias) => call.keywords.shift_remove(*name).unwrap_or(alias),
+                    None => call.take(*position, name).unwrap_or_default(),
+                };
+                call.keywords.shift_remove("name");
+                self.check_inner_call(&function, call)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Checks the call of `function` with the remaining arguments of the `outer` call, in any of the
+    /// forms in which Salt's functions pass them on.
+    fn check_inner_call(&self, function: &Value, mut outer: Call) -> Checked {
+        self.forbid(function, Harm::Function)?;
+
+        let mut call = Call { function: python_str(function), ..Call::default() };
+        call.positional = match outer.positional.as_slice() {
+            [list, ..] if list.kind() == ValueKind::Seq => items(list),
+            _ => outer.positional,
+        };
+        for name in ["arg", "args", "job_args"] {
+            call.positional.extend(outer.keywords.shift_remove(name).iter().flat_map(items));
+        }
+
+        // The callee would parse foreign text that is written as `name=value` without its marks.
+        for (name, value) in self.take_written_keywords(&mut call).unwrap_or_default() {
+            if is_collection(&value) {
+                self.forbid(&value, Harm::Keyword)?;
+            }
+            call.keywords.insert(name, value);
+        }
+        for (name, value) in outer.keywords {
+            if ["kwarg", "kwargs", "job_kwargs"].contains(&name.as_str()) {
+                call.add_keywords(&value);
+            } else {
+                call.keywords.insert(name.strip_prefix("m_").unwrap_or(&name).into(), value);
+            }
+        }
+
+        let is_own_mark = |(key, _): &(Value, Value)| {
+            key.as_str() == Some(KEYWORDS_MARK) && self.source_in(key).is_none()
+        };
+        for marked in
+            call.positional.clone().iter().filter(|item| pairs(item).iter().any(is_own_mark))
+        {
+            call.positional.retain(|item| item != marked);
+            call.add_keywords(marked);
+        }
+        self.check_call(&call)
+    }
+
+    /// Returns the call of `function` with `arguments`, a list in which each map holds keywords.
+    fn call_from_list(&self, function: &str, arguments: &Value) -> Call {
+        let mut call = Call { function: function.into(), ..Call::default() };
+        call.add_keywords(arguments);
+        call.positional = items(arguments);
+        call.positional.retain(|item| item.kind() != ValueKind::Map);
+        call
+    }
+
+    /// Checks the state declarations in `high`, which another host will compile.
+    fn check_states(&self, high: &Value) -> Checked {
+        if high.kind() != ValueKind::Map {
+            return self.forbid(high, Harm::Function);
+        }
+
+        for (id, body) in pairs(high) {
+            self.check_declaration(&body)?;
+            for (key, arguments) in pairs(&body) {
+                let mut state = self.call_from_list(&python_str(&key), &arguments);
+                for function in std::mem::take(&mut state.positional) {
+                    state.function += &format!(".{function}");
+                }
+
+                let names = state.keywords.shift_remove("names");
+                let name = state.keywords.get("name").unwrap_or(&id).clone();
+                for name in items(&names.unwrap_or(name)) {
+                    state.keywords.insert("name".into(), name);
+                    self.check_state(&state)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check_argument(&self, role: Role, value: &Value) -> Checked {
+        if role == Role::Data || self.source_in(value).is_none() {
+            return Ok(());
+        }
+
+        let texts: Vec<MarkedText> = items(value).iter().map(|item| self.text_of(item)).collect();
+        let mut words: Vec<Word<'_>> = texts.iter().map(shell::chars_of).collect();
+        match role {
+            Role::Data => Ok(()),
+            Role::Command if is_collection(value) => shell::check_words(&words),
+            Role::Command => shell::check_line(&words.concat()),
+            Role::Arguments if is_collection(value) => {
+                words.insert(0, shell::own_chars("program"));
+                shell::check_words(&words)
+            }
+            Role::Arguments => {
+                words.insert(0, shell::own_chars("program "));
+                shell::check_line(&words.concat())
+            }
+            Role::Program => words.iter().try_for_each(|word| shell::check_program(word)),
+            Role::Code => self.require(value, is_plain, Harm::Code),
+            Role::Template => texts.iter().try_for_each(check_template),
+            Role::Environment => self.check_environment(value),
+            Role::States => self.check_states(value),
+            Role::Pillar if is_collection(value) => Ok(()),
+            Role::Pillar => self.forbid(value, Harm::PillarAsText),
+        }
+    }
+
+    fn check_environment(&self, variables: &Value) -> Checked {
+        for item in items(variables) {
+            // Salt parses a string as YAML.
+            if item.kind() != ValueKind::Map {
+                self.require(&item, is_plain, Harm::Program)?;
+            }
+            for (name, value) in pairs(&item) {
+                self.forbid(&name, Harm::Program)?;
+                if shell::selects_code(&python_str(&name)) {
+                    self.forbid(&value, Harm::Program)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with `harm` unless `accepts` each foreign text in `value`.
+    fn require(&self, value: &Value, accepts: fn(&str) -> bool, harm: Harm) -> Checked {
+        let Some(marked) = self.marked_text(value) else {
+            return children(value).iter().try_for_each(|child| self.require(child, accepts, harm));
+        };
+        let mut texts = marked.foreign_texts();
+        texts.find(|(_, text)| !accepts(text)).map_or(Ok(()), |(part, _)| refuse(part, harm))
+    }
+
+    /// Returns `value` as a text with its marks, even if it is not a marked string.
+    fn text_of(&self, value: &Value) -> MarkedText {
+        self.marked_text(value).unwrap_or_else(|| {
+            let text = python_str(value);
+            let whole = |source| Part { range: 0..text.len(), source, data: None };
+            let parts = self.source_in(value).map(whole).into_iter().collect();
+            MarkedText { text: text.into(), parts }
+        })
+    }
+
+    /// Puts the marks into each `pillar` among the arguments of `call`, if it can lead to a state
+    /// run or an orchestration.
+    fn export_pillars(&self, call: &mut Call) {
+        let module = call.function.split('.').next().unwrap_or_default();
+        let passes_pillar = ["state", "salt", "cloud"].contains(&module)
+            || CALLERS.iter().any(|(known, ..)| *known == call.function);
+        if !passes_pillar {
+            return;
+        }
+
+        for value in &mut call.positional {
+            *value = self.with_exported_pillars(None, value).unwrap_or_else(|| value.clone());
+        }
+        for (name, value) in &mut call.keywords {
+            *value = self.with_exported_pillars(Some(name), value).unwrap_or_else(|| value.clone());
+        }
+    }
+
+    /// Returns `value`, which is below `key`, with the marks in each map named `pillar`.
+    fn with_exported_pillars(&self, key: Option<&str>, value: &Value) -> Option<Value> {
+        if key == Some("pillar") && value.kind() == ValueKind::Map {
+            return Some(self.export(value));
+        }
+        map_children(value, &mut |key, child| {
+            self.with_exported_pillars(key.and_then(Value::as_str), child)
+        })
+    }
+}
+
+/// Fails unless each foreign text in `slot` is a plain word among the arguments of its function.
+fn check_slot(slot: &MarkedText) -> Checked {
+    for (part, text) in slot.foreign_texts() {
+        let Some((function, arguments)) = slot.text[..part.range.start].split_once('(') else {
+            return refuse(part, Harm::Function);
+        };
+        if !is_plain(text) {
+            return refuse(part, Harm::Code);
+        }
+        if function.contains(":cmd.") && !arguments.contains(' ') {
+            return refuse(part, Harm::Program);
+        }
+    }
+    Ok(())
+}
+
+/// Fails if foreign text in the Jinja `template` opens a tag, or is inside one.
+fn check_template(template: &MarkedText) -> Checked {
+    let source = &*template.text;
+    let last = |end: usize, signs: [&str; 3]| {
+        signs.map(|sign| source[..end].rfind(sign)).into_iter().max()
+    };
+    for (part, text) in template.foreign_texts() {
+        let start = part.range.start;
+        let is_in_tag = last(start, ["{{", "{%", "{#"]) > last(start, ["}}", "%}", "#}"]);
+
+        // A tag may begin one character before the text, or end one after it.
+        let around = source.floor_char_boundary(start.saturating_sub(1))
+            ..source.ceil_char_boundary(part.range.end + 1);
+        let opens_tag = ["{{", "{%", "{#"].iter().any(|sign| source[around.clone()].contains(sign));
+
+        // The first line can choose the renderer and its options.
+        let is_header = source[..start].trim().is_empty() && text.trim_start().starts_with('#');
+        if is_in_tag || opens_tag || is_header {
+            return refuse(part, Harm::Code);
+        }
+    }
+    Ok(())
+}
+
+fn refuse(part: &Part, harm: Harm) -> Checked {
+    Err(Refusal { source: part.source.clone(), harm })
+}

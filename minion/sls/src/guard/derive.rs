@@ -1,0 +1,214 @@
+//! Marks the results of filters, methods and functions that were given foreign values.
+//!
+//! Nothing here knows what a filter does. The filter runs a second time, on placeholders. What it
+//! then produces around them does not depend on the foreign text, and so is the author's. If the
+//! two results cannot be compared, all new strings count as foreign.
+
+use super::walk::{children, is_collection, is_module, replace};
+use super::{Guard, Part, Source, is_negative, is_plain};
+use crate::data::{Value, ValueKind, deep_copy, iterate, list_of, map_of, pairs, python_str};
+use aho_corasick::{AhoCorasick, AhoCorasickKind};
+use indexmap::IndexMap;
+use std::collections::HashSet;
+
+/// A function that repeats an operation on other inputs. It returns `None` if that fails.
+pub(crate) type Repeat<'a> = &'a mut dyn FnMut(&[Value]) -> Option<Value>;
+
+/// The operations that put the items of a list into a text of the author's. All others print a
+/// list as a whole, and its length and brackets are then foreign too.
+const JOINING: [&str; 3] = ["join", "format", "__percent"];
+
+impl Guard {
+    /// Returns `result` with the marks that follow from `inputs`. It comes from the filter or method
+    /// `name`, which `repeat` runs again.
+    pub(crate) fn derive(
+        &self,
+        name: &str,
+        inputs: &[Value],
+        result: Value,
+        repeat: Repeat<'_>,
+    ) -> Value {
+        // The output of an imported template has placeholders. In any other result, what looks like
+        // one may be foreign text.
+        let is_own = |input: &Value| self.source_in(input).is_none();
+        if inputs.iter().any(is_module) && inputs.iter().all(is_own) {
+            return self.restore(result);
+        }
+
+        let Some((source, own)) = self.find_dependence(inputs, &result) else { return result };
+
+        let subject = inputs.first().filter(|subject| is_collection(subject));
+        let derived = match (subject, result.as_str()) {
+            (Some(subject), Some(text)) if !JOINING.contains(&name) => {
+                let by_entry = self.mark_entries(inputs, text, repeat);
+                by_entry.or_else(|| {
+                    self.mark_scalar(&result, || source.clone(), Some(deep_copy(subject)))
+                })
+            }
+            _ => {
+                let concealed: Vec<Value> =
+                    inputs.iter().map(|input| self.conceal(input)).collect();
+                repeat(&concealed).and_then(|outline| self.transfer(&outline, &result))
+            }
+        };
+        derived.unwrap_or_else(|| self.mark_new(&result, &source, &own))
+    }
+
+    /// Returns `result` with all new strings marked, if `inputs` have foreign text. It comes from a
+    /// function that must not run again.
+    pub(crate) fn derive_from_call(&self, inputs: &[Value], result: Value) -> Value {
+        match self.find_dependence(inputs, &result) {
+            Some((source, own)) => self.mark_new(&result, &source, &own),
+            None => result,
+        }
+    }
+
+    /// Returns the characters of `value` as a list, if it is a marked string. Any other value is
+    /// unchanged.
+    pub(crate) fn characters(&self, value: Value) -> Value {
+        let Some(source) = self.marked_text(&value).and_then(|_| self.source_in(&value)) else {
+            return value;
+        };
+        self.mark_all(&list_of(iterate(&value).unwrap_or_default()), &|_| source.clone())
+    }
+
+    /// Marks `item`, the result of a subscript, if it could be a character of a foreign string. A
+    /// sender can put a string where the author expects a list.
+    pub(crate) fn subscripted(&self, item: Value) -> Value {
+        let is_suspect = |text: &&str| {
+            self.is_active() && text.len() <= 4 && text.chars().count() == 1 && !is_plain(text)
+        };
+        let Some(character) = item.as_str().filter(is_suspect) else { return item };
+        if self.marked_text(&item).is_some() {
+            return item;
+        }
+
+        let source = {
+            let marks = self.0.marks.lock();
+            let texts = marks.strings.values().flat_map(|marked| marked.foreign_texts());
+            let containing = texts.filter(|(_, text)| text.contains(character));
+            Source::worst(containing.map(|(part, _)| part.source.clone()))
+        };
+        source.and_then(|source| self.mark_scalar(&item, || source, None)).unwrap_or(item)
+    }
+
+    /// Returns `result` with the copies of the foreign texts in `input` marked. It comes from a
+    /// program, in which nothing can be followed. Plain words are not searched for, because the
+    /// author's own text is full of them.
+    pub(crate) fn mark_copies(&self, input: &Value, result: &Value) -> Value {
+        let mut foreign: IndexMap<String, Source> = IndexMap::new();
+        visit_scalars(input, &mut |scalar| {
+            let Some(marked) = self.marked_text(scalar) else { return };
+            let texts = marked.foreign_texts().filter(|(_, text)| !is_plain(text));
+            foreign.extend(texts.map(|(part, text)| (text.to_owned(), part.source.clone())));
+        });
+
+        let Some((_, any_source)) = foreign.first() else { return result.clone() };
+        let finder = AhoCorasick::builder()
+            .kind(Some(AhoCorasickKind::NoncontiguousNFA))
+            .build(foreign.keys());
+        let Ok(finder) = finder else { return self.mark_all(result, &|_| any_source.clone()) };
+
+        let mut mark = |value: &Value| {
+            let text = value.as_str()?;
+            let mut parts: Vec<Part> = Vec::new();
+
+            // The matches come in the order of their ends. Those that overlap become one part.
+            for found in finder.find_overlapping_iter(text) {
+                let mut range = found.range();
+                while let Some(earlier) = parts.pop_if(|earlier| earlier.range.end > range.start) {
+                    range.start = range.start.min(earlier.range.start);
+                }
+                parts.push(Part {
+                    range,
+                    source: foreign[found.pattern().as_usize()].clone(),
+                    data: None,
+                });
+            }
+            Some(self.mark(text, parts))
+        };
+        replace(result, &mut mark).unwrap_or_else(|| result.clone())
+    }
+
+    /// Returns the source of the foreign text in `inputs`, and the author's strings in them.
+    /// Returns `None` if there is no foreign text, or if `result` has no new value to mark.
+    fn find_dependence(
+        &self,
+        inputs: &[Value],
+        result: &Value,
+    ) -> Option<(Source, HashSet<String>)> {
+        if !self.is_active() {
+            return None;
+        }
+
+        let mut unmarked = Vec::new();
+        visit_scalars(result, &mut |scalar| unmarked.extend(self.unmarked_text(scalar)));
+        if unmarked.is_empty() {
+            return None;
+        }
+
+        let source = Source::worst(inputs.iter().filter_map(|input| self.source_in(input)))?;
+        let mut own = HashSet::new();
+        for input in inputs {
+            visit_scalars(input, &mut |scalar| own.extend(self.unmarked_text(scalar)));
+        }
+        unmarked.iter().any(|text| !own.contains(text)).then_some((source, own))
+    }
+
+    /// Returns the text of `scalar` if it could be marked, but is not.
+    fn unmarked_text(&self, scalar: &Value) -> Option<String> {
+        let can_be_marked = scalar.as_bytes().is_some_and(|b| !b.is_empty()) || is_negative(scalar);
+        (can_be_marked && self.source_in(scalar).is_none()).then(|| python_str(scalar))
+    }
+
+    /// Returns `result` with each string marked that is neither marked yet nor among `own`.
+    fn mark_new(&self, result: &Value, source: &Source, own: &HashSet<String>) -> Value {
+        let mut mark = |value: &Value| {
+            self.unmarked_text(value).filter(|text| !own.contains(text))?;
+            self.mark_scalar(value, || source.clone(), None)
+        };
+        replace(result, &mut mark).unwrap_or_else(|| result.clone())
+    }
+
+    /// Marks only the values in `text`, if it is the author's map `inputs[0]` as a block of YAML.
+    /// The author may print such a block among further keys.
+    fn mark_entries(&self, inputs: &[Value], text: &str, repeat: Repeat<'_>) -> Option<Value> {
+        let (map, options) =
+            inputs.split_first().filter(|(map, _)| map.kind() == ValueKind::Map)?;
+        if options.iter().any(|option| self.source_in(option).is_some()) {
+            return None;
+        }
+
+        // Each entry is written in the same way on its own, and begins in the first column.
+        let lines = format!("\n{text}\n");
+        let mut parts = Vec::new();
+        for (key, value) in pairs(map) {
+            if self.source_in(&key).is_some() {
+                return None;
+            }
+            let Some(source) = self.source_in(&value) else { continue };
+
+            let alone = [&[map_of([(key.clone(), value.clone())])], options].concat();
+            let entry = python_str(&repeat(&alone)?);
+            let after_key = entry.strip_prefix("- ").unwrap_or(&entry);
+            let after_key = after_key.strip_prefix(&python_str(&key))?.strip_prefix(':')?;
+            let length = after_key.strip_prefix(' ').unwrap_or(after_key).len();
+
+            let end = lines.find(&format!("\n{entry}\n"))? + entry.len();
+            parts.push(Part { range: end - length..end, source, data: Some(deep_copy(&value)) });
+        }
+
+        parts.sort_by_key(|part| part.range.start);
+        let are_apart = parts.is_sorted_by(|a, b| a.range.end <= b.range.start);
+        (are_apart && !parts.is_empty()).then(|| self.mark(text, parts))
+    }
+}
+
+/// Calls `visit` for each scalar in `value`, including the keys of its maps.
+pub(super) fn visit_scalars(value: &Value, visit: &mut dyn FnMut(&Value)) {
+    if is_collection(value) {
+        children(value).iter().for_each(|child| visit_scalars(child, visit));
+    } else {
+        visit(value);
+    }
+}

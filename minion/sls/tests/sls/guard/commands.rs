@@ -1,0 +1,189 @@
+//! Checks what a foreign value may do to a command line, a function or a template.
+
+use super::{assert_as_in_salt, assert_refused, compile};
+use proptest::prelude::*;
+use serde_json::json;
+use std::process::Command;
+
+/// Returns a state that runs `command`, in which `X` and `Q` print the value plainly and quoted.
+fn running(command: &str) -> String {
+    let command = command.replace('X', "{{ x }}").replace('Q', "{{ x | quote }}");
+    format!(
+        "{{% set command %}}{command}{{% endset %}}a:\n  cmd.run:\n    - name: {{{{ command | json }}}}"
+    )
+}
+
+#[test]
+fn a_value_that_stays_one_word_is_allowed() {
+    for (command, x) in [
+        ("echo X > /etc/version", "1.5.0~rc1"),
+        ("apt-get install nginx=X", "1:1.2+b1"),
+        ("ip addr add X dev eth0", "fe80::1%eth0/64"),
+        ("join --servers=X", "a,b"),
+        ("echo Q | logger", "it's $(id); `id` * \"\n"),
+        ("echo 'got X'", "a b; $(id)"),
+        ("echo \"$(date) X\" 2>&1", "disk is full; really"),
+        ("rm -- Q", "-rf"),
+        ("A=Q env", "a b"),
+        ("/opt/X/bin/migrate", "1.5"),
+        ("sudo -u X id", "www"),
+        ("timeout X sleep 9", "5"),
+        ("su - app -c 'deploy X'", "1.5"),
+        ("ssh X uptime", "web-5"),
+        ("command -v X", "nginx"),
+        ("nodetool -h X status", "web-5"),
+        ("awk -v a=Q '{print a}'", "a b"),
+        ("python3 app.py -c Q", "a b"),
+        ("echo deploy X | sh", "1.5"),
+        ("sh -c 'echo \"$1\"' sh Q", "a; id"),
+        ("cat > /etc/key <<'EOF'\nX\nEOF\nsync", "a $b\nc"),
+        ("for host in X; do ping $host; done", "web-5"),
+        ("# don't\necho Q", "a b"),
+        ("echo $((X + 1)) ${HOME}/X", "2"),
+    ] {
+        assert_as_in_salt(&running(command), &x.into());
+    }
+}
+
+#[test]
+fn a_value_that_leaves_its_word_is_refused() {
+    for (command, x, reason) in [
+        ("echo X", "1.5.0 beta", "adds a word"),
+        ("echo X", "a;id", "adds a command"),
+        ("echo X", "a\nid", "adds a command"),
+        ("echo X", "a>/etc/passwd", "adds a command"),
+        ("echo X && check", "#", "adds a command"),
+        ("echo a # X", "\nid", "adds a command"),
+        ("echo X", "$(id)", "adds an expansion"),
+        ("echo \"X\"", "`id`", "adds an expansion"),
+        ("echo \"Q\"", "$HOME", "adds an expansion"),
+        ("rm /srv/X", "*", "adds an expansion"),
+        ("rm X", "~root", "adds an expansion"),
+        ("echo {a,X}", "b,c", "adds an expansion"),
+        ("echo $X", "SECRET", "adds an expansion"),
+        ("echo $((X))", "a", "adds an expansion"),
+        ("echo 'X'", "a';id;'", "adds a command"),
+        ("echo 'X' b", "a'", "changes the quoting"),
+        ("echo X b", "a\\", "changes the quoting"),
+        ("echo $'X'", "\\';id", "changes the quoting"),
+        ("echo \"$(case a in a) echo X;; esac)\"", "a b", "changes the quoting"),
+        ("rm Q", "-rf", "adds an option"),
+        ("rm \"X\"", "-rf", "adds an option"),
+        ("X", "reboot", "chooses a program"),
+        ("cd /srv && A=1 Q now", "reboot", "chooses a program"),
+        ("if true; then X; fi", "reboot", "chooses a program"),
+        ("echo $(X) `X`", "reboot", "chooses a program"),
+        ("/usr/bin/X", "reboot", "chooses a program"),
+        ("/opt/X/bin/app", "../tmp", "chooses a program"),
+        ("PATH=X ls", "/tmp", "chooses a program"),
+        ("sudo -u www nice -n 5 X", "reboot", "chooses a program"),
+        ("bash X", "/tmp/a", "chooses a program"),
+        ("sh -c Q", "reboot", "chooses a program"),
+        ("su - app -c 'deploy X'", "1;id", "adds a command"),
+        ("ssh -p 22 db echo Q", "a;id", "adds a command"),
+        ("sh -ce 'cd /srv/X/app'", ".;id;", "adds a command"),
+        ("docker exec a sh -c 'deploy X'", "a;id", "adds a command"),
+        ("echo 'deploy X' | sudo sh", "a;id", "would be run as code"),
+        ("ssh db <<'EOF'\ndeploy X\nEOF", "a;id", "would be run as code"),
+        ("awk -v n=1 '/X/'", "/;BEGIN{system(1)};/", "would be run as code"),
+        ("[[ Q -gt 1 ]]", "a[$(id)]", "would be run as code"),
+        ("eval echo Q", "a;id", "adds a command"),
+        ("python3 -c 'print(X)'", "exit()", "would be run as code"),
+        ("cat <<EOF\nX\nEOF", "$(id)", "adds an expansion"),
+        ("cat <<'EOF'\nX\nEOF", "a\nEOF\nid", "adds a command"),
+    ] {
+        assert_refused(&running(command), &x.into(), reason);
+    }
+}
+
+#[test]
+fn a_value_of_another_type_adds_nothing_either() {
+    assert_refused(&running("kill X"), &json!(-1), "adds an option");
+    assert_refused(&running("echo X"), &json!(["a", "b"]), "adds an expansion");
+    assert_refused(&running("echo X"), &json!([1, 2]), "adds an expansion");
+    assert_as_in_salt(&running("kill X"), &json!(42));
+}
+
+#[test]
+fn every_argument_that_is_run_is_checked() {
+    for (state, x, reason) in [
+        ("echo {{ x }}: cmd.run", "a;id", "adds a command"),
+        ("a: {cmd.run: [names: [id, 'echo {{ x }}']]}", "a;id", "adds a command"),
+        ("a: cmd.run\nextend: {a: {cmd: [name: 'echo {{ x }}']}}", "a;id", "adds a command"),
+        ("a: {test.nop: [unless: 'test -e {{ x }}']}", "a;id", "adds a command"),
+        (
+            "a: {test.nop: [onlyif: [{fun: cmd.run, args: ['ls {{ x }}']}]]}",
+            "a;id",
+            "adds a command",
+        ),
+        ("a: {cmd.script: [source: 'salt://a', args: '{{ x }}']}", "a b", "adds a word"),
+        ("a: {cmd.script: [source: 'https://{{ x }}/a']}", "evil", "chooses a program"),
+        ("a: {cmd.run: [shell: {{ x }}]}", "/tmp/a", "chooses a program"),
+        ("a: {cmd.run: [env: [LD_PRELOAD: {{ x }}]]}", "/tmp/a", "chooses a program"),
+        ("a: {cmd.run: [env: {{ x }}]}", "{A: b}", "chooses a program"),
+        ("a: {cron.present: [name: \"echo '{{ x }}'\"]}", "a%b", "adds a command"),
+        ("a: {module.run: [cmd.run: ['ls {{ x }}']]}", "a;id", "adds a command"),
+        ("a: {module.run: [name: cmd.run, cmd: 'ls {{ x }}']}", "a;id", "adds a command"),
+        (
+            "a: {schedule.present: [function: cmd.run, job_args: ['ls {{ x }}']]}",
+            "a;id",
+            "adds a command",
+        ),
+        (
+            "a: {salt.function: [name: state.single, arg: [cmd.run, 'ls {{ x }}']]}",
+            "a;id",
+            "adds a command",
+        ),
+        ("a: {salt.function: [name: cmd.run, arg: ['cmd=ls {{ x }}']]}", "a;id", "adds a command"),
+        ("a: {salt.function: [name: test.arg, arg: [{{ x }}]]}", "a=b", "would add an argument"),
+        ("a: {file.absent: [names: [{{ x }}]]}", "{b: [name: /etc]}", "would add an argument"),
+        ("a: {salt.state: [pillar: '{{ x }}']}", "{a: b}", "is not a mapping named"),
+        ("a: {{ x }}", "cmd.run", "chooses a function"),
+        ("a: {'service.{{ x }}': []}", "dead", "chooses a function"),
+        ("a: {service: [{{ x }}]}", "dead", "chooses a function"),
+        ("a: {module.run: [name: {{ x }}]}", "system.reboot", "chooses a function"),
+        ("a: {module.run: [{{ x }}: []]}", "system.reboot", "chooses a function"),
+        ("a: {test.nop: [value: '{{ x }}']}", "__slot__:salt:cmd.run(id)", "chooses a function"),
+        ("a: {file.managed: [template: jinja, contents: '{{ x }}']}", "{{ pillar }}", "as code"),
+        ("{{ x }}: [b]", "include", "has a special meaning"),
+    ] {
+        assert_refused(state, &x.into(), reason);
+    }
+}
+
+#[test]
+fn arguments_that_are_data_may_hold_anything() {
+    for state in [
+        "a: {cmd.run: [stdin: {{ x | json }}, env: {TEXT: {{ x | json }} }]}",
+        "a: {file.managed: [template: jinja, context: {text: {{ x | json }} }]}",
+        "a: {file.managed: [contents: {{ x | json }}]}",
+        "a: {event.send: [cmd: {{ x | json }}]}",
+        "{{ x | json }}: {test.nop: []}",
+    ] {
+        assert_as_in_salt(state, &json!("-a; $(id) {{ 1 }}\nb: c"));
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(256))]
+
+    /// The real shell must see the author's three arguments, whenever the guard allows a value.
+    #[test]
+    fn the_shell_finds_no_further_word_in_an_allowed_value(
+        x in r#"(a|b| |'|"|\\|\$|`|\*|;|\n|#|~|\{|,|\}|=|'"'"'|\(|\)){1,5}"#,
+        middle in "X|Q|'X'|\"X\"|cX|\"cQ\"|X'c'",
+    ) {
+        let states = compile(&running(&format!("printf '%s\\0' first {middle} last")), &x.clone().into());
+        if let Ok(states) = states {
+            let output = Command::new("sh").args(["-c", states[0]["name"].as_str().unwrap()]).output().unwrap();
+            let words: Vec<&[u8]> = output.stdout.split(|byte| *byte == 0).collect();
+
+            // A line break after a backslash is no word at all.
+            let has_vanished = words.len() == 3 && x.replace("\\\n", "").is_empty();
+            prop_assert!(output.stderr.is_empty() && (words.len() == 4 || has_vanished), "{words:?}");
+            prop_assert!(!words[1].contains(&b'/'), "{words:?}");
+        } else {
+            prop_assert_ne!(middle, "Q");
+        }
+    }
+}
