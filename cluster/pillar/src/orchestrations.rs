@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A template can print the whole pillar, so only a starter with the permission for it gets that of
-//! the masters. For any other starter, it is not even rendered.
+//! the masters. For any other starter, a template that looks up one of its keys fails, because it
+//! would otherwise go on with a default.
 //!
 //! Compiling has no effect, so it may be repeated. An error in a file is a result, which the caller
 //! records. A problem of this master is [`Unavailable`], and the caller tries again.
@@ -136,6 +137,7 @@ impl CompileRequest {
             environment: self.saltenv.to_string(),
             exclude: self.exclude.clone(),
             hidden: Vec::new(),
+            withheld_keys: Vec::new(),
             stage,
         }
     }
@@ -145,6 +147,16 @@ impl CompileRequest {
     /// count, because it was written for minions.
     fn sees_master_pillar(&self) -> bool {
         self.grant.allows_any_job() || self.grant.all_targets().iter().any(|id| id == MASTER_ID)
+    }
+
+    /// Returns the top-level keys of the masters' `pillar` that would affect what templates see.
+    /// These are all but those that the call's own `pillar` replaces as a whole.
+    fn effective_keys(&self, pillar: Pillar) -> Vec<String> {
+        let Value::Object(data) = unpack_to_json(pillar.data) else { return Vec::new() };
+        let is_replaced = |key: &String| {
+            self.pillar.get(key).is_some_and(|given| !given.is_object() && !given.is_array())
+        };
+        data.into_iter().map(|(key, _)| key).filter(|key| !is_replaced(key)).collect()
     }
 
     /// Returns the pillar environment that the call selects, if it selects one.
@@ -193,10 +205,6 @@ impl Pillars {
         let id = MinionId::new(MASTER_ID)
             .map_err(|error| RenderError::public_error(error.to_string()))?;
         let grains = self.master.grains_of(&id)?;
-        if !request.sees_master_pillar() {
-            return self.render_without_pillar(request, stage, grains).await;
-        }
-
         let of_pillar = self.pillar_request(&id, &request, grains.clone()).await?;
         let request_id = u64::from_be_bytes(draw(&*self.master.io.entropy));
         let encoded = match self.get_or_render(of_pillar, request_id).await {
@@ -222,33 +230,6 @@ impl Pillars {
         rendered.map_err(RenderError::Later)?
     }
 
-    /// Renders the orchestration up to `stage`, with only the call's own `pillar`.
-    async fn render_without_pillar<T: DeserializeOwned + Send + 'static>(
-        &self,
-        request: CompileRequest,
-        stage: Stage,
-        grains: Map,
-    ) -> Result<Rendered<T>, RenderError> {
-        let has_pillar_tree = !request.revisions.pillar.is_empty();
-        let master = Arc::clone(&self.master);
-        let render = move || {
-            let empty = Pillar { data: Map::new().into(), ..Pillar::default() };
-            perform::<T>(&master, &request, stage, grains, empty)
-        };
-        let rendered = self.master.on_thread(&self.master.orchestration_permits, render).await;
-        let mut rendered = rendered.map_err(RenderError::Later)??;
-
-        if let Err(errors) = &mut rendered
-            && has_pillar_tree
-        {
-            errors.push(format!(
-                "the templates were rendered without the pillar of {MASTER_ID}; if they need it, \
-                 ask an admin to add {MASTER_ID} to the targets of the token or rule"
-            ));
-        }
-        Ok(rendered)
-    }
-
     /// Returns the request for the masters' pillar. As for a job, only an admin's arguments can add
     /// to what the pillar's own templates produce.
     async fn pillar_request(
@@ -258,7 +239,8 @@ impl Pillars {
         grains: Map,
     ) -> Result<RenderRequest, RenderError> {
         let is_admin = request.by_operator && request.grant.role == Role::Admin;
-        let is_trusted = is_admin || self.master.config.trusts_job_pillar;
+        let is_trusted =
+            request.sees_master_pillar() && (is_admin || self.master.config.trusts_job_pillar);
         Ok(RenderRequest {
             minion: id.clone(),
             revisions: self.require(request.revisions.pillar.clone()).await?,
@@ -282,10 +264,15 @@ fn perform<T: DeserializeOwned>(
     pillar: Pillar,
 ) -> Result<Rendered<T>, RenderError> {
     let config = &master.config;
-    let mut task = request.task(stage, &pillar.data);
+    let mut task = if request.sees_master_pillar() {
+        let task = request.task(stage, &pillar.data);
+        OrchestrationTask { hidden: secrets_in(pillar), ..task }
+    } else {
+        let task = request.task(stage, &Map::new().into());
+        OrchestrationTask { withheld_keys: request.effective_keys(pillar), ..task }
+    };
     task.inputs.grains = grains;
     task.inputs.bridge = config.bridge.enabled;
-    task.hidden = secrets_in(pillar);
 
     // `salt_options` may hold passwords, so only templates that can read its file see it.
     if config.host_access {

@@ -131,15 +131,39 @@ async fn the_masters_pillar_needs_a_permission_of_its_own() {
             reactions.show_orchestration(request.clone()).await.unwrap(),
             reactions.show_orchestration(map).await.unwrap(),
         ] {
-            let text = result.unwrap().to_string();
-            assert!(text.contains("own"), "{text}");
+            assert_eq!(result.is_ok(), sees_it, "{:?}: {result:?}", request.grant);
+            let text = format!("{result:?}");
             assert_eq!(text.contains("hunter2"), sees_it, "{:?}: {text}", request.grant);
         }
     }
+}
 
-    let request = fixture.orchestration(&printing("{{ pillar.password }}")).await;
-    let errors = fixture.errors_of(CompileRequest { grant: operator("a.b", "*"), ..request }).await;
-    assert!(errors.contains("ask an admin to add saltern_master to the targets"), "{errors}");
+#[tokio::test(start_paused = true)]
+async fn a_template_gets_no_default_for_a_key_that_its_starter_may_not_see() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("size: 3\nsite: {name: north}\nzone: a").await;
+    let given = json!({"given": "own", "zone": "b", "site": {"id": 1}});
+
+    for (expression, expected) in [
+        ("pillar.size", None),
+        ("pillar.get('size', 1)", None),
+        ("salt['pillar.get']('site:name', 'south')", None),
+        ("'size' in pillar", None),
+        ("pillar.given", Some("own")),
+        ("pillar.zone", Some("b")),
+        ("pillar.get('absent', 'default')", Some("default")),
+        ("salt['pillar.get']('absent', 'default')", Some("default")),
+    ] {
+        let request = fixture.orchestration(&printing(&format!("{{{{ {expression} }}}}"))).await;
+        let request = CompileRequest { grant: Grant::viewer(), ..with_pillar(request, &given) };
+
+        if let Some(value) = expected {
+            assert_eq!(fixture.compile(request).await.unwrap()[0]["value"], value, "{expression}");
+        } else {
+            let errors = fixture.errors_of(request).await;
+            assert!(errors.contains("add saltern_master to the targets"), "{expression}: {errors}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

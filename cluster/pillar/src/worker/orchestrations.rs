@@ -9,6 +9,7 @@ use saltern_sls::orchestration::{self, Source};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Error, Minion, Renderer};
 use saltern_wire::Value;
+use saltern_wire::automation::MASTER_ID;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -29,6 +30,8 @@ pub(crate) struct OrchestrationTask {
     pub exclude: Value,
     /// The secret strings in the pillar, which must not end up in a state.
     pub hidden: Vec<String>,
+    /// The top-level keys of the masters' pillar, if the starter may not read it.
+    pub withheld_keys: Vec<String>,
     pub stage: Stage,
 }
 
@@ -46,7 +49,8 @@ pub(super) fn perform(
     master: Arc<dyn MasterAccess>,
     task: OrchestrationTask,
 ) -> Result<String, Vec<String>> {
-    let OrchestrationTask { inputs, source, environment, exclude, hidden, stage } = task;
+    let OrchestrationTask { inputs, source, environment, exclude, hidden, withheld_keys, stage } =
+        task;
     let files = Arc::new(CachedFiles::new(master, inputs.revisions.clone()));
     let proxy = Arc::new(MasterProxy::new(files, &inputs));
     proxy.secrets.hide(hidden);
@@ -57,17 +61,42 @@ pub(super) fn perform(
     let renderer = Renderer::new(proxy.clone(), proxy.clone(), &minion);
 
     if let Source::Map(path) = &source {
-        let map = orchestration::render_map(&renderer, &environment, path);
+        let render = || orchestration::render_map(&renderer, &environment, path);
+        let map = refuse_withheld_keys(&renderer, &withheld_keys, render)?;
         let encoded = map.and_then(|map| encode_map(path, &map, &proxy.secrets));
         return encoded.map_err(|error| messages(&[error], &proxy.secrets));
     }
 
-    let gathered = orchestration::gather(&renderer, &environment, &source);
+    let gather = || orchestration::gather(&renderer, &environment, &source);
+    let gathered = refuse_withheld_keys(&renderer, &withheld_keys, gather)?;
     let encoded = gathered.and_then(|mut high| {
         high.exclude_argument(&exclude);
         encode(high, stage, &minion.pillar, &proxy.secrets)
     });
     encoded.map_err(|errors| messages(&errors, &proxy.secrets))
+}
+
+/// Returns the result of `render`, which uses `renderer`.
+///
+/// Fails if a template has looked for one of the `withheld_keys` in the pillar, or has used the
+/// whole pillar while a key is withheld. Its output would differ from what its author expects.
+fn refuse_withheld_keys<T>(
+    renderer: &Renderer,
+    withheld_keys: &[String],
+    render: impl FnOnce() -> T,
+) -> Result<T, Vec<String>> {
+    if withheld_keys.is_empty() {
+        return Ok(render());
+    }
+
+    let (rendered, reads) = renderer.watch_reads(render);
+    if reads.has_pillar_key(|key| withheld_keys.iter().any(|withheld| withheld == key)) {
+        return Err(vec![format!(
+            "a template reads the pillar of {MASTER_ID}, which its starter may not see; ask an \
+             admin to add {MASTER_ID} to the targets of the token or rule"
+        )]);
+    }
+    Ok(rendered)
 }
 
 /// Brings `high` to `stage`, and returns it as JSON text. `pillar` is what its templates saw.
