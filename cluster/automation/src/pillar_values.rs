@@ -5,7 +5,7 @@
 
 use saltern_sls::secrets::{MASK, Secrets};
 use saltern_store::Tables;
-use saltern_wire::sealed_call::texts_of;
+use saltern_wire::sealed_call::texts_of_map;
 use saltern_wire::{Map, MinionId, Value};
 
 /// The fields of a state's result that may repeat its declaration. Its changes are the return of a
@@ -22,7 +22,7 @@ impl PillarValues {
             |text: &str| MinionId::new(text).is_ok_and(|id| tables.ordinal_of(&id).is_some());
 
         let secrets = Secrets::default();
-        secrets.hide(pillar.values().flat_map(texts_of).filter(|text| !is_minion(text)));
+        secrets.hide(texts_of_map(pillar).into_iter().filter(|text| !is_minion(text)));
         Self(secrets)
     }
 

@@ -8,6 +8,7 @@
 use crate::context::{Context, Minion, unreadable};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
+use saltern_wire::pillar::MARKS_KEY;
 use saltern_wire::plan::DEPLOY;
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::CallError;
@@ -46,7 +47,14 @@ impl RunningJob {
     /// Returns whether a request with these `overrides` can come from the job's `pillar=` argument.
     fn could_send(&self, overrides: &Map) -> bool {
         let keywords = &self.call.keywords;
-        match keywords.get("pillar").and_then(Value::as_object) {
+
+        // A stock minion gets the argument without the marks of its foreign values.
+        let mut own = keywords.get("pillar").and_then(Value::as_object).cloned();
+        if let Some(own) = &mut own {
+            own.shift_remove(MARKS_KEY);
+        }
+
+        match &own {
             // The minion sends the decrypted values.
             Some(own) if keywords.contains_key("pillar_enc") => own.keys().eq(overrides.keys()),
             Some(own) => own == overrides,
@@ -172,5 +180,13 @@ mod tests {
 
         assert_eq!(age(for_pillar(jobs(), &overrides)), Some(1));
         assert_eq!(age(for_pillar(jobs(), &Map::new())), Some(2));
+    }
+
+    #[test]
+    fn a_request_fits_a_job_whose_pillar_argument_has_marks() {
+        let overrides = Map::from_iter([("role".to_owned(), json!("db"))]);
+        let marked = json!({"pillar": {"role": "db", MARKS_KEY: {"0a1b": "[]"}}});
+
+        assert_eq!(age(for_pillar(vec![job(1, "state.sls", marked)], &overrides)), Some(1));
     }
 }

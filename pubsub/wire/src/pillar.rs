@@ -22,6 +22,10 @@ use std::fmt;
 /// this grain is discarded.
 pub const LABELS_GRAIN: &str = "labels";
 
+/// The key under which a pillar carries the marks of its foreign values to the templates that get
+/// it. Neither they nor operators see this key.
+pub const MARKS_KEY: &str = "__foreign__";
+
 /// Name-value pairs that operators attach to a minion. Unlike grains, they cannot be set by the
 /// minion.
 pub type Labels = BTreeMap<String, String>;

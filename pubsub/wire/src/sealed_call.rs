@@ -17,6 +17,7 @@ use crate::automation::runner::RunnerCall;
 use crate::automation::{Definition, DefinitionKind};
 use crate::catalog::{self, Parameter};
 use crate::function::Invocation;
+use crate::pillar::MARKS_KEY;
 use crate::sensitive::{self, SealingKeys, Sensitive, SensitiveError};
 use crate::value::MASK;
 use crate::{Map, Value};
@@ -70,14 +71,14 @@ pub fn seal_job_call(
     keys: &dyn SealingKeys,
 ) -> Result<(), SensitiveError> {
     refuse_sealed(&call.arguments, &call.keywords)?;
-    let seal = |value: &Value| -> Result<Value, SensitiveError> {
-        Ok(match_sealed(Sensitive::seal(value, keys)?, value, regexes).to_argument())
+    let seal = |value: &Value, matched: &Value| -> Result<Value, SensitiveError> {
+        Ok(match_sealed(Sensitive::seal(value, keys)?, matched, regexes).to_argument())
     };
 
     let mut has_pillar = false;
     for pillar in pillars(&call.function, &mut call.arguments, &mut call.keywords) {
         if needs_sealing(pillar)? {
-            *pillar = seal(pillar)?;
+            *pillar = seal(pillar, &without_marks(pillar))?;
             has_pillar = true;
         }
     }
@@ -86,7 +87,7 @@ pub fn seal_job_call(
         && call.function == STATE_HIGH
         && let Some(states) = call.arguments.first_mut()
     {
-        *states = seal(states)?;
+        *states = seal(states, states)?;
     }
     Ok(())
 }
@@ -206,6 +207,13 @@ pub fn mask_reported_call(call: &mut Invocation) {
             *pillar = MASK.into();
         }
     }
+
+    // Stock `salt-call` reports its arguments as they were typed.
+    for word in &mut call.arguments {
+        if word.as_str().is_some_and(|word| word.starts_with("pillar=")) {
+            *word = format!("{PILLAR}={MASK}").into();
+        }
+    }
 }
 
 /// Returns the arguments that a call of the execution function `function` passes as a pillar.
@@ -246,15 +254,35 @@ pub fn hidden_in_return(call: &Invocation) -> Vec<String> {
     pillar.map(texts_of).unwrap_or_default()
 }
 
-/// Returns the strings and numbers within `value` as text. The keys of mappings are not included.
+/// Returns the strings and numbers within `value` as text. The keys of mappings and the marks of
+/// foreign values are not included.
 pub fn texts_of(value: &Value) -> Vec<String> {
     match value {
         Value::Null | Value::Bool(_) => Vec::new(),
         Value::Number(number) => vec![number.to_string()],
         Value::String(text) => vec![text.clone()],
         Value::Array(items) => items.iter().flat_map(texts_of).collect(),
-        Value::Object(map) => map.values().flat_map(texts_of).collect(),
+        Value::Object(map) => texts_of_map(map),
     }
+}
+
+/// Does the same as [`texts_of`] for a mapping.
+pub fn texts_of_map(map: &Map) -> Vec<String> {
+    let data = map.iter().filter(|(key, _)| key.as_str() != MARKS_KEY);
+    data.flat_map(|(_, value)| texts_of(value)).collect()
+}
+
+/// Returns `pillar` as a pattern sees it. Anything but a mapping of texts stays under the key of
+/// the marks, because merging it would erase the marks of the minion's own pillar.
+fn without_marks(pillar: &Value) -> Value {
+    let marks = pillar.get(MARKS_KEY).and_then(Value::as_object);
+    let has_marks = marks.is_some_and(|marks| marks.values().all(Value::is_string));
+
+    let mut data = pillar.clone();
+    if has_marks && let Some(map) = data.as_object_mut() {
+        map.shift_remove(MARKS_KEY);
+    }
+    data
 }
 
 /// Returns the arguments for the parameter `pillar`, by position and by name.
@@ -375,6 +403,35 @@ mod tests {
         assert!(allows(regex, &good));
         assert!(!allows(regex, &bad));
         assert!(!allows("[^;]*", &bad), "a pattern must not be matched against the ciphertext");
+    }
+
+    #[test]
+    fn marks_are_sealed_with_their_pillar_but_neither_matched_nor_searched_for() {
+        let regex = r#"\{"version":"[0-9.]+"\}"#;
+        let matches = |call: &Invocation| {
+            Sensitive::of(&call.keywords[PILLAR]).is_some_and(|sealed| sealed.matches(regex))
+        };
+        let pillar = json!({ "version": "1.5", MARKS_KEY: { "0a1b": "[[0,3]]" } });
+        let erasing = json!({ "version": "1.5", MARKS_KEY: 1 });
+
+        let mut call = sealed(STATE_HIGH, &pillar, regex);
+        assert!(matches(&call));
+        assert!(!matches(&sealed(STATE_HIGH, &erasing, regex)));
+
+        sensitive::open(&mut call.arguments, &mut call.keywords, &key()).unwrap();
+        assert_eq!(call.keywords[PILLAR], pillar);
+        assert_eq!(hidden_in_return(&call), ["1.5"]);
+    }
+
+    #[test]
+    fn a_reported_pillar_is_masked_also_as_a_typed_word() {
+        let words = json!(["web", "pillar={a: Zebra7Quartz}"]);
+        let mut call = call("state.apply", &words, &json!({ "pillar": { "a": 1 } }));
+
+        mask_reported_call(&mut call);
+
+        assert_eq!(call.arguments, [json!("web"), json!("pillar=(secret)")]);
+        assert_eq!(call.keywords[PILLAR], MASK);
     }
 
     #[test]

@@ -203,9 +203,12 @@ pub fn is_among(arguments: &[Value], keywords: &Map) -> bool {
     arguments.iter().chain(keywords.values()).any(is_within)
 }
 
-/// Replaces each sealed value among the arguments of a call with its mask.
+/// Replaces each sealed value among the arguments of a call with its mask, until none is left.
 pub fn mask(arguments: &mut [Value], keywords: &mut Map) {
-    let Ok(()) = replace::<Infallible>(arguments, keywords, |sealed| Ok(sealed.shown.into()));
+    // A minion can nest two values so that the mask of the inner one completes the outer one.
+    while is_among(arguments, keywords) {
+        let Ok(()) = replace::<Infallible>(arguments, keywords, |sealed| Ok(sealed.shown.into()));
+    }
 }
 
 /// Replaces each sealed value among the arguments of a call with the value itself.
@@ -285,6 +288,18 @@ mod tests {
         assert_eq!(seal("a", 1), seal("a", 1));
         assert_ne!(seal("a", 1), seal("b", 1));
         assert_ne!(seal("a", 1), seal("a", 2));
+    }
+
+    #[test]
+    fn a_mask_cannot_complete_another_sealed_value() {
+        let stolen = Sensitive::seal(&json!(7), &key(1)).unwrap().to_argument();
+        let mut disguised = stolen.clone();
+        disguised[SEALED_KEY]["shown"] = stolen;
+        let mut arguments = [disguised];
+
+        mask(&mut arguments, &mut Map::new());
+
+        assert_eq!(arguments, [json!(MASK)]);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use axum::Extension;
 use axum::extract::State;
 use saltern_delivery::submit;
 use saltern_store::command::{Command, SavedCommandChange};
+use saltern_wire::access::Role;
 use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
 use saltern_wire::saved_command::{SaveCommandRequest, SavedCommand};
 use saltern_wire::sealed_call::{pillars, saved_command_of, seal_saved_call};
@@ -108,7 +109,8 @@ pub async fn delete(
 }
 
 /// Replaces a mask in `job` that names a saved command with the pillar of that command. The mask
-/// stays, and the job is then refused, unless `operator` may read the command.
+/// stays, and the job is then refused, unless `operator` is an admin or repeats a command that they
+/// may read. Another function, SLS or minion could print the pillar.
 ///
 /// Fails if the tables cannot be read, or if the pillar cannot be opened.
 pub(super) fn fill_in_saved_pillar(
@@ -116,12 +118,21 @@ pub(super) fn fill_in_saved_pillar(
     operator: &Operator,
     job: &mut SubmitJobRequest,
 ) -> Result<(), HttpError> {
+    let passed = pillars(&job.function, &mut job.arguments, &mut job.keywords);
+    if passed.iter().all(|pillar| saved_command_of(pillar).is_none()) {
+        return Ok(());
+    }
+
+    let requested = job.clone();
     for pillar in pillars(&job.function, &mut job.arguments, &mut job.keywords) {
         let Some(name) = saved_command_of(pillar) else { continue };
         let grant = api.pusher(operator).grant;
         let command = api.consensus.tables().saved_command(name)?;
         let command = command.filter(|command| command.is_readable_with(&grant));
         let Some(SavedCommand { job: mut saved, .. }) = command else { continue };
+        if operator.role != Role::Admin && !repeats(&requested, &saved) {
+            continue;
+        }
 
         let saved = pillars(&saved.function, &mut saved.arguments, &mut saved.keywords);
         if let Some(sealed) = saved.into_iter().find_map(|value| Sensitive::of(value)) {
@@ -129,6 +140,17 @@ pub(super) fn fill_in_saved_pillar(
         }
     }
     Ok(())
+}
+
+/// Returns whether `job` has the target and the masked call of `saved`. It may be a dry run.
+fn repeats(job: &SubmitJobRequest, saved: &SubmitJobRequest) -> bool {
+    let shown = |job: &SubmitJobRequest| {
+        let SubmitJobRequest { target, function, mut arguments, mut keywords, .. } = job.clone();
+        sensitive::mask(&mut arguments, &mut keywords);
+        keywords.shift_remove("test");
+        (target.kind, target.expression, function, arguments, keywords)
+    };
+    shown(job) == shown(saved)
 }
 
 /// Returns `command` with its pillar masked.
@@ -148,4 +170,29 @@ async fn check_target(api: &Arc<Api>, target: Target) -> Result<(), HttpError> {
 
 fn invalid(cause: impl ToString) -> HttpError {
     HttpError::new(ApiErrorCode::Invalid, cause.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn job(target: &str, function: &str, words: &[&str]) -> SubmitJobRequest {
+        let words = words.iter().map(ToString::to_string).collect();
+        let typed = SubmitJobRequest::from_words(Target::glob(target), function, words);
+        let call = submit::invocation(&typed).unwrap();
+
+        let (arguments, keywords) = (call.arguments, call.keywords);
+        SubmitJobRequest { arguments, keywords, raw_arguments: Vec::new(), ..typed }
+    }
+
+    #[test]
+    fn only_the_same_call_on_the_same_target_repeats_a_saved_command() {
+        let saved = job("db-1", "state.apply", &["app"]);
+
+        assert!(repeats(&job("db-1", "state.apply", &["app", "test=True"]), &saved));
+        assert!(!repeats(&job("web-1", "state.apply", &["app"]), &saved));
+        assert!(!repeats(&job("db-1", "pillar.items", &["app"]), &saved));
+        assert!(!repeats(&job("db-1", "state.apply", &["other"]), &saved));
+        assert!(!repeats(&job("db-1", "state.apply", &["app", "saltenv=mine"]), &saved));
+    }
 }

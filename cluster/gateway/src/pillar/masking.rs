@@ -185,6 +185,8 @@ impl Known {
         for text in former.into_iter().filter(|text| !newest.contains(text)) {
             bytes += text.len();
             if bytes > FORMER_BYTES_MAX {
+                // The current pillar may have had the dropped texts.
+                self.learned_from = None;
                 break;
             }
             self.texts.push(text);
@@ -200,6 +202,16 @@ impl Known {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pillar_is_rendered_again_after_a_credential_has_displaced_its_texts() {
+        let texts = vec!["a".repeat(FORMER_BYTES_MAX + 1)];
+        let mut known = Known { texts, learned_from: Some(blake3::hash(b"inputs")) };
+
+        known.add(&BTreeSet::from([&"correct-horse".to_owned()]));
+
+        assert_eq!(known.learned_from, None);
+    }
 
     #[test]
     fn the_oldest_texts_of_a_minion_are_forgotten_first() {

@@ -225,13 +225,17 @@ fn a_pillar_that_gpg_has_encrypted_is_decrypted_on_the_caller() -> anyhow::Resul
         "set -e -o pipefail; export GNUPGHOME=$PWD/etc/gpgkeys; mkdir -m 700 $GNUPGHOME
          gpg -q --batch --passphrase '' --quick-gen-key pillar future-default default never
          printf '#!yaml|gpg\\nword: |\\n' > pillar/secret.sls
-         printf herring | gpg -q --batch -ea -r pillar | sed 's/^/  /' >> pillar/secret.sls",
+         printf herring | gpg -q --batch -ea -r pillar | sed 's/^/  /' >> pillar/secret.sls
+         echo 'long: |' >> pillar/secret.sls
+         printf correct-horse | gpg -q --batch -ea -r pillar | sed 's/^/  /' >> pillar/secret.sls",
     )?;
 
     let word = value_of(&caller, "pillar.get word unmask=True");
+    let long = value_of(&caller, "pillar.get long unmask=True");
 
     caller.run("GNUPGHOME=$PWD/etc/gpgkeys gpgconf --kill gpg-agent")?;
     assert_eq!(word?.as_str().map(str::trim), Some("herring"));
+    assert_eq!(long?.as_str().map(str::trim), Some("(secret)"));
     Ok(())
 }
 

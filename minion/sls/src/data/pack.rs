@@ -10,12 +10,10 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_wire::Decoder;
 use saltern_wire::Value as Json;
 
+pub use saltern_wire::pillar::MARKS_KEY;
+
 /// The only key of a JSON object that encodes bytes.
 const BYTES_KEY: &str = "bytes";
-
-/// The key under which a pillar carries the marks of its foreign values to the templates that get
-/// it. Neither they nor operators see this key.
-pub const MARKS_KEY: &str = "__foreign__";
 
 /// Returns a copy of the map `pillar` without [`MARKS_KEY`].
 pub fn without_marks(pillar: &Value) -> Value {

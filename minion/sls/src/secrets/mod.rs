@@ -17,7 +17,7 @@ mod digits;
 mod escapes;
 mod stream;
 
-use crate::data::{Value, ValueKind, items, join_overlapping, load, pairs};
+use crate::data::{MARKS_KEY, Value, ValueKind, items, join_overlapping, load, pairs};
 use aho_corasick::AhoCorasick;
 use digits::DigitEncoding;
 use escapes::EscapeNotation;
@@ -388,14 +388,18 @@ fn search_patterns(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns the strings and numbers within `value` as text, recursively. Map keys are not included.
+/// Returns the strings and numbers within `value` as text, recursively. Map keys and the marks of
+/// foreign values are not included.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the kinds of values are an open enum of minijinja"
 )]
 pub fn scalar_texts(value: &Value) -> Vec<String> {
     match value.kind() {
-        ValueKind::Map => pairs(value).iter().flat_map(|(_, value)| scalar_texts(value)).collect(),
+        ValueKind::Map => {
+            let data = pairs(value).into_iter().filter(|(key, _)| key.as_str() != Some(MARKS_KEY));
+            data.flat_map(|(_, value)| scalar_texts(&value)).collect()
+        }
         ValueKind::Seq | ValueKind::Iterable => {
             items(value).iter().flat_map(scalar_texts).collect()
         }

@@ -10,6 +10,7 @@ use jiff::ZonedDateTime;
 use saltern_modules::{Context, Invocation};
 use saltern_sls::data::{from_json, pack};
 use saltern_sls::pillar::{self, HOST_FUNCTIONS};
+use saltern_sls::secrets::Secrets;
 use saltern_sls::{Decrypt, Error, Host, Minion, Renderer};
 use saltern_wire::pillar::Pillar;
 use saltern_wire::value::check_depth;
@@ -32,6 +33,8 @@ pub struct PillarAccess {
 struct RestrictedHost {
     machine: Arc<TemplateHost>,
     access: PillarAccess,
+    /// The values that gpg has decrypted, which the other host masks in its output.
+    decrypted: Secrets,
 }
 
 /// Renders the pillar tree of `settings` for the id and the grains of `context`, in the environment
@@ -59,15 +62,16 @@ pub fn render_pillar_of_host(
     // The functions that a template calls run in this thread's engine.
     let tree = Arc::new(LocalRoots::of_pillar(&settings));
     let engine = Engine::new(context, settings, scratch.into());
-    let host = RestrictedHost { machine: Arc::clone(&engine.run_context.templates), access };
-    let renderer = Renderer::new(tree, Arc::new(host), &minion);
+    let machine = Arc::clone(&engine.run_context.templates);
+    let host = Arc::new(RestrictedHost { machine, access, decrypted: Secrets::default() });
+    let renderer = Renderer::new(tree, host.clone(), &minion);
 
     // A function that reads the pillar must not render it again without the restrictions.
     engine.run_context.renderer.replace(Some(renderer.clone()));
 
     let data = pack(&pillar::gather(&renderer, environment.as_str())?.data);
     check_depth([&data]).map_err(Error::other)?;
-    Ok(Pillar { data, ..Pillar::default() })
+    Ok(Pillar { data, derived: host.decrypted.hidden(), ..Pillar::default() })
 }
 
 impl RestrictedHost {
@@ -125,7 +129,11 @@ impl Host for RestrictedHost {
 impl Decrypt for RestrictedHost {
     fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
         let cause = match self.run_gpg(message) {
-            Ok(output) if output.status.success() => return Ok(output.stdout),
+            Ok(output) if output.status.success() => {
+                let text = str::from_utf8(&output.stdout).ok();
+                self.decrypted.hide(text.map(|text| text.trim().to_owned()));
+                return Ok(output.stdout);
+            }
             Ok(output) => String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; "),
             Err(error) => format!("cannot run gpg: {error}"),
         };
