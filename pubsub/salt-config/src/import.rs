@@ -453,6 +453,14 @@ fn master_steps(
         });
     }
 
+    if conversion.automation.contains_key("reactor") {
+        steps.push(
+            "Add `| quote` where a reaction prints event data into a command line. Unlike Salt, \
+             Saltern refuses a value that would add a word or a command; see \
+             reference/foreign-values.md."
+                .into(),
+        );
+    }
     if !conversion.automation.is_empty() {
         steps.push(format!(
             "Once the cluster has its files, start the rules, schedules and returners: saltern \

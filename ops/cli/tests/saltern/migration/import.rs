@@ -87,6 +87,7 @@ fn the_imported_master_loads_and_every_loss_is_reported() {
     // The reactor's rules are in a file of their own, because a master refuses them.
     sandbox.assert_shell("cat out/automation.yaml", 0, &["salt/minion/*/start", "start.sls"]);
     assert!(reports[0]["next_steps"].to_string().contains("automation push out/automation.yaml"));
+    assert!(reports[0]["next_steps"].to_string().contains("reference/foreign-values.md"));
     sandbox.assert_shell("cp out/automation.yaml wrong.yaml", 0, &[]);
     let flags = Flags { config: Some(sandbox.path().join("wrong.yaml")), ..Flags::default() };
     let refusal = Config::load(&flags, [], "m1").map(drop).expect_err("not a master's key");
