@@ -50,6 +50,25 @@ saltern files push .
 /// The pillar of a minion with a secret, and with a text that is derived from it.
 const SECRET_PILLAR: &str = "password: {{ secret('db') }}\nshouted: {{ secret('db') | upper }}\n";
 
+/// The commands that create a rule which passes the text of an event to `web` as a pillar.
+const NOTE_RULE: &str = r#"set -e; cd $LAB/salt
+cat >react.sls <<'END'
+note:
+  local.state.apply:
+    - tgt: web
+    - arg: [note]
+    - kwarg: {queue: true, pillar: {text: {{ data.text | json }}}}
+END
+cat >note.sls <<'END'
+{{ opts.root_dir }}/note:
+  file.managed:
+    - contents: {{ pillar.text }}, {{ 'marked' if '__foreign__' in pillar else 'plain' }}
+END
+saltern files push .
+echo 'reactor: [note: [salt://react.sls]]' >../rules.yaml
+saltern automation push ../rules.yaml --yes
+"#;
+
 #[tokio::test]
 async fn a_stock_minion_gets_the_files_and_the_pillar_of_its_job() -> anyhow::Result<()> {
     check(Release::V3008).await
@@ -67,6 +86,7 @@ pub async fn check(release: Release) -> anyhow::Result<()> {
     check_state_apply(&fleet, "web")?;
     check_other_requests(&fleet)?;
     check_pinning(&fleet).await?;
+    check_pillar_from_event(&fleet)?;
     check_masking(&fleet)
 }
 
@@ -152,6 +172,26 @@ async fn check_pinning(fleet: &StockFleet) -> anyhow::Result<()> {
     ensure!(returned.success, "{returned:?}");
     fleet.shell.check_output("cat $LAB/web/editions", 0, &["first first"])?;
     fleet.shell.check_output("salt web cp.get_file_str salt://edition", 0, &["second"]).map(drop)
+}
+
+/// Checks that an event's sentence reaches Salt without its marks, and that a line break does not
+/// reach it at all, because Salt's templates have no guard.
+fn check_pillar_from_event(fleet: &StockFleet) -> anyhow::Result<()> {
+    let send = |text: &str| {
+        fleet.shell.run(&format!("saltern event send note '{}'", json!({"text": text})))
+    };
+    let has_sentence = "grep -x 'disk is full, plain' $LAB/web/note";
+    fleet.shell.run(NOTE_RULE)?;
+
+    send("disk is full")?;
+    fleet.shell.retry(has_sentence)?;
+
+    send("a\nadded: test.nop")?;
+    fleet.shell.retry(
+        "jid=$(saltern job list --failed --limit 1 -o table | grep -o '^ *[0-9]\\{20\\}') && \
+         saltern job show $jid -o json | grep 'has characters that could become syntax'",
+    )?;
+    fleet.shell.run(has_sentence).map(drop)
 }
 
 /// Checks that a secret and a text derived from it stay masked after the secret has changed and the

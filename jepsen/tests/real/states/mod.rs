@@ -1,5 +1,6 @@
 //! State runs through masters, with their pillar and their plans.
 
+mod foreign;
 mod freeze;
 mod health;
 mod holds;
