@@ -2,7 +2,7 @@
 //! `jepsen/salt/orchestrations.json` gives to stock Salt.
 
 use saltern_sls::compile::High;
-use saltern_sls::data::{from_json, to_json};
+use saltern_sls::data::{MARKS_KEY, from_json, to_json};
 use saltern_sls::orchestration::{self, Source};
 use saltern_sls::{BASE, Error, Host, Minion, Renderer, Tree};
 use saltern_wire::Map;
@@ -67,7 +67,19 @@ pub fn compile_orchestration(root: &str, inputs: &Value, sls: &str) -> Result<Va
 
     let high = orchestration::gather(&renderer, BASE, &Source::Sls(vec![sls.into()]));
     match high.and_then(High::compile) {
-        Ok(low) => Ok(to_json(&low.show())),
+        Ok(low) => Ok(unmarked(to_json(&low.show()))),
         Err(errors) => Err(errors.iter().map(ToString::to_string).collect()),
+    }
+}
+
+/// Returns `value` without the marks that its pillars carry, which no template sees.
+pub fn unmarked(value: Value) -> Value {
+    match value {
+        Value::Array(items) => items.into_iter().map(unmarked).collect(),
+        Value::Object(entries) => {
+            let own = entries.into_iter().filter(|(key, _)| key != MARKS_KEY);
+            own.map(|(key, value)| (key, unmarked(value))).collect()
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value,
     }
 }

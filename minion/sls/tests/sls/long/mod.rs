@@ -1,6 +1,8 @@
-//! Compares reaction files and orchestrations with stock Salt.
+//! Compares reaction files and orchestrations with stock Salt, and public trees with themselves.
 
-use super::public_trees::compile_orchestration;
+mod honest_data;
+
+use super::public_trees::{compile_orchestration, unmarked};
 use super::reactions::{described, files_below, public_files, render_event, sample_events};
 use super::renderer;
 use serde_json::Value;
@@ -68,7 +70,7 @@ fn reaction_files_give_the_same_calls_as_in_salt() {
 /// Returns the ID and the description of each call that the file `source` makes for an event.
 fn calls_of(source: &str, tag: &str, data: &Value) -> Result<Vec<(String, Value)>, String> {
     let calls = render_event(&renderer(&[("r.sls", source)]), "r.sls", tag, data)?;
-    calls.into_iter().map(|call| Ok((call.id, described(&call.request?)))).collect()
+    calls.into_iter().map(|call| Ok((call.id, unmarked(described(&call.request?))))).collect()
 }
 
 /// Returns whether Salt makes the same calls. It keeps no order, and drops all but one function of
@@ -87,7 +89,8 @@ fn orchestrations_of_public_trees_have_the_same_steps_as_in_salt() {
         saltern_skip::skip("SALTERN_ORCHESTRATIONS is not set (see jepsen/salt/README.md)");
     };
     let trees: BTreeMap<String, Value> =
-        serde_json::from_str(include_str!("../../../../jepsen/salt/orchestrations.json")).unwrap();
+        serde_json::from_str(include_str!("../../../../../jepsen/salt/orchestrations.json"))
+            .unwrap();
     let python = output_of(&mut Command::new(format!("{SALT}/setup")));
 
     let mut differences = Vec::new();
