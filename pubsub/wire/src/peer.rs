@@ -12,7 +12,7 @@
 
 use crate::automation::runner::RunnerCall;
 use crate::function::{ArgumentParseError, Invocation};
-use crate::limits::{NAME_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
+use crate::limits::{MINION_ID_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
 use crate::target::Target;
 use crate::{MinionId, Ordinal, Value, catalog};
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,12 @@ pub const RESPONSE_BYTES_MAX: usize = SESSION_MESSAGE_BYTES_MAX / 4;
 /// The maximum total size of the returns of one call, in bytes of JSON. It bounds the memory that
 /// other minions can make the caller use.
 pub const RETURNS_BYTES_MAX: usize = 8 << 20;
+
+/// The maximum length of a [`user_name`], in bytes.
+pub const CALLER_NAME_BYTES_MAX: usize = CALLER_PREFIX.len() + MINION_ID_BYTES_MAX;
+
+/// The text that precedes the id in a [`user_name`].
+const CALLER_PREFIX: &str = "minion ";
 
 /// The key with which Salt marks a map of keyword arguments in a list of arguments.
 const KEYWORDS_MARKER: &str = "__kwarg__";
@@ -154,12 +160,13 @@ pub fn parse_call(
 
 /// Returns the name under which the jobs of the calling `minion` are listed and audited. No API
 /// token can have this name.
+///
+/// Rules identify the caller by this name, so it must contain the whole id.
 pub fn user_name(minion: &MinionId) -> String {
-    format!("minion {minion}").chars().take(NAME_BYTES_MAX).collect()
+    format!("{CALLER_PREFIX}{minion}")
 }
 
-/// Returns the minion whose [`user_name`] is `user`, or `None` if `user` is not such a name. A long
-/// id is cut short, as it is in the name.
+/// Returns the minion whose [`user_name`] is `user`, or `None` if `user` is not such a name.
 pub fn caller_of(user: &str) -> Option<MinionId> {
-    MinionId::new(user.strip_prefix("minion ")?).ok()
+    MinionId::new(user.strip_prefix(CALLER_PREFIX)?).ok()
 }

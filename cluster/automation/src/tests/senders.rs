@@ -2,11 +2,12 @@
 
 use super::rules::{errors, event_from};
 use super::*;
-use crate::filter::{EventFilter, cause_of};
+use crate::filter::{EventFilter, cause_of, triggering_minion};
 use saltern_store::command::{MinionCommand, MinionEvents, ProposedEvent};
 use saltern_wire::RequestId;
 use saltern_wire::automation::DefinitionKind;
 use saltern_wire::event::Origin;
+use saltern_wire::limits::MINION_ID_BYTES_MAX;
 use saltern_wire::peer;
 use saltern_wire::plan::STARTUP_USER;
 
@@ -120,6 +121,26 @@ async fn the_opening_of_a_job_does_not_hide_the_minion_that_chose_its_arguments(
     let hook = Event { origin: Origin::Webhook("ci".into()), ..event_from("web-1", "shop/order") };
     for event in [opened(Origin::User("ann".into()), None), reaction_to(&hook)] {
         assert_eq!(allowed(&world, &event).await, ALL, "{event:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_with_a_long_id_does_not_pass_as_a_prefix_of_it() {
+    let victim = "a".repeat(57);
+    let world = World::new(&shop("*", json!({ "files": "a.sls", "from": victim })));
+    let tables = world.replica.tables();
+    let DefinitionKind::Rule(rule) = world.row("shop").definition.kind else {
+        panic!("not a plain rule")
+    };
+    let filter = EventFilter::new(tables, "*", rule.from.as_ref()).unwrap();
+
+    for length in [57, 58, MINION_ID_BYTES_MAX] {
+        let caller = minion(&"a".repeat(length));
+        let origin = Origin::User(peer::user_name(&caller));
+        let opened = Event { origin, ..event_from("web-1", "salt/job/1/new") };
+
+        assert_eq!(triggering_minion(&opened), Some(caller));
+        assert_eq!(filter.matches(tables, &opened).unwrap(), length == victim.len(), "{length}");
     }
 }
 

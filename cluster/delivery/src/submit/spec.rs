@@ -10,6 +10,7 @@ use saltern_wire::automation::rollout::view::JobPurpose;
 use saltern_wire::batch::{Batch, BatchPolicy};
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::ACTOR_NAME_BYTES_MAX;
+use saltern_wire::peer::CALLER_NAME_BYTES_MAX;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, RequestId, Value};
@@ -146,10 +147,10 @@ pub(crate) fn check_call(
 
 /// Validates the name under which a job is recorded. Fails with `Invalid` otherwise.
 pub(super) fn check_user(user: &str) -> Result<(), ApiError> {
-    if user.is_empty() || user.len() > ACTOR_NAME_BYTES_MAX {
+    let max = ACTOR_NAME_BYTES_MAX.max(CALLER_NAME_BYTES_MAX);
+    if user.is_empty() || user.len() > max {
         return refuse(format!(
-            "invalid user name for the job: its length is {}, but must be 1 to \
-             {ACTOR_NAME_BYTES_MAX} bytes",
+            "invalid user name for the job: its length is {}, but must be 1 to {max} bytes",
             user.len()
         ));
     }

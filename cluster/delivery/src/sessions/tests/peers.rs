@@ -111,6 +111,19 @@ async fn a_call_opens_one_job_at_any_master_and_only_its_caller_reads_the_return
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_user_of_a_call_contains_the_whole_id_of_its_caller() {
+    let cluster = start(1, Settings::default()).await;
+    let longest = format!("web-{}", "1".repeat(saltern_wire::limits::MINION_ID_BYTES_MAX - 4));
+    let (mut callee, _) = cluster.join(0, "db-1").await;
+    let (mut caller, _) = cluster.join(0, &longest).await;
+
+    assert_eq!(ask(&mut caller, ping(1, "db-*")).await, Ok(PeerResponse::Opened));
+
+    let job = callee.wait_for_offer().await.job.decode_unverified().expect("a job");
+    assert_eq!(job.user, format!("minion {longest}"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_forbidden_call_is_refused_with_its_reason_and_opens_no_job() {
     let cluster = start(1, Settings::default()).await;
     let master = &cluster.masters[0];
