@@ -125,7 +125,7 @@ fn call_for_salt(call: Invocation, may_run_anything: bool) -> Result<Invocation,
     }
 
     let mut call = saltern_sls::unguarded_call(call).map_err(|error| {
-        format!("on a stock minion, {error}, or set `trust_data: true` on the rule that sent it")
+        format!("on a stock minion, {error}, or for an event set `trust_data: true` on its rule")
     })?;
     arguments::make_unambiguous(&mut call)?;
     unsupported::check_arguments(&call)?;

@@ -6,7 +6,7 @@
 use super::derive::visit_scalars;
 use super::shell::{self, Word};
 use super::walk::{children, is_collection, map_children};
-use super::{Guard, Harm, MarkedText, Part, Refusal, SourceKind, is_plain};
+use super::{Guard, Harm, MarkedText, Part, Refusal, Source, SourceKind, is_plain};
 use crate::data::{
     MARKS_KEY, Value, ValueKind, from_json, get, items, list_of, map_of, pairs, python_str, to_json,
 };
@@ -17,6 +17,9 @@ use saltern_wire::lowstate::KEYWORDS_MARK;
 
 /// The start of a Salt slot, which calls a function when its state runs.
 const SLOT: &str = "__slot__";
+
+/// The arguments of any state that hold commands or calls.
+const CONDITIONS: [&str; 3] = ["onlyif", "unless", "check_cmd"];
 
 /// The functions and states that call another function, each with the position and the name of the
 /// argument that names it.
@@ -150,8 +153,9 @@ impl Guard {
         function: &str,
         arguments: &mut IndexMap<String, Value>,
     ) -> Checked {
-        if !self.is_active() || arguments.values().all(|value| self.source_in(value).is_none()) {
-            return self.check_foreign_slots(function, arguments);
+        self.check_foreign_slots(function, arguments)?;
+        if arguments.values().all(|value| self.source_in(value).is_none()) {
+            return Ok(());
         }
 
         let mut call = Call { function: function.into(), ..Call::default() };
@@ -159,7 +163,6 @@ impl Guard {
         if function.starts_with("salt.") {
             self.move_written_keywords(&mut call)?;
         }
-        self.check_foreign_slots(function, arguments)?;
         self.check_state(&call)?;
         self.export_pillars(&mut call);
 
@@ -312,7 +315,7 @@ impl Guard {
     }
 
     fn check_state(&self, state: &Call) -> Checked {
-        let conditions = ["onlyif", "unless", "check_cmd"].iter();
+        let conditions = CONDITIONS.iter();
         let conditions = conditions.filter_map(|name| state.keywords.get(*name)).flat_map(items);
         for condition in conditions {
             if condition.kind() == ValueKind::Map {
@@ -340,19 +343,14 @@ impl Guard {
     /// Fails if a slot would put a foreign result into an argument that is not data. Its value is
     /// known only when the state runs.
     fn check_foreign_slots(&self, function: &str, arguments: &IndexMap<String, Value>) -> Checked {
+        let call = Call { function: function.into(), ..Call::default() };
+        let mut slots = Vec::new();
         for (name, value) in arguments {
-            let slot = value.as_str().and_then(|text| text.strip_prefix("__slot__:salt:"));
-            let callee = slot.and_then(|slot| slot.split('(').next());
-            let Some(kind) = callee.and_then(SourceKind::of_function) else { continue };
-
-            let call =
-                Call { function: function.into(), keywords: arguments.clone(), ..Call::default() };
-            let is_condition = ["onlyif", "unless", "check_cmd"].contains(&name.as_str());
-            if is_condition || Role::of(&call, name) != Role::Data {
-                self.forbid(&self.receive(value, kind, None), Harm::Program)?;
+            if CONDITIONS.contains(&name.as_str()) || Role::of(&call, name) != Role::Data {
+                visit_scalars(value, &mut |scalar| slots.extend(source_of_slot(scalar)));
             }
         }
-        Ok(())
+        slots.pop().map_or(Ok(()), |source| Err(Refusal { source, harm: Harm::Program }))
     }
 
     fn check_call(&self, call: &Call) -> Checked {
@@ -630,6 +628,13 @@ impl Guard {
             self.with_exported_pillars(key.and_then(Value::as_str), child)
         })
     }
+}
+
+/// Returns the source of the result, if `value` is a slot whose function returns a foreign value.
+fn source_of_slot(value: &Value) -> Option<Source> {
+    let slot = value.as_str()?;
+    let (function, _) = slot.strip_prefix("__slot__:salt:")?.split_once('(')?;
+    Some(Source::new(SourceKind::of_function(function.trim())?, None, slot))
 }
 
 /// Fails unless each foreign text in `slot` is a plain word among the arguments of its function.

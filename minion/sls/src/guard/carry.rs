@@ -48,7 +48,7 @@ pub fn unguarded_call(mut call: Invocation) -> Result<Invocation, Error> {
 fn remove_marks(json: &mut Json) -> Result<(), Refusal> {
     if json.get(MARKS_KEY).is_some() {
         let guard = Guard::default();
-        guard.check_unguarded(&guard.import(&from_json(json, false)))?;
+        guard.check_unguarded(&guard.import(&from_json(json, false)), None)?;
     }
 
     match json {
@@ -111,15 +111,19 @@ impl Guard {
     }
 
     /// Fails if foreign text in `value` could add YAML or a command where no guard can check that.
-    /// Spaces are allowed, because many events have a sentence. So are a minion's own grains.
-    pub(crate) fn check_unguarded(&self, value: &Value) -> Result<(), Refusal> {
+    /// Spaces are allowed, because many events have a sentence. Values of the kind `exempt` pass.
+    pub(crate) fn check_unguarded(
+        &self,
+        value: &Value,
+        exempt: Option<SourceKind>,
+    ) -> Result<(), Refusal> {
         let is_syntax = |c: char| !c.is_alphanumeric() && !" _./@:+-=%~^,".contains(c);
         let mut sources = Vec::new();
         visit_scalars(value, &mut |scalar| {
             let Some(marked) = self.marked_text(scalar) else { return };
             for (part, text) in marked.foreign_texts() {
                 let is_unsafe = text.contains(is_syntax) || text.contains(": ");
-                if is_unsafe && part.source.kind != SourceKind::Grain {
+                if is_unsafe && Some(part.source.kind) != exempt {
                     sources.push(part.source.clone());
                 }
             }

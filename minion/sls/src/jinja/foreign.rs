@@ -5,8 +5,10 @@ use super::arguments::Arguments;
 use super::{Document, Renderer, current_host, secrets};
 use crate::data::{Value, from_json, list_of, python_str, to_json};
 use crate::error::{Error, Feature, SourceLocation};
+use crate::guard::SourceKind;
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
+use saltern_wire::automation::MASTER_ID;
 use saltern_wire::function::Invocation;
 
 /// The names of Salt's Jinja filters that are not built in. If stock Salt is available, the filter
@@ -39,8 +41,14 @@ impl Renderer {
     pub(super) fn render_on_host(&self, pipe: &str, sls: SlsSource<'_>) -> Result<Document, Error> {
         let location = SourceLocation::new(sls.path.into(), 1);
         let guard = &self.0.guard;
+
+        // A minion's grains can harm only its own pillar, and many of them have punctuation.
+        let is_own_pillar = self.option("id").as_str() != Some(MASTER_ID);
+        let exempt = is_own_pillar.then_some(SourceKind::Grain);
         let check = |value: &Value| {
-            guard.check_unguarded(value).map_err(|refusal| Error::from(refusal).at(&location))
+            guard
+                .check_unguarded(value, exempt)
+                .map_err(|refusal| Error::from(refusal).at(&location))
         };
 
         // Begin the text with a `#!` line that names the renderers that the host has to run.

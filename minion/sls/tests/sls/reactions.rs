@@ -372,7 +372,10 @@ fn fuzz_event() {
         Limits { bytes: 32 << 20, ..Limits::DECODER },
         |bytes: &[u8]| {
             let text = Value::from(String::from_utf8_lossy(bytes).into_owned());
-            for sent in serde_json::from_slice::<Value>(bytes).ok().into_iter().chain([text]) {
+            let inputs = serde_json::from_slice::<Value>(bytes).ok().into_iter().chain([text]);
+
+            // An empty text prints nothing, and so leaves a value out, as in Salt.
+            for sent in inputs.filter(|sent| sent != "") {
                 for (path, _) in FILES {
                     RENDERER.with(|renderer| check_own_file(renderer, path, &sent));
                 }

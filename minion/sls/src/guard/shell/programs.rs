@@ -119,12 +119,12 @@ fn check_arguments(name: &str, arguments: &[Word<'_>], depth: usize) -> Checked 
             code.map_or(Ok(()), |code| require_plain(code, Harm::Code))
         }
         interpreter if INTERPRETERS.contains(&interpreter) => {
-            let operand_count = skip_options(arguments, "").len();
+            let operand_count = skip_options(arguments, "-W -X -I").len();
             let options_and_operand =
                 &arguments[..arguments.len() - operand_count.saturating_sub(1)];
             match value_after(options_and_operand, &['c', 'e', 'r']) {
                 Some(code) => require_plain(code, Harm::Code),
-                None => check_script(""),
+                None => check_script("-W -X -I"),
             }
         }
         _ => match wrapped_command(name, arguments) {

@@ -88,7 +88,8 @@ fn a_value_that_leaves_its_word_is_refused() {
         ("awk -v n=1 '/X/'", "/;BEGIN{system(1)};/", "would be run as code"),
         ("[[ Q -gt 1 ]]", "a[$(id)]", "would be run as code"),
         ("eval echo Q", "a;id", "adds a command"),
-        ("python3 -c 'print(X)'", "exit()", "would be run as code"),
+        ("bash -o pipefail X", "/tmp/a", "chooses a program"),
+        ("python3 -W ignore -c 'print(X)'", "exit()", "would be run as code"),
         ("cat <<EOF\nX\nEOF", "$(id)", "adds an expansion"),
         ("cat <<'EOF'\nX\nEOF", "a\nEOF\nid", "adds a command"),
     ] {
@@ -149,6 +150,13 @@ fn every_argument_that_is_run_is_checked() {
     ] {
         assert_refused(state, &x.into(), reason);
     }
+}
+
+#[test]
+fn a_slot_puts_no_mine_value_into_a_command() {
+    let error = compile("a: {cmd.script: [args: ['__slot__:salt:mine.get(a, b)']]}", &json!(1));
+
+    assert!(error.unwrap_err().contains("from the mine chooses a program"));
 }
 
 #[test]

@@ -64,8 +64,8 @@ const RENDERING_FILES: [(&str, &[Kind]); 15] = [
 ];
 
 /// The modules that can ask the masters, but return nothing that another host has written.
-const MODULES_WITHOUT_FOREIGN_RESULTS: &str = "beacons config cp defaults event grains hashutil \
-    log match network pillar random saltutil schedule slsutil state";
+const MODULES_WITHOUT_FOREIGN_RESULTS: &str = "agent beacons config cp defaults event grains \
+    hashutil log machine match network pillar random saltutil schedule slsutil state statistics status";
 
 /// Returns the source that follows `source`, so that a new one cannot be left out.
 fn next(source: SourceKind) -> Option<SourceKind> {
