@@ -6,15 +6,18 @@
 use crate::access::create_token;
 use crate::orchestrations::{first_change, start_command, step_command};
 use crate::recorded_log::{Recorder, access_rules, user};
+use crate::rollouts;
 use crate::world::{TestStorage, minion_id, sign};
 use saltern_store::command::{AccessCommand, AutomationCommand, Command, JobCommand, LoginOwner};
 use saltern_wire::access::{Actor, ApiToken, Role};
 use saltern_wire::authoriser::check_for_stock;
+use saltern_wire::automation::rollout::RolloutAction;
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::{self, AutomationId};
 use saltern_wire::catalog::{self, Entry, Runner};
 use saltern_wire::event::Cause;
 use saltern_wire::job::Job;
+use saltern_wire::plan::APPLY_PLAN;
 use saltern_wire::{Value, parameters};
 use serde_json::json;
 
@@ -26,6 +29,7 @@ enum Origin {
     Rule,
     Schedule,
     Orchestration,
+    Rollout,
     Peer,
 }
 
@@ -37,12 +41,13 @@ enum Reaches {
     Both,
 }
 
-const ORIGINS: [Origin; 6] = [
+const ORIGINS: [Origin; 7] = [
     Origin::Token,
     Origin::User,
     Origin::Rule,
     Origin::Schedule,
     Origin::Orchestration,
+    Origin::Rollout,
     Origin::Peer,
 ];
 
@@ -76,7 +81,13 @@ fn submit(origin: Origin, functions: &[&str], line: &str) -> Reaches {
 
 /// Gives `origin` the permission for `functions`, and proposes `job` in its name.
 fn propose(recorder: &mut Recorder, origin: Origin, functions: &[&str], job: Job) {
-    let permissions = format!("functions: {functions:?}, targets: ['*'], runners: ['*']");
+    // A rollout starts only if its starter may apply a plan and check the result.
+    let mut granted = functions.to_vec();
+    if matches!(origin, Origin::Rollout) && functions != ["*"] {
+        granted.extend([APPLY_PLAN, "state.check"]);
+    }
+
+    let permissions = format!("functions: {granted:?}, targets: ['*'], runners: ['*']");
     let rules = access_rules(&permissions);
     let grant = rules.grant_for(&user()).unwrap();
     recorder.propose(None, create_token(1, "ci", grant, 3_600_000)).unwrap();
@@ -111,6 +122,16 @@ fn propose(recorder: &mut Recorder, origin: Origin, functions: &[&str], job: Job
             let version = recorder.replica.tables.workflows()[0].version;
             let change = first_change(&Job { cause, ..job });
             recorder.propose(None, step_command(id, version, change)).unwrap();
+        }
+        Origin::Rollout => {
+            let id = recorder.new_jid();
+            recorder.propose(Some(&ci), rollouts::start(id, &[1])).unwrap();
+
+            let cause = Some(recorder.replica.tables.workflow(id).unwrap().cause("wave 1"));
+            let version = recorder.replica.tables.workflows()[0].version;
+            let job = Job { cause, batched: true, targets: [1].into_iter().collect(), ..job };
+            let action = RolloutAction::OpenJob(Some(sign(&job)));
+            recorder.propose(None, rollouts::step(id, version, action)).unwrap();
         }
         Origin::Peer => {
             let regexes: Vec<_> = functions.iter().map(|glob| glob.replace('*', ".*")).collect();

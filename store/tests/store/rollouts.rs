@@ -49,7 +49,7 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
     Command::Automation(AutomationCommand::StartRollout { spec: Box::new(spec), waves })
 }
 
-fn step(id: JobId, version: u64, action: RolloutAction) -> Command {
+pub fn step(id: JobId, version: u64, action: RolloutAction) -> Command {
     Command::Automation(AutomationCommand::Step(Step {
         id: WorkflowKind::Rollout.id(id),
         version,
