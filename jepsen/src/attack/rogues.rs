@@ -159,6 +159,7 @@ impl Rogues {
             role: SessionRole::default(),
             level: LEVEL,
             agent: Default::default(),
+            token_proof: None,
         };
 
         session.sender.send(&ToMaster::Attach(attach)).await?;

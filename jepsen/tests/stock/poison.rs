@@ -530,6 +530,7 @@ async fn attach(fleet: &StockFleet, id: &str) -> anyhow::Result<Session> {
         role: SessionRole::default(),
         level: LEVEL,
         agent: Default::default(),
+        token_proof: None,
     };
     session.sender.send(&ToMaster::Attach(attach)).await?;
     Ok(session)

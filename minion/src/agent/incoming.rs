@@ -68,6 +68,8 @@ impl AgentCore {
             role,
             level: LEVEL,
             agent: self.report.bounded(),
+            token_proof: (self.config.startup.enrolment_token.as_ref())
+                .map(|token| token.prove(&self.config.id, &self.identity.public_key())),
         })
     }
 

@@ -90,8 +90,9 @@ pub enum EnrolmentCommand {
     Allow(EnrolmentRequest),
     /// Revokes the secret with this id immediately.
     Revoke(TokenId),
-    /// Accepts the pending key of this minion, if the proof is valid for the minion's id and key.
-    Redeem(MinionId, EnrolmentProof),
+    /// Accepts this key of this minion, if the proof is valid for both. The key must be pending,
+    /// unless the secret is a token for exactly this id and the id has no decided key.
+    Redeem(MinionId, PublicKey, EnrolmentProof),
 }
 
 impl EnrolmentSecret {
@@ -165,6 +166,12 @@ impl Enrolment {
         self.expires.is_none_or(|expires| time < expires)
             && crate::target::Glob::new(&self.minions).matches(minion.as_str())
             && self.key.verify(CONTEXT, &message_to_sign(minion, key), &proof.signature).is_ok()
+    }
+
+    /// Returns whether this is a token for exactly the id `minion`. Only such a secret may displace
+    /// another pending key.
+    pub fn is_token_for(&self, minion: &MinionId) -> bool {
+        self.grain.is_none() && self.minions == minion.as_str()
     }
 }
 

@@ -165,6 +165,10 @@ pub struct Attach {
     /// The status of the running minion process.
     #[serde(default, skip_serializing_if = "AgentReport::is_empty")]
     pub agent: AgentReport,
+    /// The proof of the minion's enrolment token, if it has one. The master uses it only if another
+    /// key is pending under the minion's id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_proof: Option<crate::enrolment::EnrolmentProof>,
 }
 
 /// The role of a session for its minion. A minion has at most two sessions: a primary session that
@@ -526,6 +530,8 @@ mod tests {
     #[test]
     fn a_stranger_can_send_everything_that_a_pending_minion_needs() {
         let role = SessionRole::Standby { primary: MasterId(1), preferred: true };
+        let secret = EnrolmentSecret::from_random([1; 32]);
+        let proof = secret.prove(&"web-1".parse().unwrap(), &secret.public_key());
         let attach = Attach {
             version: "10.10.10-rc.10".into(),
             incarnation: u64::MAX,
@@ -535,9 +541,8 @@ mod tests {
             role,
             level: u32::MAX,
             agent: longest_report(),
+            token_proof: Some(proof),
         };
-        let secret = EnrolmentSecret::from_random([1; 32]);
-        let proof = secret.prove(&"web-1".parse().unwrap(), &secret.public_key());
 
         for message in [
             ToMaster::Attach(attach),

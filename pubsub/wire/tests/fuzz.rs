@@ -225,6 +225,7 @@ fn fuzz_to_master() {
             role,
             level: LEVEL,
             agent: Default::default(),
+            token_proof: None,
         }
     };
 

@@ -3,7 +3,8 @@
 //!
 //! A use is counted in the same log entry that accepts the key. One use therefore admits one
 //! minion, no matter at how many masters it is tried. A secret can neither take a minion id away
-//! from another key nor undo a rejection.
+//! from an accepted key nor undo a rejection. Anyone can submit a key, so a pending one gives way
+//! to a token for exactly its id.
 
 use super::access::TTL_MS_MAX;
 use super::{ApplyError, Transaction, key, names};
@@ -15,6 +16,7 @@ use crate::table::usable::UsableRows;
 use saltern_wire::MinionId;
 use saltern_wire::access::TokenId;
 use saltern_wire::audit::AuditTarget;
+use saltern_wire::crypto::PublicKey;
 use saltern_wire::enrolment::{
     Enrolment, EnrolmentCommand, EnrolmentProof, EnrolmentRequest, SECRETS_PER_REQUEST_MAX,
     secret_id_of,
@@ -39,7 +41,9 @@ pub(super) fn apply(
 ) -> Result<Option<KeyRecord>, ApplyError> {
     match command {
         EnrolmentCommand::Allow(request) => add_enrolments(tx, request).map(|()| None),
-        EnrolmentCommand::Redeem(minion, proof) => redeem(tx, minion, proof),
+        EnrolmentCommand::Redeem(minion, public_key, proof) => {
+            redeem(tx, minion, public_key, proof)
+        }
         EnrolmentCommand::Revoke(id) => {
             delete_enrolment(tx, *id)?.ok_or(KeyRefusal::EnrolmentNotFound { id: *id })?;
             Ok(None)
@@ -63,7 +67,7 @@ pub(super) fn describe(command: &EnrolmentCommand) -> (&'static str, AuditTarget
             ("enrolment.allow", target)
         }
         EnrolmentCommand::Revoke(id) => ("enrolment.revoke", AuditTarget::name(id)),
-        EnrolmentCommand::Redeem(minion, _) => ("key.enrol", AuditTarget::name(minion)),
+        EnrolmentCommand::Redeem(minion, ..) => ("key.enrol", AuditTarget::name(minion)),
     }
 }
 
@@ -179,26 +183,35 @@ fn add_enrolments(tx: &mut Transaction<'_>, request: &EnrolmentRequest) -> Resul
     Ok(())
 }
 
-/// Accepts the pending key of `minion` if `proof` shows that the minion has a valid enrolment
-/// secret, and counts one use of that secret. Fails with `CommandError::Token` otherwise.
+/// Accepts `public_key` for `minion` if `proof` shows that the minion has a valid enrolment secret,
+/// and counts one use of that secret. A token for exactly this id also admits a key that is not
+/// pending, and deletes the pending one.
+///
+/// Fails if the secret does not admit the key, or if the id has an accepted or rejected key.
 fn redeem(
     tx: &mut Transaction<'_>,
     minion: &MinionId,
+    public_key: &PublicKey,
     proof: &EnrolmentProof,
 ) -> Result<Option<KeyRecord>, ApplyError> {
-    let pending_key =
-        tx.index.keys.get(minion).filter(|record| record.state == KeyState::Pending).cloned();
+    let current = tx.index.keys.get(minion);
+    let is_undecided = current.is_none_or(|record| record.state == KeyState::Pending);
+    let is_current = current.is_some_and(|record| record.public_key == *public_key);
 
-    // Both the secret and a pending key must exist, and the proof must be valid for them.
-    let candidate = table::get(&tx.overlay, proof.id)?.zip(pending_key);
-    let Some((enrolment, key)) = candidate.filter(|(enrolment, key)| {
+    // The key need not be among the denied ones, because a stranger can fill that list.
+    let Some(enrolment) = table::get(&tx.overlay, proof.id)?.filter(|enrolment| {
         let time = tx.index.clock.time_for(enrolment.created, tx.time);
-        enrolment.admits(minion, &key.public_key, proof, time)
+        is_undecided
+            && (is_current || enrolment.is_token_for(minion))
+            && enrolment.admits(minion, public_key, proof, time)
     }) else {
         return Err(KeyRefusal::NotEnrolled { minion: minion.clone() }.into());
     };
 
     key::check_spellings(tx.index, [minion])?;
+    if !is_current && super::automation::cloud::was_just_destroyed(tx, minion)? {
+        return Err(KeyRefusal::MachineDestroyed { minion: minion.clone() }.into());
+    }
 
     let accepted_by = match &enrolment.grain {
         Some(grain) => names::autosign_grain(grain),
@@ -212,5 +225,13 @@ fn redeem(
         None => {}
     }
 
-    Ok(key::accept(tx, minion, &key.fingerprint(), &accepted_by)?)
+    if is_current {
+        return Ok(key::accept(tx, minion, &public_key.fingerprint(), &accepted_by)?);
+    }
+
+    let mut record = KeyRecord::pending(minion.clone(), *public_key, tx.time);
+    key::delete_keys_of(tx, minion, |state| state == KeyState::Pending)?;
+    key::take_denied(tx, minion, &record.fingerprint())?;
+    key::set_key_state(tx, &mut record, KeyState::Accepted, &accepted_by)?;
+    Ok(Some(record))
 }

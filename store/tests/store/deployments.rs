@@ -106,6 +106,7 @@ fn an_enrolment_secret_admits_only_the_keys_that_it_was_made_for() {
     let redeem = |name, proven_name, key| {
         command(EnrolmentCommand::Redeem(
             minion_id(name),
+            public_key(name, 0),
             secret.prove(&minion_id(proven_name), &public_key(proven_name, key)),
         ))
     };
@@ -129,6 +130,12 @@ fn an_enrolment_secret_admits_only_the_keys_that_it_was_made_for() {
         let refused = replica.run(redeem(name, proven_name, key)).unwrap_err().to_string();
         assert!(refused.contains("its enrolment token or grain is not valid for it"), "{refused}");
     }
+
+    // A token for a glob displaces no pending key.
+    let other_key = public_key("web-1", 1);
+    let proof = secret.prove(&minion_id("web-1"), &other_key);
+    let displace = EnrolmentCommand::Redeem(minion_id("web-1"), other_key, proof);
+    assert!(replica.run(command(displace)).is_err());
 
     // The secret has two uses, and a minion that is already accepted does not consume one.
     let admitted =

@@ -25,6 +25,7 @@ use saltern_wire::cloud::{Instance, MachineId, MachinePhase, Operation, OrphanKi
 use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentSecret};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::feature_level::LEVEL;
+use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
 use saltern_wire::{JobId, LogicalTime, Value, job as wire_job};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -272,7 +273,7 @@ impl World {
     fn enrol(&mut self, name: &str, id: MachineId) -> Applied {
         self.replica.run(submit_key(name)).unwrap();
         let proof = secret(id).prove(&minion_id(name), &public_key(name, 0));
-        let redeem = EnrolmentCommand::Redeem(minion_id(name), proof);
+        let redeem = EnrolmentCommand::Redeem(minion_id(name), public_key(name, 0), proof);
         self.replica.run(Command::Key(KeyCommand::Enrolment(redeem)))
     }
 
@@ -319,6 +320,29 @@ fn a_machine_is_created_enrols_and_is_destroyed_with_its_key() {
         world.replica.tables.events_after(Cursor::default(), 1000, &is_cloud).unwrap().events;
     let stages: Vec<_> = events.iter().filter_map(|event| event.tag.rsplit('/').next()).collect();
     assert_eq!(stages, ["creating", "requesting", "created", "destroying", "destroyed"]);
+}
+
+#[test]
+fn the_keys_of_a_stranger_do_not_block_a_new_machine() {
+    let mut world = World::new();
+    let minion = minion_id("a");
+    for number in 0..=DENIED_KEYS_PER_ID_MAX {
+        let public_key = public_key(&format!("stranger-{number}"), 0);
+        let submit = KeyCommand::Submit { minion: minion.clone(), public_key, source: None };
+        world.replica.run(Command::Key(submit)).unwrap();
+    }
+
+    let id = world.run(apply(&["a"])).tasks[0].id;
+    let own_key = public_key("a", 0);
+    let proof = secret(id).prove(&minion, &own_key);
+    let redeem = |key| {
+        Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Redeem(minion.clone(), key, proof)))
+    };
+    assert!(world.replica.run(redeem(public_key("a", 1))).is_err(), "the proof is for one key");
+    world.replica.run(redeem(own_key)).unwrap();
+
+    assert_eq!(world.replica.tables.key(&minion).unwrap().public_key, own_key);
+    assert_eq!(world.phase("a"), Some(MachinePhase::Created));
 }
 
 #[test]

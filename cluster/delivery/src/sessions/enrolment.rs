@@ -10,7 +10,8 @@ use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentProof, PROOFS_MAX};
-use saltern_wire::session::ToMinion;
+use saltern_wire::key::KeyState;
+use saltern_wire::session::{KeyStatus, ToMinion};
 
 /// Proposes to accept the minion's key if one of `proofs` shows that it has a valid enrolment token
 /// or matching `autosign_grains`. If no majority is available to decide, ends the session through
@@ -52,9 +53,35 @@ pub(super) async fn try_redeem(
     // Without a valid proof, the rejection is final only if this master's tables are current.
     match proofs.iter().take(PROOFS_MAX).find(is_valid) {
         Some(proof) => {
-            let command = KeyCommand::Enrolment(EnrolmentCommand::Redeem(minion.clone(), *proof));
+            let command =
+                KeyCommand::Enrolment(EnrolmentCommand::Redeem(minion.clone(), *key, *proof));
             replica.propose(ProposeRequest::control(Command::Key(command))).await.is_ok()
         }
         None => replica.quorum().fresh,
+    }
+}
+
+/// Proposes to accept `key` in the place of another key that is pending for `minion`, if `proof` is
+/// that of a token for exactly this id. The caller must have caught up with the cluster.
+///
+/// If the cluster does not decide, the key is denied, and the minion's next connection tries again.
+pub(super) async fn displace_pending_key(
+    shared: &SessionsState,
+    minion: &MinionId,
+    key: &PublicKey,
+    proof: EnrolmentProof,
+) {
+    let is_blocked = match shared.replica.tables().key(minion) {
+        Some(record) => record.state == KeyState::Pending && record.public_key != *key,
+        // A key stays denied after the other key has expired or was deleted.
+        None => matches!(shared.key_status(minion, key), Ok(Some(KeyStatus::Denied))),
+    };
+    if !is_blocked {
+        return;
+    }
+
+    let enrolment = shared.replica.tables().enrolment(proof.id).ok().flatten();
+    if enrolment.is_some_and(|enrolment| enrolment.is_token_for(minion)) {
+        try_redeem(shared, minion, key, &[proof]).await;
     }
 }

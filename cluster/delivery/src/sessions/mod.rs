@@ -733,6 +733,12 @@ async fn serve_connection(
                 return;
             }
 
+            // The session would end at once if another key is pending under this id.
+            if let Some(proof) = attach.token_proof {
+                enrolment::displace_pending_key(&shared, &served.minion, &served.public_key, proof)
+                    .await;
+            }
+
             let id = roster::SessionId(shared.next_session_id.fetch_add(1, Ordering::Relaxed));
             let start = session::SessionStart { attach, id, peer };
 

@@ -159,6 +159,7 @@ impl Sessions {
             role: SessionRole::default(),
             level: LEVEL,
             agent: agent.clone(),
+            token_proof: None,
         };
         let id = SessionId(shared.next_session_id.fetch_add(1, Ordering::Relaxed));
         let (send_queue, messages) = SendQueue::new(CancellationToken::new());

@@ -81,6 +81,7 @@ impl Phantoms {
                 role: SessionRole::default(),
                 level: LEVEL,
                 agent: Default::default(),
+                token_proof: None,
             };
 
             session.sender.send(&ToMaster::Attach(attach)).await?;

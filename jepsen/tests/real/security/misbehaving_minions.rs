@@ -147,6 +147,7 @@ pub async fn open_rogue_session(test_cluster: &RealCluster, name: &str) -> anyho
         role: SessionRole::default(),
         level: LEVEL,
         agent: Default::default(),
+        token_proof: None,
     };
 
     session.sender.send(&ToMaster::Attach(attach)).await?;

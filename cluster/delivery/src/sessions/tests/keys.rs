@@ -4,6 +4,7 @@
 use super::*;
 use saltern_store::command::{Command, KeyCommand, MinionCommand};
 use saltern_wire::api::Presence as Presentness;
+use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentRequest, EnrolmentSecret};
 use saltern_wire::key::KeyState;
 
 fn accept(keys: Vec<(MinionId, saltern_wire::crypto::Fingerprint)>) -> KeyCommand {
@@ -178,6 +179,35 @@ async fn an_impersonator_is_denied_and_the_real_minion_is_unaffected() {
         denied.iter().map(|record| record.public_key).collect::<Vec<_>>(),
         [key_of("mallory").public_key()]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_for_one_id_displaces_the_pending_key_of_a_stranger() {
+    let cluster = SessionTestCluster::new(1).await;
+    let network = &cluster.network;
+    let mut stranger = Minion::attach(network, 0, "web-1", key_of("mallory"), 1).await;
+    assert_eq!(stranger.key_status().await, KeyStatus::Pending);
+
+    let token = EnrolmentSecret::from_random([1; 32]);
+    let allow = EnrolmentCommand::Allow(EnrolmentRequest {
+        keys: vec![token.public_key()],
+        grain: None,
+        minions: "web-1".into(),
+        uses: Some(1),
+        ttl_ms: None,
+    });
+    let consensus = &cluster.masters[0].consensus;
+    consensus.apply(Command::Key(KeyCommand::Enrolment(allow)), None).applied.expect("allowed");
+
+    // The proof is of no use with another key.
+    let proof = Some(token.prove(&id("web-1"), &key_of("web-1").public_key()));
+    let role = SessionRole::default();
+    let attach = |key| Minion::attach_with_proof(network, 0, "web-1", key, 1, role, proof);
+    assert_eq!(attach(key_of("eve")).await.key_status().await, KeyStatus::Denied);
+
+    let mut real = attach(key_of("web-1")).await;
+    assert!(matches!(real.key_status().await, KeyStatus::Accepted { .. }));
+    assert_eq!(stranger.key_status().await, KeyStatus::Deleted);
 }
 
 #[tokio::test(start_paused = true)]

@@ -37,6 +37,7 @@ use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::subscriber::Subscriber;
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::crypto::Identity;
+use saltern_wire::enrolment::EnrolmentProof;
 use saltern_wire::fanout::Offer;
 use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::io::{Fanout, Transport};
@@ -344,6 +345,20 @@ impl Minion {
         incarnation: u64,
         role: SessionRole,
     ) -> Self {
+        Self::attach_with_proof(network, master_index, name, identity, incarnation, role, None)
+            .await
+    }
+
+    /// Does the same as [`Self::attach_as`], and presents `token_proof`.
+    pub(super) async fn attach_with_proof(
+        network: &MemoryNetwork,
+        master_index: usize,
+        name: &str,
+        identity: Identity,
+        incarnation: u64,
+        role: SessionRole,
+        token_proof: Option<EnrolmentProof>,
+    ) -> Self {
         let address = Address::new(format!("m{}", master_index + 1), 4506);
         let link = network.host(name).dial(&address).await.expect("a master listens");
         let expectation = MasterRequirements {
@@ -366,6 +381,7 @@ impl Minion {
             role,
             level: saltern_wire::feature_level::LEVEL,
             agent: Default::default(),
+            token_proof,
         };
 
         session.sender.send(&ToMaster::Attach(attach)).await.expect("it listens");

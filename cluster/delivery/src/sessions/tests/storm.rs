@@ -66,6 +66,7 @@ async fn attach_through_queue(
         role: SessionRole::default(),
         level: 1,
         agent: Default::default(),
+        token_proof: None,
     };
 
     minion.session.sender.send(&ToMaster::Attach(attach)).await.expect("it listens");

@@ -14,6 +14,7 @@ use saltern_wire::cloud::operation::{Apply, TaskStatus};
 use saltern_wire::cloud::{
     MACHINES_MAX, Machine, MachineId, MachinePhase, MachineSpec, Orphan, OrphanKind, ProviderRef,
 };
+use saltern_wire::key::KeyState;
 use saltern_wire::reason::{CloudReason, Message, Reason};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -175,7 +176,8 @@ fn find_provider<'a>(
 
 /// Checks that a new machine could enrol as `name` without taking the place of another minion.
 fn check_new_name(index: &Index, name: &MinionId) -> Result<(), Reason> {
-    if index.keys.contains_key(name) {
+    // Anyone can submit a key. A pending one gives way to the machine's enrolment token.
+    if index.keys.get(name).is_some_and(|key| key.state != KeyState::Pending) {
         return Err(name_taken(name));
     }
 
