@@ -357,11 +357,12 @@ fn a_rule_that_creates_machines_may_not_destroy_them() {
 #[test]
 fn reactions_that_would_not_work_are_reported() {
     let master = "file_roots: {base: [TMP/salt]}\nreactor:\n- a: [salt://orchestrate.sls, \
-                  salt://caller.sls, salt://absent.sls, TMP/etc/own.sls]\n\
+                  salt://caller.sls, salt://absent.sls, salt://signed.sls, TMP/etc/own.sls]\n\
                   - salt/presence/present: [salt://caller.sls]\n- not an entry";
     let dir = directory(&[
         ("etc/master", master),
-        ("etc/own.sls", "{% if salt['hashutil.github_signature'](a, b, c) %}{% endif %}"),
+        ("etc/own.sls", ""),
+        ("salt/signed.sls", "{% if salt['hashutil.github_signature'](a, b, c) %}{% endif %}"),
         ("salt/orchestrate.sls", "a: {runner.state.orchestrate: [mods: a]}\nb: runner.survey.diff"),
         ("salt/caller.sls", "a: {caller.cmd.run: [args: [cmd: id]]}"),
     ]);

@@ -373,7 +373,7 @@ fn errors_name_the_mistake_and_the_remedy() {
     sandbox.assert_fails("pillar.get key", 1, &["returned binary data"]);
     sandbox.assert_fails("--pillar-root /nowhere state.apply a", 64, &["/nowhere"]);
     sandbox.assert_fails(
-        "--data-dir /dev/null/x state.apply a",
+        "--data-dir /proc/version/x state.apply a",
         1,
         &["cannot lock", "run as root, or set data_dir"],
     );

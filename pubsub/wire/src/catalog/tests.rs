@@ -201,6 +201,7 @@ fn a_stock_minion_accepts_at_most_what_a_native_minion_does() {
         for Parameter { name, on_native, on_stock, .. } in entry.parameters {
             let is_narrower = on_native == on_stock
                 || *on_stock == Accepts::Nothing
+                || (*on_native == Accepts::Phrase && *on_stock == Accepts::Word)
                 || (*on_native == Accepts::Text
                     && [Accepts::Word, Accepts::Path].contains(on_stock));
             assert!(is_narrower, "{name} of {}", entry.name);
