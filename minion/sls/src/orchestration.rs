@@ -45,7 +45,9 @@ pub fn gather(renderer: &Renderer, environment: &str, source: &Source) -> Result
         }
         Source::Map(path) => Err(vec![Error::other(format!("the map {path} has no states"))]),
     };
-    high.map_err(|errors| errors.into_iter().map(explain).collect())
+    let mut high = high.map_err(|errors| Vec::from_iter(errors.into_iter().map(explain)))?;
+    high.surroundings.is_orchestration = true;
+    Ok(high)
 }
 
 /// Renders the map of machines at `path` under the same rules as [`gather`], and returns its data.

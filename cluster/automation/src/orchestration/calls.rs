@@ -189,7 +189,7 @@ impl CallInRound<'_> {
         let origin =
             JobOrigin::OrchestrationStep { workflow, step_name, grant, revisions: self.revisions };
         let prepared = match JobSpec::from_request(request, seed) {
-            Ok(spec) => context.jobs.prepare(origin, spec).await,
+            Ok(spec) => context.jobs.prepare(origin, spec.made_from(&self.arguments.pillar)).await,
             Err(error) => Err(error),
         };
 

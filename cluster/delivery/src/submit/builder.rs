@@ -96,14 +96,49 @@ impl Jobs {
         self.sign_attempt(&self.build(origin, spec).await?, 0)
     }
 
+    /// Seals each argument of `call` that contains one of the `credentials`.
+    ///
+    /// Fails with `Forbidden` for a limited caller, whose arguments the authoriser has to see.
+    fn seal_credentials(
+        &self,
+        call: &mut Invocation,
+        credentials: &[String],
+        may_run_anything: bool,
+    ) -> Result<(), ApiError> {
+        for argument in call.arguments.iter_mut().chain(call.keywords.values_mut()) {
+            let texts = sealed_call::texts_of(argument);
+            if !credentials.iter().any(|secret| texts.iter().any(|text| text.contains(secret))) {
+                continue;
+            }
+
+            if !may_run_anything {
+                let message = "an argument contains a password from the orchestration's pillar, and \
+                               would be stored and shown; pass it in the pillar of salt.state, or \
+                               ask an admin for the permission for cmd.run with any arguments";
+                return Err(ApiError::new(ApiErrorCode::Forbidden, message));
+            }
+            *argument = sensitive::Sensitive::seal(argument, self.keys())?.to_argument();
+        }
+        Ok(())
+    }
+
     /// Builds the job that `origin` asks for. Fails like [`Self::prepare`].
     pub(super) async fn build(
         &self,
         origin: JobOrigin<'_>,
         spec: JobSpec,
     ) -> Result<UnsignedJob, ApiError> {
-        let JobSpec { mut call, target, minions, excluded, ttl_ms, batching, follow, returners } =
-            spec;
+        let JobSpec {
+            mut call,
+            target,
+            minions,
+            excluded,
+            ttl_ms,
+            batching,
+            follow,
+            returners,
+            credentials,
+        } = spec;
         let tables = self.replica.tables();
         let actor = origin.actor();
         let provenance = Provenance::of(origin, tables);
@@ -196,6 +231,9 @@ impl Jobs {
             sealed_call::seal_job_call(&mut call, &regexes, self.keys())?;
         }
 
+        let may_run_anything = provenance.may_run_anything(tables, &targets);
+        self.seal_credentials(&mut call, &credentials, may_run_anything)?;
+
         let job = Job {
             cluster: self.cluster,
             generation: self.generation()?,
@@ -207,7 +245,7 @@ impl Jobs {
             excerpt: Excerpt::default(),
 
             by_admin: provenance.by_admin,
-            may_run_anything: provenance.may_run_anything(tables, &targets),
+            may_run_anything,
             peer: provenance.peer().cloned(),
             scheduled: provenance.scheduled.cloned(),
             trace: provenance.trace.cloned(),

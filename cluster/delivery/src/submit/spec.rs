@@ -9,8 +9,9 @@ use saltern_wire::automation::rollout::RolloutSpec;
 use saltern_wire::automation::rollout::view::JobPurpose;
 use saltern_wire::batch::{Batch, BatchPolicy};
 use saltern_wire::function::Invocation;
-use saltern_wire::limits::ACTOR_NAME_BYTES_MAX;
+use saltern_wire::limits::{ACTOR_NAME_BYTES_MAX, SECRET_CHARS_MIN};
 use saltern_wire::peer::CALLER_NAME_BYTES_MAX;
+use saltern_wire::sealed_call;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, RequestId, Value};
@@ -28,6 +29,8 @@ pub struct JobSpec {
     pub(super) batching: Batching,
     pub(super) follow: bool,
     pub(super) returners: Vec<String>,
+    /// The passwords that the arguments may contain. An argument that has one is sealed.
+    pub(super) credentials: Vec<String>,
 }
 
 /// The way in which the minions of a job are selected.
@@ -70,6 +73,7 @@ impl JobSpec {
             batching: request.batch.map_or(Batching::AllAtOnce, Batching::Requested),
             follow: request.follow,
             returners: request.returners,
+            credentials: Vec::new(),
         })
     }
 
@@ -85,6 +89,7 @@ impl JobSpec {
             batching: Batching::AllAtOnce,
             follow: false,
             returners: Vec::new(),
+            credentials: Vec::new(),
         }
     }
 
@@ -122,6 +127,17 @@ impl JobSpec {
     #[must_use]
     pub fn without(self, excluded: RoaringBitmap) -> Self {
         Self { excluded, ..self }
+    }
+
+    /// Returns the job with each argument sealed that contains a password of `pillar`, from which
+    /// a template has made the arguments.
+    #[must_use]
+    pub fn made_from(self, pillar: &Map) -> Self {
+        let keywords = Map::from_iter([("pillar".to_owned(), pillar.clone().into())]);
+        let mut credentials =
+            sealed_call::credentials(&Invocation { keywords, ..Invocation::default() });
+        credentials.retain(|text| text.chars().count() >= SECRET_CHARS_MIN);
+        Self { credentials, ..self }
     }
 }
 

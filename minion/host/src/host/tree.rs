@@ -114,6 +114,8 @@ pub struct Template<'a> {
     /// The template's variables. They override `salt`, `grains`, `pillar`, `opts` and `saltenv`,
     /// which the renderer adds.
     pub context: &'a Map,
+    /// Whether the result is run, as a command line or a script.
+    pub is_run: bool,
 }
 
 /// The [`Tree`] for calls outside a state run. It provides no functions, and every request for a

@@ -198,6 +198,20 @@ impl ContentSource {
     /// Fails if the source cannot be fetched or verified, is text in another encoding than UTF-8,
     /// or does not render.
     pub fn render(&self, host: &Host, variables: Map) -> Result<Vec<u8>, FunctionError> {
+        self.render_source(host, variables, /* is_run */ false)
+    }
+
+    /// Does the same as [`Self::render`] for a script, in which foreign values must add no command.
+    pub fn render_script(&self, host: &Host, variables: Map) -> Result<Vec<u8>, FunctionError> {
+        self.render_source(host, variables, /* is_run */ true)
+    }
+
+    fn render_source(
+        &self,
+        host: &Host,
+        variables: Map,
+        is_run: bool,
+    ) -> Result<Vec<u8>, FunctionError> {
         let text = match String::from_utf8(self.fetch(host)?.bytes()?) {
             Ok(text) => text,
             Err(error) if is_binary(error.as_bytes(), TEMPLATE_SAMPLE_BYTES) => {
@@ -206,7 +220,7 @@ impl ContentSource {
             Err(error) => return Err(cannot("render", without_password(&self.url))(error)),
         };
         let path = if let Source::Tree { path, .. } = self.source() { Some(path) } else { None };
-        render(host, &self.args, &text, path, variables).map(String::into_bytes)
+        render_text(host, &self.args, &text, path, variables, is_run).map(String::into_bytes)
     }
 
     fn source(&self) -> Source<'_> {
@@ -332,12 +346,34 @@ pub fn render(
     args: &Args,
     text: &str,
     path: Option<&str>,
+    variables: Map,
+) -> Result<String, FunctionError> {
+    render_text(host, args, text, path, variables, /* is_run */ false)
+}
+
+/// Does the same as [`render`] for a command `line`, to which foreign values must add nothing.
+pub fn render_command(host: &Host, args: &Args, line: &str) -> Result<String, FunctionError> {
+    render_text(host, args, line, None, Map::new(), /* is_run */ true)
+}
+
+fn render_text(
+    host: &Host,
+    args: &Args,
+    text: &str,
+    path: Option<&str>,
     mut variables: Map,
+    is_run: bool,
 ) -> Result<String, FunctionError> {
     args.choice("template", &["jinja"])?;
     variables.extend(args.mapping("defaults")?);
     variables.extend(args.mapping("context")?);
-    host.tree().render(&Template { text, path, saltenv: args.saltenv(), context: &variables })
+    host.tree().render(&Template {
+        text,
+        path,
+        saltenv: args.saltenv(),
+        context: &variables,
+        is_run,
+    })
 }
 
 /// Returns whether Salt takes `content` for binary, judging by its first `sample_bytes` bytes. That

@@ -131,11 +131,11 @@ fn command_argv(args: &Args) -> Result<Vec<String>, ArgumentError> {
 fn render_command(host: &Host, args: &Args, parameter: &str) -> Result<Args, FunctionError> {
     let mut rendered = args.clone();
     if args.non_empty("template").is_some() {
-        for name in [parameter, "cwd"] {
-            if let Some(text) = args.text(name)? {
-                rendered =
-                    rendered.with(name, source::render(host, args, &text, None, Map::new())?);
-            }
+        if let Some(line) = args.text(parameter)? {
+            rendered = rendered.with(parameter, source::render_command(host, args, &line)?);
+        }
+        if let Some(cwd) = args.text("cwd")? {
+            rendered = rendered.with("cwd", source::render(host, args, &cwd, None, Map::new())?);
         }
     }
     Ok(rendered)

@@ -19,7 +19,7 @@ pub(crate) fn fetch_content(host: &Host, args: &Args) -> Result<Vec<u8>, Functio
         &args.clone().with("skip_verify", args.non_empty("source_hash").is_none()),
     )?;
     match args.non_empty("template") {
-        Some(_) => origin.render(host, args.keywords().clone()),
+        Some(_) => origin.render_script(host, args.keywords().clone()),
         None => origin.fetch(host)?.bytes(),
     }
 }

@@ -162,8 +162,13 @@ fn deprecation_warning(_: &Context, _: &Args) -> FunctionResult {
 
 /// Returns the options of the minion, which only templates can see.
 fn options(host: &Host) -> Result<Value, FunctionError> {
-    let template =
-        Template { text: "{{ opts | json }}", path: None, saltenv: "base", context: &Map::new() };
+    let template = Template {
+        text: "{{ opts | json }}",
+        path: None,
+        saltenv: "base",
+        context: &Map::new(),
+        is_run: false,
+    };
     let text = host.tree().render(&template)?;
     Decoder::RECORD.json(&text).map_err(cannot("read", "the options"))
 }

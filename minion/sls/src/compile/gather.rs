@@ -81,6 +81,7 @@ impl<'a> HighCollector<'a> {
     fn new(renderer: &'a Renderer) -> Self {
         let mut high = High::default();
         high.guard = renderer.guard().clone();
+        high.surroundings.pillar = renderer.pillar().clone();
         Self {
             renderer,
             high,

@@ -6,7 +6,7 @@ use crate::data::{
     Value, ValueKind, fnmatch, from_json, get, items, list_of, map_of, pairs, python_str,
 };
 use crate::error::{Error, SourceLocation};
-use crate::guard::Guard;
+use crate::guard::{Guard, Surroundings};
 use indexmap::IndexMap;
 
 /// The high data of one state run: all state declarations, before they are compiled into ordered
@@ -28,6 +28,8 @@ pub struct High {
     disabled_functions: Vec<String>,
     /// The guard of the renderer from which the declarations come.
     pub(super) guard: Guard,
+    /// What the guard needs to know about the run.
+    pub(crate) surroundings: Surroundings,
 }
 
 /// The declaration of one state ID, which holds at most one state for each module.
@@ -104,7 +106,11 @@ impl High {
             self.states().filter(is_enabled).map(without_disabled_requisites).collect();
 
         collect_errors(states.iter_mut().map(|state| {
-            let prepared = self.guard.prepare_state(&state.full_function(), &mut state.chunk);
+            let prepared = self.guard.prepare_state(
+                &state.full_function(),
+                &mut state.chunk,
+                &self.surroundings,
+            );
             prepared
                 .map_err(|refusal| state.location.error(format!("state {:?}: {refusal}", state.id)))
         }))?;

@@ -5,10 +5,11 @@
 
 use super::derive::visit_scalars;
 use super::shell::{self, Word};
-use super::walk::{children, is_collection, map_children};
+use super::walk::{children, is_collection, map_children, replace};
 use super::{Guard, Harm, MarkedText, Part, Refusal, Source, SourceKind, is_plain};
 use crate::data::{
-    MARKS_KEY, Value, ValueKind, from_json, get, items, list_of, map_of, pairs, python_str, to_json,
+    MARKS_KEY, Value, ValueKind, from_json, get, items, list_of, lookup_path, map_of, pairs,
+    python_str, to_json,
 };
 use indexmap::IndexMap;
 use saltern_wire::catalog;
@@ -20,6 +21,9 @@ const SLOT: &str = "__slot__";
 
 /// The arguments of any state that hold commands or calls.
 const CONDITIONS: [&str; 3] = ["onlyif", "unless", "check_cmd"];
+
+/// The arguments whose entries a later template gets as its variables.
+const VARIABLES: [&str; 3] = ["pillar", "context", "defaults"];
 
 /// The functions and states that call another function, each with the position and the name of the
 /// argument that names it.
@@ -54,6 +58,15 @@ pub(crate) struct Call {
     pub function: String,
     pub positional: Vec<Value>,
     pub keywords: IndexMap<String, Value>,
+}
+
+/// The facts about a run on which the checks of its states depend.
+#[derive(Clone, Default)]
+pub(crate) struct Surroundings {
+    /// The pillar, from which a state can take values when it runs.
+    pub pillar: Value,
+    /// Whether the states are those of an orchestration, and so run on other hosts.
+    pub is_orchestration: bool,
 }
 
 /// The meaning that a function gives to an argument.
@@ -119,6 +132,45 @@ impl Call {
         }
     }
 
+    /// Returns whether the call can lead to another call, a state run or an orchestration.
+    fn passes_variables_on(&self) -> bool {
+        let module = self.function.split('.').next().unwrap_or_default();
+        ["state", "salt", "cloud"].contains(&module)
+            || CALLERS.iter().any(|(known, ..)| *known == self.function)
+    }
+
+    /// Returns whether the function renders a template with the variables in its arguments.
+    fn renders_template(&self) -> bool {
+        self.function.starts_with("cmd.script")
+            || self.function == "cp.get_template"
+            || self.keywords.contains_key("template")
+    }
+
+    /// Returns this state with the values that it will take from `pillar` when it runs, through
+    /// `contents_pillar` or a slot.
+    fn with_values_from(&self, pillar: &Value) -> Self {
+        let look_up = |key: &str| lookup_path(pillar, &key.into(), ":");
+        let mut fill_slot = |value: &Value| {
+            let (function, arguments) =
+                value.as_str()?.strip_prefix("__slot__:salt:")?.split_once('(')?;
+            let key = arguments.split([',', ')']).next()?.trim().trim_start_matches("key=");
+            look_up(key.trim_matches(['"', '\'']))
+                .filter(|_| ["pillar.get", "config.get"].contains(&function))
+        };
+
+        let mut state = self.clone();
+        for value in state.keywords.values_mut() {
+            *value = replace(value, &mut fill_slot).unwrap_or_else(|| value.clone());
+        }
+        if let Some(keys) = self.keywords.get("contents_pillar") {
+            let contents = items(keys).into_iter().filter_map(|key| look_up(&python_str(&key)));
+            state
+                .keywords
+                .insert("contents".into(), list_of(contents.flat_map(|found| items(&found))));
+        }
+        state
+    }
+
     /// Adds the entries of `map`, or of each map in a list, as keyword arguments.
     fn add_keywords(&mut self, map: &Value) {
         let entries = items(map).into_iter().flat_map(|item| pairs(&item));
@@ -141,20 +193,23 @@ impl Guard {
     pub(crate) fn prepare_call(&self, call: &mut Call) -> Checked {
         if self.is_active() {
             self.check_call(call)?;
-            self.export_pillars(call);
+            if call.passes_variables_on() || call.renders_template() {
+                self.export_variables(call);
+            }
         }
         Ok(())
     }
 
     /// Does the work of [`Self::prepare_call`] for the low chunk `arguments` of a state `function`.
-    /// Also remembers the marks for the templates that the state renders.
+    /// Also keeps the marks for the templates that the state renders.
     pub(crate) fn prepare_state(
         &self,
         function: &str,
         arguments: &mut IndexMap<String, Value>,
+        surroundings: &Surroundings,
     ) -> Checked {
         self.check_foreign_slots(function, arguments)?;
-        if arguments.values().all(|value| self.source_in(value).is_none()) {
+        if !self.is_active() {
             return Ok(());
         }
 
@@ -164,8 +219,11 @@ impl Guard {
             self.move_written_keywords(&mut call)?;
         }
         self.check_state(&call)?;
-        self.export_pillars(&mut call);
+        self.check_state(&call.with_values_from(&surroundings.pillar))?;
 
+        if surroundings.is_orchestration || call.passes_variables_on() {
+            self.export_variables(&mut call);
+        }
         if arguments.contains_key("template") {
             self.remember(&map_of(arguments.clone()));
             for variables in ["defaults", "context"].iter().filter_map(|name| arguments.get(*name))
@@ -234,7 +292,7 @@ impl Guard {
         let mut with_marks = |key: Option<&Value>, _: &Value| {
             let schedules =
                 get(&pillar, key.filter(|key| key.as_str() == Some("schedule"))?.clone())?;
-            guard.with_exported_pillars(None, &schedules)
+            guard.with_exported_variables(None, &schedules)
         };
         Ok(map_children(&exported, &mut with_marks).unwrap_or(exported))
     }
@@ -249,6 +307,14 @@ impl Guard {
             return Ok(());
         }
         shell::check_line(&shell::chars_of(&script))
+    }
+
+    /// Checks the rendered `text` of a command line, or of a script with or without a `#!` line.
+    pub(crate) fn check_command_or_script(&self, text: &Value) -> Checked {
+        if python_str(text).starts_with("#!") {
+            return self.check_script(text);
+        }
+        self.check_argument(Role::Command, text)
     }
 
     /// Turns the positional arguments of `call` that the author wrote as `name=value` into keyword
@@ -391,11 +457,30 @@ impl Guard {
         arguments.extend(call.keywords.iter().map(|(name, value)| (name.as_str(), value)));
 
         let engine = arguments.iter().find(|(name, value)| *name == "template" && value.is_true());
+        let is_script_function =
+            call.function.starts_with("cmd.script") && !call.keywords.contains_key("__id__");
+        let runs_its_input = arguments.iter().any(|(name, value)| {
+            Role::of(call, name) == Role::Command && shell::line_runs_its_input(&python_str(value))
+        });
         for (name, value) in &arguments {
             let role = Role::of(call, name);
             self.check_argument(role, value)?;
             if role == Role::Command && call.function.starts_with("cron.") {
                 self.require(value, |text| !text.contains(['%', '\n']), Harm::Command)?;
+            }
+
+            if *name == "contents" {
+                self.check_script(&self.joined_lines(value))?;
+            }
+            if *name == "stdin" && runs_its_input {
+                self.check_argument(Role::Command, value)?;
+            }
+
+            // The further keywords of a script are variables of its template, and carry no marks.
+            let is_further =
+                !VARIABLES.contains(name) && parameters.iter().all(|known| known.name != *name);
+            if is_script_function && is_further {
+                self.require(value, is_plain, Harm::Code)?;
             }
 
             // With `template`, a function renders its own arguments.
@@ -591,6 +676,12 @@ impl Guard {
         texts.find(|(_, text)| !accepts(text)).map_or(Ok(()), |(part, _)| refuse(part, harm))
     }
 
+    /// Returns the text of a file whose `contents` are a string or a list of lines.
+    fn joined_lines(&self, contents: &Value) -> Value {
+        let lines = items(contents).into_iter().map(|line| self.print(&line, python_str(&line)));
+        self.restore(Vec::from_iter(lines).join("\n").into())
+    }
+
     /// Returns `value` as a text with its marks, even if it is not a marked string.
     fn text_of(&self, value: &Value) -> MarkedText {
         self.marked_text(value).unwrap_or_else(|| {
@@ -601,31 +692,24 @@ impl Guard {
         })
     }
 
-    /// Puts the marks into each `pillar` among the arguments of `call`, if it can lead to a state
-    /// run or an orchestration.
-    fn export_pillars(&self, call: &mut Call) {
-        let module = call.function.split('.').next().unwrap_or_default();
-        let passes_pillar = ["state", "salt", "cloud"].contains(&module)
-            || CALLERS.iter().any(|(known, ..)| *known == call.function);
-        if !passes_pillar {
-            return;
-        }
-
+    /// Puts the marks into each map among the arguments of `call` whose entries a later template gets.
+    fn export_variables(&self, call: &mut Call) {
         for value in &mut call.positional {
-            *value = self.with_exported_pillars(None, value).unwrap_or_else(|| value.clone());
+            *value = self.with_exported_variables(None, value).unwrap_or_else(|| value.clone());
         }
         for (name, value) in &mut call.keywords {
-            *value = self.with_exported_pillars(Some(name), value).unwrap_or_else(|| value.clone());
+            *value =
+                self.with_exported_variables(Some(name), value).unwrap_or_else(|| value.clone());
         }
     }
 
-    /// Returns `value`, which is below `key`, with the marks in each map named `pillar`.
-    fn with_exported_pillars(&self, key: Option<&str>, value: &Value) -> Option<Value> {
-        if key == Some("pillar") && value.kind() == ValueKind::Map {
+    /// Returns `value`, which is below `key`, with the marks in each map of [`VARIABLES`].
+    fn with_exported_variables(&self, key: Option<&str>, value: &Value) -> Option<Value> {
+        if key.is_some_and(|key| VARIABLES.contains(&key)) && value.kind() == ValueKind::Map {
             return Some(self.export(value));
         }
         map_children(value, &mut |key, child| {
-            self.with_exported_pillars(key.and_then(Value::as_str), child)
+            self.with_exported_variables(key.and_then(Value::as_str), child)
         })
     }
 }

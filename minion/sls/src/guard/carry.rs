@@ -1,7 +1,7 @@
 //! Carries marks to a template in another process.
 //!
-//! Data reaches another template as its pillar. So the marks travel inside that pillar, under
-//! [`MARKS_KEY`], wherever it is stored or sent. The renderer that gets the pillar takes them out.
+//! Data reaches another template as its pillar or its `context`. So the marks travel inside that
+//! map, under [`MARKS_KEY`], wherever it is stored or sent. The renderer that gets it takes them out.
 //!
 //! A mark names its value by a hash of the value and of the keys that lead to it. It therefore
 //! survives the merging of pillars. A forged mark can only make more text foreign.

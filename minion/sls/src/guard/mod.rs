@@ -33,7 +33,7 @@ mod shell;
 mod source;
 mod walk;
 
-pub(crate) use calls::Call;
+pub(crate) use calls::{Call, Surroundings};
 pub use carry::unguarded_call;
 pub(crate) use outline::ParseError;
 pub use source::SourceKind;

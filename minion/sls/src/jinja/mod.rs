@@ -40,7 +40,7 @@ pub use syntax::check_syntax;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
 use crate::error::{Error, ErrorKind, SourceLocation};
-use crate::guard::{Guard, SourceKind};
+use crate::guard::{Guard, Refusal, SourceKind};
 use crate::matcher::Matcher;
 use crate::secrets::Secrets;
 use crate::tree::{BASE, Tree};
@@ -476,8 +476,32 @@ impl Renderer {
         source: &str,
         variables: &Value,
     ) -> Result<String, Error> {
+        self.render_output(environment, path, source, variables, Guard::check_script)
+    }
+
+    /// Does the same as [`Self::render_file`] for a command line or a script that is run. A script
+    /// without a `#!` line is taken to be for a shell.
+    pub fn render_command(
+        &self,
+        environment: &str,
+        path: &str,
+        source: &str,
+        variables: &Value,
+    ) -> Result<String, Error> {
+        self.render_output(environment, path, source, variables, Guard::check_command_or_script)
+    }
+
+    /// Renders a template whose output is text, and lets `check` judge its foreign parts.
+    fn render_output(
+        &self,
+        environment: &str,
+        path: &str,
+        source: &str,
+        variables: &Value,
+        check: fn(&Guard, &Value) -> Result<(), Refusal>,
+    ) -> Result<String, Error> {
         let mut all_variables = self.base_variables(environment, self.pillar());
-        all_variables.extend(pairs(&self.0.guard.recognize(variables)));
+        all_variables.extend(pairs(&self.0.guard.recognize(&self.0.guard.import(variables))));
         let rendered = self.render(environment, "jinja_env", path, source, all_variables);
         let rendered =
             rendered.map_err(|error| error.in_environment(self.shown_environment(environment)))?;
@@ -488,8 +512,9 @@ impl Renderer {
         }
 
         let text = self.0.guard.restore(text.into());
-        let checked = self.0.guard.check_script(&text);
-        checked.map_err(|refusal| Error::from(refusal).at(&SourceLocation::new(path.into(), 1)))?;
+        let checked = check(&self.0.guard, &text);
+        let place = if path.is_empty() { String::new() } else { format!("{path}: ") };
+        checked.map_err(|refusal| Error::other(format!("{place}{refusal}")))?;
         Ok(data::python_str(&text))
     }
 

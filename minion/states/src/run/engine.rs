@@ -533,8 +533,9 @@ impl modules::Tree for RunContext {
                 (name.as_str(), data::deep_copy(&self.restore_from_json(json)))
             }));
 
-        self.renderer()?
-            .render_file(template.saltenv, template.path.unwrap_or_default(), template.text, &names)
+        let render = if template.is_run { Renderer::render_command } else { Renderer::render_file };
+        let path = template.path.unwrap_or_default();
+        render(&self.renderer()?, template.saltenv, path, template.text, &names)
             .map_err(failed)
             .and_then(|text| self.save_secrets().map(|()| text))
     }

@@ -40,6 +40,7 @@ $LAB/out/sources:
 const ORCHESTRATION: &str = "\
 greet {{ pillar.word }}: {test.nop: [fire_event: true]}
 write: {cmd.run: [name: 'echo {{ pillar.word }} > $LAB/out/word', fire_event: true]}
+call: {salt.function: [name: cmd.run, tgt: minion-1, arg: ['echo {{ pillar.token }} > $LAB/out/token']]}
 apply:
   salt.state:
     - tgt: minion-1
@@ -181,11 +182,12 @@ fn use_stored_calls_after_a_rotation(lab: &PillarLab) -> Result<()> {
 fn call_runners(lab: &PillarLab) -> Result<()> {
     lab.run("saltern config set orchestration_minion minion-1")?;
     lab.check_output(
-        "salt-run state.orchestrate steps pillar='{word: Zebra7-steps}'",
+        "salt-run state.orchestrate steps pillar='{word: Zebra7-steps, token: Zebra7-token}'",
         0,
         &["greet (secret"],
     )?;
     lab.run("grep -x Zebra7-steps $LAB/out/word")?;
+    lab.run("grep -x Zebra7-token $LAB/out/token")?;
     wait_for_password(lab, "steps")?;
 
     lab.check_output(

@@ -91,6 +91,11 @@ pub(super) fn check_words(words: &[Word<'_>]) -> Checked {
     check_command(words, 0)
 }
 
+/// Returns whether the author's command `line` starts a shell that reads commands from its input.
+pub(super) fn line_runs_its_input(line: &str) -> bool {
+    runs_its_input(&Vec::from_iter(line.split_whitespace().map(own_chars)))
+}
+
 /// Fails if foreign text chooses the program at `path`. It may name one of the directories between
 /// the author's slashes, as in `/opt/VERSION/bin/app`.
 pub(super) fn check_program(path: &[Char<'_>]) -> Checked {

@@ -146,6 +146,9 @@ fn every_argument_that_is_run_is_checked() {
         ("a: {module.run: [{{ x }}: []]}", "system.reboot", "chooses a function"),
         ("a: {test.nop: [value: '{{ x }}']}", "__slot__:salt:cmd.run(id)", "chooses a function"),
         ("a: {file.managed: [template: jinja, contents: '{{ x }}']}", "{{ pillar }}", "as code"),
+        ("a: {cmd.run: [name: sh, stdin: 'echo {{ x }}']}", "a;id", "adds a command"),
+        ("a: {file.managed: [contents: ['#!/bin/sh', 'echo {{ x }}']]}", "a;id", "adds a command"),
+        ("a: {module.run: [cmd.script: ['salt://a', v: '{{ x }}']]}", "a;id", "as code"),
         ("{{ x }}: [b]", "include", "has a special meaning"),
     ] {
         assert_refused(state, &x.into(), reason);

@@ -292,6 +292,42 @@ fn the_schedules_in_a_pillar_are_checked_and_keep_their_marks() {
 }
 
 #[test]
+fn what_a_state_takes_from_the_pillar_later_is_checked_too() {
+    let case = Case { source: SourceKind::Mine, sent: &json!("a;id {{ 1 }}") };
+    let pillar = case.run(Kind::Pillar, "x: {{ ('echo ' ~ x) | json }}").unwrap().unwrap();
+
+    for (state, reason) in [
+        ("a: {file.managed: [contents_pillar: x, template: jinja]}", "as code"),
+        ("a: {cmd.run: [name: '__slot__:salt:pillar.get(x)']}", "adds a command"),
+    ] {
+        let refusal = case.render(Kind::State, state, pillar.clone()).unwrap_err();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    assert!(case.render(Kind::State, "a: {file.managed: [contents_pillar: x]}", pillar).is_ok());
+}
+
+#[test]
+fn the_context_of_a_script_stays_foreign_on_another_host() {
+    let arguments = "[tgt: b, args: [source: 'salt://a', context: {v: {{ x | json }} }]]";
+    for (source, kind, body) in [
+        (SourceKind::Event, Kind::Reaction, format!("a: {{local.cmd.script: {arguments} }}")),
+        (
+            SourceKind::Mine,
+            Kind::Orchestration,
+            "a: {cmd.script: [context: {v: {{ x | json }} }]}".into(),
+        ),
+    ] {
+        let sent = json!("a;id");
+        let calls = Case { source, sent: &sent }.run(kind, &body).unwrap().unwrap();
+        let context = saltern_sls::data::from_json(&calls[0]["context"], true);
+
+        let minion = renderer("", [json!({}), json!({}), json!({})], &sent);
+        let refusal = minion.render_command(BASE, "a", "echo {{ v }}", &context).unwrap_err();
+        assert!(refusal.message.contains("adds a command"), "{refusal}");
+    }
+}
+
+#[test]
 fn a_minions_own_grains_are_not_foreign_to_it() {
     let case = Case { source: SourceKind::Grain, sent: &json!("a b") };
 
@@ -319,7 +355,7 @@ fn a_stock_minion_gets_no_foreign_syntax_in_its_pillar() {
 /// A new caller of the renderer may be a new kind of template, which needs a column in [`route`].
 #[test]
 fn every_place_that_renders_templates_has_been_decided() {
-    let calls = r"\.(render_sls|render_document|render_file|render_text)\(";
+    let calls = r"(\.|Renderer::)render_(sls|document|file|text|command)\b";
     let found = Command::new("grep")
         .args(["-rlE", "--include=*.rs", "--exclude-dir=tests", "--exclude=tests.rs", calls])
         .args(["cluster", "store", "pubsub", "minion", "ops"])
