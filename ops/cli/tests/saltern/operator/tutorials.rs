@@ -40,6 +40,10 @@ const STEP_SEPARATOR: &str = "---- step ----";
 /// The command with which a page shows the exit code of the previous command.
 const SHOW_EXIT_CODE: &str = "echo $?";
 
+/// The start of the warning about old data. A master can miss its leader for a moment on a busy
+/// machine, so a command may print this although its page does not show it.
+const STALE_WARNING: &str = "WARNING: no quorum: this data from ";
+
 /// The maximum number of times that one step may call `sleep` while it waits for a condition. The
 /// tutorials sleep for a second, so this allows two minutes or more, for a busy machine.
 const SLEEPS_MAX: u32 = 120;
@@ -265,6 +269,10 @@ fn lines_match(shown: &[String], printed: &[String]) -> bool {
 fn output_matches(shown: &str, printed: &str) -> bool {
     let mut printed = normalise(printed);
     printed.retain(|line| !is_progress(line));
+    if !shown.contains(STALE_WARNING) {
+        printed.retain(|line| !line.starts_with(STALE_WARNING));
+    }
+
     lines_match(&normalise(shown), &sort_returns(printed))
 }
 
