@@ -19,6 +19,13 @@ use saltern_wire::lowstate::KEYWORDS_MARK;
 /// The start of a Salt slot, which calls a function when its state runs.
 const SLOT: &str = "__slot__";
 
+/// The texts that stand in for the unknown result of a slot. The first has an option, a command and
+/// a Jinja tag, and the second looks like a keyword argument.
+const WORST_SLOT_RESULTS: [&str; 2] = ["-; {{", "a=b"];
+
+/// The arguments that hold the keyword arguments of an inner call.
+const KEYWORD_MAPS: [&str; 3] = ["kwarg", "kwargs", "job_kwargs"];
+
 /// The arguments of any state that hold commands or calls.
 const CONDITIONS: [&str; 3] = ["onlyif", "unless", "check_cmd"];
 
@@ -208,7 +215,7 @@ impl Guard {
         arguments: &mut IndexMap<String, Value>,
         surroundings: &Surroundings,
     ) -> Checked {
-        self.check_foreign_slots(function, arguments)?;
+        check_foreign_slots(function, arguments)?;
         if !self.is_active() {
             return Ok(());
         }
@@ -406,19 +413,6 @@ impl Guard {
         self.check_call(&call)
     }
 
-    /// Fails if a slot would put a foreign result into an argument that is not data. Its value is
-    /// known only when the state runs.
-    fn check_foreign_slots(&self, function: &str, arguments: &IndexMap<String, Value>) -> Checked {
-        let call = Call { function: function.into(), ..Call::default() };
-        let mut slots = Vec::new();
-        for (name, value) in arguments {
-            if CONDITIONS.contains(&name.as_str()) || Role::of(&call, name) != Role::Data {
-                visit_scalars(value, &mut |scalar| slots.extend(source_of_slot(scalar)));
-            }
-        }
-        slots.pop().map_or(Ok(()), |source| Err(Refusal { source, harm: Harm::Program }))
-    }
-
     fn check_call(&self, call: &Call) -> Checked {
         let mut all = call.positional.iter().chain(call.keywords.values());
         if all.all(|value| self.source_in(value).is_none()) {
@@ -569,7 +563,7 @@ impl Guard {
             call.keywords.insert(name, value);
         }
         for (name, value) in outer.keywords {
-            if ["kwarg", "kwargs", "job_kwargs"].contains(&name.as_str()) {
+            if KEYWORD_MAPS.contains(&name.as_str()) {
                 call.add_keywords(&value);
             } else {
                 call.keywords.insert(name.strip_prefix("m_").unwrap_or(&name).into(), value);
@@ -712,6 +706,55 @@ impl Guard {
             self.with_exported_variables(key.and_then(Value::as_str), child)
         })
     }
+}
+
+/// Fails if a slot among the `arguments` of the state `function` returns a foreign value in a place
+/// where a printed one could be refused.
+///
+/// A slot gets its value only when its state runs, and no guard sees that value. So the state is
+/// checked now, with each of [`WORST_SLOT_RESULTS`] in place of the slot.
+fn check_foreign_slots(function: &str, arguments: &IndexMap<String, Value>) -> Checked {
+    let first_slot_in = |value: &Value| {
+        let mut sources = Vec::new();
+        visit_scalars(value, &mut |scalar| sources.extend(source_of_slot(scalar)));
+        sources.into_iter().next()
+    };
+    if arguments.values().all(|value| first_slot_in(value).is_none()) {
+        return Ok(());
+    }
+
+    // The result would reach other templates without a mark, or would choose a call's arguments.
+    let state = Call { function: function.into(), keywords: arguments.clone(), ..Call::default() };
+    for (name, value) in arguments {
+        let source = match Role::of(&state, name) {
+            Role::Pillar => first_slot_in(value),
+            _ if KEYWORD_MAPS.contains(&name.as_str()) => source_of_slot(value),
+            _ => None,
+        };
+        if let Some(source) = source {
+            return Err(Refusal { source, harm: Harm::Slot });
+        }
+    }
+
+    for result in WORST_SLOT_RESULTS {
+        // A new guard knows no other marks, so whatever it refuses is a slot.
+        let guard = Guard::default();
+        let mut fill_slot = |value: &Value| {
+            let source = source_of_slot(value)?;
+            guard.mark_scalar(&Value::from(result), || source, None)
+        };
+        let mut filled = state.clone();
+        for value in filled.keywords.values_mut() {
+            *value = replace(value, &mut fill_slot).unwrap_or_else(|| value.clone());
+        }
+
+        let blame_slot = |refusal: Refusal| Refusal { harm: Harm::Slot, ..refusal };
+        if function.starts_with("salt.") {
+            guard.move_written_keywords(&mut filled).map_err(blame_slot)?;
+        }
+        guard.check_state(&filled).map_err(blame_slot)?;
+    }
+    Ok(())
 }
 
 /// Returns the source of the result, if `value` is a slot whose function returns a foreign value.

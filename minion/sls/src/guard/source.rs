@@ -54,6 +54,8 @@ pub(crate) enum Harm {
     Quoting,
     Code,
     PillarAsText,
+    /// The value is the result of a slot, in an argument that needs a check or a mark.
+    Slot,
     /// The value would reach a renderer that has no guard.
     Unguarded,
 }
@@ -138,6 +140,11 @@ impl Harm {
             Self::PillarAsText => {
                 "is in a pillar that is not a mapping named `pillar`; write `pillar:` and print \
                  the data with `| json`, without quotes around it"
+            }
+            Self::Slot => {
+                "is a slot, whose result arrives too late for the checks that this argument needs; \
+                 call the function in Jinja, and print its result with `| json`, or with `| quote` \
+                 in a command line"
             }
             Self::Unguarded => {
                 "has characters that could become syntax, and only Saltern's own jinja|yaml and \

@@ -155,11 +155,47 @@ fn every_argument_that_is_run_is_checked() {
     }
 }
 
-#[test]
-fn a_slot_puts_no_mine_value_into_a_command() {
-    let error = compile("a: {cmd.script: [args: ['__slot__:salt:mine.get(a, b)']]}", &json!(1));
+/// Returns `state` with a slot that reads the mine in place of `SLOT`.
+fn with_mine_slot(state: &str) -> String {
+    state.replace("SLOT", "'__slot__:salt:mine.get(a, b).a'")
+}
 
-    assert!(error.unwrap_err().contains("from the mine chooses a program"));
+#[test]
+fn a_slot_for_the_mine_is_refused_where_a_printed_value_could_be() {
+    for state in [
+        "a: {cmd.run: [name: SLOT]}",
+        "a: {cmd.script: [args: [SLOT]]}",
+        "a: {cmd.run: [shell: SLOT]}",
+        "a: {cmd.run: [env: SLOT]}",
+        "a: {cmd.run: [env: [LD_PRELOAD: SLOT]]}",
+        "a: {cmd.run: [name: sh, stdin: SLOT]}",
+        "a: {test.nop: [onlyif: [{fun: cmd.run, args: [SLOT]}]]}",
+        "a: {module.run: [name: SLOT]}",
+        "a: {module.run: [cmd.run: [SLOT]]}",
+        "a: {file.managed: [template: jinja, contents: SLOT]}",
+        "a: {salt.function: [name: test.arg, arg: [SLOT]]}",
+        "a: {salt.function: [name: cmd.run, kwarg: SLOT]}",
+        "a: {salt.state: [pillar: {address: SLOT}]}",
+    ] {
+        let error = compile(&with_mine_slot(state), &json!(1)).expect_err(state);
+
+        assert!(error.contains("from the mine is a slot"), "{state}: {error}");
+        assert!(error.contains("call the function in Jinja"), "{state}: {error}");
+    }
+}
+
+#[test]
+fn a_slot_for_the_mine_is_allowed_as_data() {
+    for state in [
+        "a: {host.present: [name: SLOT, ip: SLOT]}",
+        "a: {pkg.installed: [name: SLOT]}",
+        "a: {file.managed: [contents: SLOT]}",
+        "a: {cmd.run: [name: cat, stdin: SLOT, env: [ADDRESS: SLOT]]}",
+        "a: {test.nop: [onlyif: [{fun: file.file_exists, args: [SLOT]}]]}",
+        "a: {module.run: [hosts.add_host: [SLOT, db]]}",
+    ] {
+        assert_as_in_salt(&with_mine_slot(state), &json!(1));
+    }
 }
 
 #[test]
