@@ -10,11 +10,6 @@ use saltern_wire::authoriser::{self, Excess};
 use saltern_wire::catalog::{self, Accepts, Flag};
 use saltern_wire::stock::MinionKind;
 
-/// The modules whose functions can do more in Salt than their built-in namesakes, such as running a
-/// command or revealing secrets of the host.
-const SENSITIVE_MODULES: [&str; 8] =
-    ["config", "cp", "git", "http", "lxc", "pillar", "test", "virt"];
-
 /// Returns whether a job that calls `function` is passed to stock Salt through the bridge.
 ///
 /// The bridge must be enabled, the function must not be built in, and Salt must be able to run it.
@@ -22,16 +17,14 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
     settings.bridge && catalog::find(function).is_none() && can_run_in_salt(function)
 }
 
-/// Returns whether stock Salt may run a call of the built-in `function` that reaches one of its
-/// limits.
+/// Returns whether stock Salt may run `call`, which reaches a limit of its built-in function.
 ///
 /// Shadow mode allows a function because its built-in version changes nothing, which says nothing
-/// about Salt's version. In the same way, the permission for a function in a sensitive module
-/// covers only its built-in version.
-pub fn may_fall_back_on_salt(settings: &SaltSettings, function: &str) -> bool {
-    let is_sensitive =
-        function.split_once('.').is_some_and(|(module, _)| SENSITIVE_MODULES.contains(&module));
-    !settings.shadow && !is_sensitive && can_run_in_salt(function)
+/// about Salt's version. In the same way, the masters have authorised the call only for the
+/// built-in version. The caller is not known here, so the call must pass the further check that a
+/// limited caller's job gets on its way to a stock minion.
+pub fn may_fall_back_on_salt(settings: &SaltSettings, call: &Invocation) -> bool {
+    !settings.shadow && can_run_in_salt(&call.function) && authoriser::check_for_stock(call).is_ok()
 }
 
 /// Returns whether the bridge can run `function` as a job.
@@ -91,6 +84,23 @@ mod tests {
         }
         for function in ["test.ping", "publish.publish", "state.pkg", "__filter__.xml"] {
             assert!(!is_bridged(&settings, function), "{function}");
+        }
+    }
+
+    #[test]
+    fn a_call_falls_back_on_salt_unless_the_catalog_declares_less_for_stock_minions() {
+        let settings = SaltSettings { bridge: true, ..SaltSettings::default() };
+        for (function, words, expected) in [
+            ("pkg.version", "vim", true),
+            ("http.query", "http://a.example backend=requests", true),
+            ("git.pull", "/srv/app", true),
+            ("git.pull", "/srv/app opts=--upload-pack=id", false),
+            ("archive.list", "/srv/a.rar", false),
+        ] {
+            let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
+            let call = Invocation::from_words(function, &words).expect("a call");
+
+            assert_eq!(may_fall_back_on_salt(&settings, &call), expected, "{function} {words:?}");
         }
     }
 

@@ -574,7 +574,7 @@ impl modules::Tree for RunContext {
 
     fn call_unsupported(&self, call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
         self.answers.note_dependency();
-        let refusal = limits::call_refusal(&self.settings.salt, &call.function, unsupported);
+        let refusal = limits::call_refusal(&self.settings.salt, call, unsupported);
         let result = if refusal.needs_bridge() { self.call_salt(call) } else { None };
         result.unwrap_or_else(|| Err(failed(refusal)))
     }

@@ -46,18 +46,18 @@ pub(super) fn call_refusals(
     call: &Invocation,
 ) -> Vec<Error> {
     let found = limits::of_call(call, &|layer, key| lookup(minion, layer, key));
-    found.iter().map(|unsupported| call_refusal(settings, &call.function, unsupported)).collect()
+    found.iter().map(|unsupported| call_refusal(settings, call, unsupported)).collect()
 }
 
-/// Returns the error for a call of `function` that requests the feature `unsupported`. The kind of
-/// the error says whether the bridge would solve it.
+/// Returns the error for `call`, which requests the feature `unsupported`. The kind of the error
+/// says whether the bridge would solve it.
 pub(super) fn call_refusal(
     settings: &SaltSettings,
-    function: &str,
+    call: &Invocation,
     unsupported: &Unsupported,
 ) -> Error {
     let feature = &unsupported.feature;
-    if unsupported.remedy.is_none() && policy::may_fall_back_on_salt(settings, function) {
+    if unsupported.remedy.is_none() && policy::may_fall_back_on_salt(settings, call) {
         return Error::not_built_in(Feature::Other, feature);
     }
 

@@ -108,7 +108,7 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("virt.purge a dirs=True", "{}", "the argument 'dirs' of virt.purge"),
     ("virt.start a username=b", "{}", "the argument 'username' of virt.start"),
     ("archive.list /a.tar options=xz", "{}", "the argument 'options' of archive.list"),
-    ("cp.get_template salt://a /a mako", "{}", "the template engine 'mako' is not supported"),
+    ("cp.get_template salt://a /a mako", "{}", "the template engine 'mako' is not built in"),
     ("slsutil.deserialize json 1 strict=False", "{}", "the option 'strict' of slsutil.deserialize"),
     (
         "slsutil.merge {} {} renderer=yamlex",
