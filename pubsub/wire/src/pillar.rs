@@ -23,7 +23,8 @@ use std::fmt;
 pub const LABELS_GRAIN: &str = "labels";
 
 /// The key under which a pillar carries the marks of its foreign values to the templates that get
-/// it. Neither they nor operators see this key.
+/// it. The renderer removes the key before a template runs. Operators can see it, for example in
+/// the `context` of a job.
 pub const MARKS_KEY: &str = "__foreign__";
 
 /// Name-value pairs that operators attach to a minion. Unlike grains, they cannot be set by the

@@ -115,7 +115,8 @@ pub(super) enum Permissions<'a> {
     Nothing,
     /// The grant of an operator or an automation.
     Granted(Box<Caller>),
-    /// What the setting `peer` allows this minion.
+    /// The permissions that the setting `peer` gives to this minion, which calls other minions with
+    /// `publish.*`.
     Peer(&'a MinionId),
 }
 

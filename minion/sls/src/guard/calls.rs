@@ -67,7 +67,7 @@ pub(crate) struct Call {
     pub keywords: IndexMap<String, Value>,
 }
 
-/// The facts about a run on which the checks of its states depend.
+/// The properties of a state run that the checks of its states need.
 #[derive(Clone, Default)]
 pub(crate) struct Surroundings {
     /// The pillar, from which a state can take values when it runs.
@@ -184,7 +184,8 @@ impl Call {
         self.keywords.extend(entries.map(|(name, value)| (python_str(&name), value)));
     }
 
-    /// Returns the argument that is passed by `name` or at `position`.
+    /// Removes and returns the argument that is passed by `name` or at `position`. Also removes the
+    /// positional arguments before it.
     fn take(&mut self, position: usize, name: &str) -> Option<Value> {
         let by_name = self.keywords.shift_remove(name);
         let taken = self.positional.len().min(position + usize::from(by_name.is_none()));
@@ -242,7 +243,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Checks the `body` of a state's ID for foreign text where the compiler reads names.
+    /// Fails if foreign text in `body`, which is the declaration under a state's ID, names a
+    /// function or an argument of an entry of `names`.
     pub(crate) fn check_declaration(&self, body: &Value) -> Checked {
         if !self.is_active() {
             return Ok(());
@@ -488,7 +490,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Checks the calls that `call` makes. Returns whether those get all of its arguments.
+    /// Checks the inner calls of a function such as `module.run`. Returns whether `call` is such a
+    /// function, in which case its arguments need no further check.
     fn check_nested_calls(&self, mut call: Call) -> Result<bool, Refusal> {
         // Each key with a dot is a function in the newer style of `module.run`.
         let listed: Vec<_> = call.keywords.iter().filter(|(name, _)| name.contains('.')).collect();
@@ -661,7 +664,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Fails with `harm` unless `accepts` each foreign text in `value`.
+    /// Fails with `harm` if `value` has a foreign text for which `accepts` returns false.
     fn require(&self, value: &Value, accepts: fn(&str) -> bool, harm: Harm) -> Checked {
         let Some(marked) = self.marked_text(value) else {
             return children(value).iter().try_for_each(|child| self.require(child, accepts, harm));
@@ -697,7 +700,8 @@ impl Guard {
         }
     }
 
-    /// Returns `value`, which is below `key`, with the marks in each map of [`VARIABLES`].
+    /// Returns a copy of `value` in which each map under a key of [`VARIABLES`] carries its marks.
+    /// Returns `None` if there is no such map. `key` is the key of `value` itself.
     fn with_exported_variables(&self, key: Option<&str>, value: &Value) -> Option<Value> {
         if key.is_some_and(|key| VARIABLES.contains(&key)) && value.kind() == ValueKind::Map {
             return Some(self.export(value));

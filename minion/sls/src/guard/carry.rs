@@ -24,7 +24,7 @@ use std::ops::Range;
 /// [`CarriedPart`]s as JSON text, which no merge takes apart.
 pub(super) type Carried = BTreeMap<String, String>;
 
-/// A [`Part`] on its way to another process.
+/// The serialized form of a [`Part`].
 #[derive(Serialize, Deserialize)]
 struct CarriedPart {
     range: Range<usize>,
@@ -101,7 +101,7 @@ impl Guard {
         self.0.carried.lock().extend(marks);
     }
 
-    /// Returns the map `data` with the values marked whose marks were imported or remembered.
+    /// Applies the imported and remembered marks to the map `data`, and returns the result.
     pub(crate) fn recognize(&self, data: &Value) -> Value {
         let marks = self.0.carried.lock();
         if marks.is_empty() {

@@ -1,8 +1,9 @@
 //! Marks the results of filters, methods and functions that were given foreign values.
 //!
-//! Nothing here knows what a filter does. The filter runs a second time, on placeholders. What it
-//! then produces around them does not depend on the foreign text, and so is the author's. If the
-//! two results cannot be compared, all new strings count as foreign.
+//! This module has no code for individual filters. It runs the filter a second time, with
+//! placeholders instead of the foreign text. The text around the placeholders in that result does
+//! not depend on the foreign text, and so is the author's. If the two results cannot be compared,
+//! all new strings count as foreign.
 
 use super::walk::{children, is_collection, is_module, replace};
 use super::{Guard, Part, Source, is_negative, is_plain};
@@ -19,8 +20,8 @@ pub(crate) type Repeat<'a> = &'a mut dyn FnMut(&[Value]) -> Option<Value>;
 const JOINING: [&str; 3] = ["join", "format", "__percent"];
 
 impl Guard {
-    /// Returns `result` with the marks that follow from `inputs`. It comes from the filter or method
-    /// `name`, which `repeat` runs again.
+    /// Returns the `result` of the filter or method `name`, with the text marked that comes from
+    /// foreign text in its `inputs`. `repeat` runs the same operation on other inputs.
     pub(crate) fn derive(
         &self,
         name: &str,
@@ -54,8 +55,8 @@ impl Guard {
         derived.unwrap_or_else(|| self.mark_new(&result, &source, &own))
     }
 
-    /// Returns `result` with all new strings marked, if `inputs` have foreign text. It comes from a
-    /// function that must not run again.
+    /// Returns the `result` of a function with all new strings marked, if its `inputs` have foreign
+    /// text. Unlike [`Self::derive`], this suits a function that must not run twice.
     pub(crate) fn derive_from_call(&self, inputs: &[Value], result: Value) -> Value {
         match self.find_dependence(inputs, &result) {
             Some((source, own)) => self.mark_new(&result, &source, &own),
@@ -92,9 +93,10 @@ impl Guard {
         source.and_then(|source| self.mark_scalar(&item, || source, None)).unwrap_or(item)
     }
 
-    /// Returns `result` with the copies of the foreign texts in `input` marked. It comes from a
-    /// program, in which nothing can be followed. Plain words are not searched for, because the
-    /// author's own text is full of them.
+    /// Marks each copy of a foreign text of `input` in `result`, and returns the marked result.
+    ///
+    /// This is for the output of code through which the guard cannot follow values, such as Python.
+    /// Plain words are not searched for, because the author's own text is full of them.
     pub(crate) fn mark_copies(&self, input: &Value, result: &Value) -> Value {
         let mut foreign: IndexMap<String, Source> = IndexMap::new();
         visit_scalars(input, &mut |scalar| {
@@ -170,8 +172,10 @@ impl Guard {
         replace(result, &mut mark).unwrap_or_else(|| result.clone())
     }
 
-    /// Marks only the values in `text`, if it is the author's map `inputs[0]` as a block of YAML.
-    /// The author may print such a block among further keys.
+    /// Marks the foreign values in `text`, which is the map `inputs[0]` as a block of YAML. The
+    /// keys stay unmarked, so that the author can print the block among further keys.
+    ///
+    /// Returns `None` if `text` is not such a block, or if a key or an option is foreign.
     fn mark_entries(&self, inputs: &[Value], text: &str, repeat: Repeat<'_>) -> Option<Value> {
         let (map, options) =
             inputs.split_first().filter(|(map, _)| map.kind() == ValueKind::Map)?;
@@ -179,7 +183,8 @@ impl Guard {
             return None;
         }
 
-        // Each entry is written in the same way on its own, and begins in the first column.
+        // Find each entry by serializing it alone. It has the same text within the block, where it
+        // begins in the first column.
         let lines = format!("\n{text}\n");
         let mut parts = Vec::new();
         for (key, value) in pairs(map) {

@@ -49,7 +49,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use walk::{children, is_collection, map_children, replace};
 
-/// The number of bytes of marked strings above which those that are no longer used are forgotten.
+/// The total size of the marked strings, in bytes, below which unused ones are not cleaned up.
 const RETAINED_BYTES_MIN: usize = 1 << 20;
 
 /// The guard of one renderer. Its clones share their marks.
@@ -87,7 +87,7 @@ struct MarkedText {
     parts: Arc<[Part]>,
 }
 
-/// A range of a string that a foreign value has determined.
+/// A byte range of a string whose text comes from a foreign value.
 #[derive(Clone)]
 struct Part {
     range: Range<usize>,
@@ -168,7 +168,8 @@ impl Guard {
         replace(value, &mut mark).unwrap_or_else(|| value.clone())
     }
 
-    /// Marks all of the scalar `value`. Returns the value to use instead, if that is another one.
+    /// Marks the whole scalar `value`. Returns a marked copy if it is a string. Returns `None` for
+    /// any other type, which needs no copy.
     fn mark_scalar(
         &self,
         value: &Value,

@@ -21,7 +21,7 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 /// The maximum number of times that a text is parsed to find the foreign texts that do not fit.
-/// This finds several of them among thousands.
+/// Bisection needs about 20 attempts to find one such text among a thousand.
 const ATTEMPTS_MAX: usize = 128;
 
 /// The reason why a text with placeholders has no data.
@@ -32,7 +32,8 @@ pub(crate) enum ParseError<E> {
     Refused(usize, Refusal),
 }
 
-/// The search for the foreign texts of one document that do not fit their places.
+/// The search for the foreign texts of one document that do not fit their places. A text *fits* if
+/// the document keeps its structure when that text replaces its placeholder.
 struct Search<'a, E> {
     guard: &'a Guard,
     pattern: Pattern<'a>,
@@ -42,15 +43,18 @@ struct Search<'a, E> {
     anchors: HashSet<&'a str>,
     /// The number of the author's aliases.
     alias_count: usize,
-    /// For each gap, whether its text is known to fit.
+    /// For each gap (placeholder) of `pattern`, whether its foreign text is known to fit.
     fits: Vec<bool>,
     attempts: usize,
 }
 
-/// The result of parsing a text with some of its foreign texts in place.
+/// The result of parsing a document in which some placeholders are replaced by their foreign texts.
 enum Attempt {
+    /// The data has the structure of the outline. This is that data, with its marks.
     Matches(Value),
+    /// The document is valid, but the foreign texts have changed its structure or added an alias.
     Differs,
+    /// The foreign texts have caused a syntax error.
     IsInvalid,
 }
 
@@ -107,7 +111,8 @@ impl Guard {
             return Ok(data);
         }
 
-        // No filling helps if, for example, a foreign key repeats another one.
+        // The structure differs even if the texts are put in after parsing. This happens, for
+        // example, if a foreign key repeats another key.
         parse(&self.reveal(text.into())).map_err(ParseError::Syntax)?;
         Err(refusal_at(&search.pattern, search.first_misfit()))
     }
@@ -144,7 +149,8 @@ impl Guard {
             return None;
         }
 
-        // A serializer may have sorted the keys. One that YAML has unquoted keeps its position.
+        // Pair the keys by their text, because a serializer may have sorted them. A key whose text
+        // the parser has changed, for example by removing quotes, is paired by its position.
         let positions: HashMap<String, usize> =
             written.iter().map(|(key, _)| self.reveal(python_str(key))).zip(0..).collect();
         let mut unused: Vec<_> = written.iter().map(Some).collect();
@@ -177,7 +183,7 @@ impl Guard {
             // Bytes have no place for a mark, and would become text again in JSON.
             Some(_) if has_bytes(real) => return None,
             Some(_) => {}
-            // Several pieces can make up a number.
+            // The author's text and foreign text can form a number together, as in `80{{ x }}`.
             None if resolve_scalar(&self.reveal(written.into())) == *real => {}
             None => return None,
         }
@@ -187,8 +193,8 @@ impl Guard {
     /// Finds the author's pieces of `pattern` in `real`, and returns `real` with the text between
     /// them marked. Returns `None` if a piece is missing.
     ///
-    /// Foreign text can imitate a piece. What counts as the author's text is then still exactly
-    /// what the author wrote, in the same order.
+    /// Foreign text may contain a copy of a piece, which then moves a boundary. That is harmless,
+    /// because the unmarked text is still exactly the author's pieces, in the same order.
     fn align(&self, pattern: &Pattern<'_>, real: &str) -> Option<Value> {
         let mut rest = real.strip_prefix(pattern.start)?;
         let mut text = pattern.start.to_owned();
@@ -239,7 +245,8 @@ impl<E> Search<'_, E> {
         Ok(())
     }
 
-    /// Parses the text with the foreign texts in place that fit or are among `further`.
+    /// Parses the document with the foreign texts of the gaps `further`, and of those that are
+    /// known to fit. The other gaps keep their placeholders.
     fn attempt(&self, further: Range<usize>) -> Attempt {
         let mut text = self.pattern.start.to_owned();
         for (index, (placeholder, after)) in self.pattern.gaps.iter().enumerate() {
@@ -258,8 +265,8 @@ impl<E> Search<'_, E> {
         data.map_or(Attempt::Differs, Attempt::Matches)
     }
 
-    /// Returns whether `text` has more aliases for the author's anchors than the author wrote. An
-    /// alias is one value, but that may be one which the template does not give to this minion.
+    /// Returns whether `text` has more aliases for the author's anchors than the author wrote. A
+    /// foreign alias keeps the structure, but could copy any anchored value, such as a secret.
     fn adds_alias(&self, text: &str) -> bool {
         names_after('*', text).filter(|name| self.anchors.contains(name)).count() > self.alias_count
     }

@@ -16,7 +16,8 @@ const CLOSE: char = '\u{fdd1}';
 #[derive(Default)]
 pub(super) struct Placeholders {
     issued: Vec<Arc<Placeholder>>,
-    /// The numbers of the texts. Equal keys of a map must have equal placeholders.
+    /// The number of each text. A repeated text gets the same placeholder, so that equal keys of a
+    /// map stay equal.
     numbers: HashMap<(String, Source), usize>,
 }
 
@@ -44,7 +45,7 @@ impl Placeholder {
         format!("{space}{OPEN}{}{CLOSE}", self.number)
     }
 
-    /// Returns the part of a string in which the foreign text has ended up.
+    /// Returns the mark for this foreign text at `range` of a string.
     pub(super) fn part(&self, range: std::ops::Range<usize>) -> Part {
         Part { range, source: self.source.clone(), data: self.data.clone() }
     }

@@ -91,9 +91,10 @@ impl Source {
         Self { kind, sender, excerpt: truncate(value, QUOTED_CHARS_MAX).into() }
     }
 
-    /// Returns the source that stands for a text that all of `sources` have determined.
+    /// Chooses one source for a text that was derived from all of `sources`.
     ///
-    /// A grain comes last, because a pillar does not carry the marks of its own minion's grains.
+    /// A grain is the last choice, because a pillar does not carry the marks of its own minion's
+    /// grains. Otherwise, a value that is not a plain word is preferred, as the likely cause.
     pub(super) fn worst(sources: impl Iterator<Item = Self>) -> Option<Self> {
         sources.min_by_key(|source| (source.kind == SourceKind::Grain, is_plain(&source.excerpt)))
     }

@@ -181,7 +181,10 @@ impl Grant {
         })
     }
 
-    /// Returns the error for a call of `function` that no set allows.
+    /// Returns the error for a call of `function` that none of this grant's permissions matches.
+    ///
+    /// If the grant has call patterns for `function`, the arguments are at fault, and the error
+    /// lists those patterns. Otherwise it lists the functions that `caller` may run.
     fn denial(&self, caller: &str, function: &str) -> Denied {
         let sets = self.job_permissions();
         let patterns = sets.iter().flat_map(|set| &set.calls);

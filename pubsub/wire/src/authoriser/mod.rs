@@ -12,7 +12,8 @@
 //!
 //! Salt's functions check less than the built-in ones, so a row may declare less for stock minions.
 //! A host can change its kind while a job waits for it. The gateway therefore applies that
-//! difference when it delivers the job, with [`check_for_stock`].
+//! difference when it delivers the job, with [`check_for_stock`]. A native minion applies it before
+//! it passes a call of a built-in function to Salt through the bridge.
 
 use crate::catalog::{self, Accepts, Parameter, is_harmless_beacon};
 use crate::function::Invocation;
@@ -68,8 +69,9 @@ pub(crate) struct Permit<T> {
 pub(crate) struct Verdict<'a, T> {
     /// The targets of the permissions for the call. A minion must be in one of them.
     pub targets: Vec<T>,
-    /// An excess that some of those permissions do not cover, and the targets where the caller may
-    /// make the call despite it. A minion must then be in one of these too.
+    /// A further condition, if one of those permissions does not cover an excess. It consists of
+    /// that excess, for the error message, and of the targets on which the caller has full control
+    /// or a permission that covers every excess. A minion must be in one of these targets too.
     pub despite: Option<(&'a Excess, Vec<T>)>,
 }
 
@@ -119,7 +121,8 @@ pub(crate) fn authorise<T: Clone, E>(
 /// Checks that a limited caller's `call`, which the state machine has authorised for native
 /// minions, may also go to a stock minion.
 ///
-/// Fails if the call or one of its nested calls has an excess only there.
+/// Fails if the call or one of its nested calls has an excess on a stock minion that it does not
+/// have on a native one.
 pub fn check_for_stock(call: &Invocation) -> Result<(), StockDenied> {
     let nested = call.nested();
     let calls: Vec<&Invocation> = [call].into_iter().chain(&nested).collect();
@@ -136,8 +139,8 @@ pub fn check_for_stock(call: &Invocation) -> Result<(), StockDenied> {
     Ok(())
 }
 
-/// Returns the excesses of one call on a minion of `kind`. `has_nested_call` is whether the call
-/// that it makes, if any, is authorised too.
+/// Returns the excesses of one call on a minion of `kind`. `has_nested_call` is whether `call`
+/// contains a nested call that is authorised separately.
 pub(crate) fn excesses_of(
     call: &Invocation,
     has_nested_call: bool,
@@ -208,7 +211,8 @@ impl<T> Permit<T> {
 }
 
 impl Excess {
-    /// Completes "… is not allowed to" for a call of `function`, and adds the remedy.
+    /// Describes this excess of a call of `function`, and its remedy. The text continues a sentence
+    /// that ends with "is not allowed to".
     pub(crate) fn explain(&self, function: &str) -> String {
         const UNLESS: &str = "without the permission for cmd.run with any arguments";
 

@@ -27,7 +27,7 @@ pub(super) type Word<'a> = Vec<Char<'a>>;
 
 type Checked = Result<(), Refusal>;
 
-/// The state within one list of commands. Each `$(…)` has its own.
+/// The scanner's state within one list of commands. Each `$(…)` starts a new frame.
 #[derive(Default)]
 struct Frame<'a> {
     /// The quote that is open.
@@ -51,6 +51,7 @@ enum Redirection {
     HereDocument,
 }
 
+/// The state of one pass over a command line.
 struct Scanner<'a> {
     line: &'a [Char<'a>],
     position: usize,
@@ -58,17 +59,17 @@ struct Scanner<'a> {
     outer_frames: Vec<Frame<'a>>,
     /// The delimiters of the here-documents that begin on the next line, and whether each is quoted.
     here_documents: Vec<(String, bool)>,
-    /// Whether a shell that runs its input has been found.
+    /// Whether the line so far starts a shell that reads commands from its standard input.
     feeds_shell: bool,
     depth: usize,
 }
 
-/// Returns the characters of the author's own `text`.
+/// Returns the characters of `text`, with none of them marked as foreign.
 pub(super) fn own_chars<'a>(text: &str) -> Word<'a> {
     text.chars().map(|value| Char { value, source: None }).collect()
 }
 
-/// Returns the characters of `marked`.
+/// Returns the characters of `marked`, each with its source if it is foreign.
 pub(super) fn chars_of(marked: &MarkedText) -> Word<'_> {
     let mut parts = marked.parts.iter().peekable();
     let mut chars = Vec::new();
@@ -409,7 +410,7 @@ fn require_plain(chars: &[Char<'_>], harm: Harm) -> Checked {
     runs.filter(|run| !is_plain(&text_of(run))).try_for_each(|run| forbid(run, harm))
 }
 
-/// Fails with `harm` if `accepts` rejects a foreign one of `chars`.
+/// Fails with `harm` if `chars` has a foreign character for which `accepts` returns false.
 fn require(chars: &[Char<'_>], accepts: impl Fn(char) -> bool, harm: Harm) -> Checked {
     let source = chars.iter().filter(|char| !accepts(char.value)).find_map(|char| char.source);
     source.map_or(Ok(()), |source| Err(Refusal { source: source.clone(), harm }))

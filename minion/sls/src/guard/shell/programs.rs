@@ -22,7 +22,7 @@ const INTERPRETERS: [&str; 5] = ["python", "perl", "ruby", "node", "php"];
 const ARITHMETIC_TESTS: [&str; 6] = ["-eq", "-ne", "-lt", "-le", "-gt", "-ge"];
 
 /// The programs that run another one, each with its options that take a value, and the number of
-/// its own operands.
+/// operands before the wrapped command, such as the host of `ssh`.
 const WRAPPERS: [(&str, &str, usize); 19] = [
     ("busybox", "", 0),
     ("chroot", "", 1),
@@ -138,7 +138,8 @@ fn check_arguments(name: &str, arguments: &[Word<'_>], depth: usize) -> Checked 
     }
 }
 
-/// Checks the line of a shell that any program starts, as in `docker exec NAME sh -c LINE`.
+/// Checks the command line after `sh -c` among the `arguments` of an unknown program, as in
+/// `docker exec NAME sh -c LINE`.
 fn check_shell_among(arguments: &[Word<'_>], depth: usize) -> Checked {
     let shell = arguments.iter().position(|word| SHELLS.contains(&name_of(word).as_str()));
     let line = shell.and_then(|position| value_after(&arguments[position..], &['c']));
