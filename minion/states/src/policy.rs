@@ -24,7 +24,9 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
 /// built-in version. The caller is not known here, so the call must pass the further check that a
 /// limited caller's job gets on its way to a stock minion.
 pub fn may_fall_back_on_salt(settings: &SaltSettings, call: &Invocation) -> bool {
-    !settings.shadow && can_run_in_salt(&call.function) && authoriser::check_for_stock(call).is_ok()
+    !settings.shadow
+        && can_run_in_salt(&call.function)
+        && authoriser::check_for_stock(call, false).is_ok()
 }
 
 /// Returns whether the bridge can run `function` as a job.

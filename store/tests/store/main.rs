@@ -37,7 +37,6 @@ mod marks;
 mod minion_events;
 mod opaque;
 mod orchestrations;
-mod origins;
 mod properties;
 mod quotas;
 mod recorded_log;

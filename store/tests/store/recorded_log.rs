@@ -45,8 +45,8 @@ const PERMISSIONS: &str = "targets: ['web*'], runners: [state.orchestrate, files
     {function: state.disable, kwargs: {states: '[*]'}}]";
 
 /// A master that proposes commands, and keeps the encoded log.
-pub struct Recorder {
-    pub replica: TestReplica,
+struct Recorder {
+    replica: TestReplica,
     log: Vec<Vec<u8>>,
 }
 
@@ -63,7 +63,7 @@ struct Replay {
 
 impl Recorder {
     /// Creates a cluster with the minions `web1` and `web2`.
-    pub fn new(storage: &TestStorage) -> Self {
+    fn new(storage: &TestStorage) -> Self {
         let mut recorder = Self { replica: TestReplica::new(storage), log: Vec::new() };
         recorder.propose(None, bootstrap()).unwrap();
         for name in ["web1", "web2"] {
@@ -74,24 +74,24 @@ impl Recorder {
     }
 
     /// Appends `command` to the log, and applies it.
-    pub fn propose(&mut self, actor: Option<&Actor>, command: Command) -> Applied {
+    fn propose(&mut self, actor: Option<&Actor>, command: Command) -> Applied {
         let entry = self.replica.entry_as(actor.cloned(), None, command);
         let Payload::Proposal(proposal) = &entry.payload else { panic!("not a proposal") };
         self.log.push(saltern_wire::encode::<Proposal>(proposal));
         self.replica.tables.apply(&[entry]).unwrap().remove(0).applied
     }
 
-    pub fn automate(&mut self, actor: Option<&Actor>, command: AutomationCommand) -> Applied {
+    fn automate(&mut self, actor: Option<&Actor>, command: AutomationCommand) -> Applied {
         self.propose(actor, Command::Automation(command))
     }
 
-    pub fn new_jid(&mut self) -> JobId {
+    fn new_jid(&mut self) -> JobId {
         self.replica.advance_seconds(1);
         JobId::mint(self.replica.now, 1)
     }
 
     /// Builds a job for both minions from the command `line`.
-    pub fn job(&mut self, line: &str) -> Job {
+    fn job(&mut self, line: &str) -> Job {
         self.replica.advance_seconds(1);
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let call = Invocation::from_words(&words[0], &words[1..]).unwrap();
@@ -101,14 +101,14 @@ impl Recorder {
     }
 
     /// Proposes the job with the command `line`. Returns its id, or `None` if it was refused.
-    pub fn open(&mut self, actor: &Actor, line: &str) -> Option<JobId> {
+    fn open(&mut self, actor: &Actor, line: &str) -> Option<JobId> {
         let job = self.job(line);
         let opened = self.propose(Some(actor), Command::Job(JobCommand::Open { job: sign(&job) }));
         opened.ok().map(|_| job.jid)
     }
 
     /// Proposes a step of the automation `id` that takes `actions`.
-    pub fn step(&mut self, id: &AutomationId, cause: Cause, actions: Vec<Action>) {
+    fn step(&mut self, id: &AutomationId, cause: Cause, actions: Vec<Action>) {
         let actions = actions.into_iter().map(|action| (ActionSource::default(), action)).collect();
         let step = Step {
             id: id.clone(),
@@ -129,17 +129,17 @@ impl Recorder {
         Actor { name: "ci".into(), role: Role::Operator, token }
     }
 
-    pub fn is_waiting(&self, jid: JobId) -> bool {
+    fn is_waiting(&self, jid: JobId) -> bool {
         self.replica.tables.open_jobs_for(Ordinal(WEB[0])).iter().any(|open| open.jid == jid)
     }
 }
 
-pub fn user() -> Identity {
+fn user() -> Identity {
     Identity { provider: Provider::Ldap, user: "ann".into(), groups: BTreeSet::new() }
 }
 
 /// Returns the rules that give `permissions` to [`user`].
-pub fn access_rules(permissions: &str) -> AccessRules {
+fn access_rules(permissions: &str) -> AccessRules {
     let rule = format!("{{provider: ldap, users: [ann], role: operator, {permissions}}}");
     AccessRules::from_yaml(&format!("{{token_expire: 1h, rules: [{rule}]}}")).unwrap()
 }

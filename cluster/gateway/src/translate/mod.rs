@@ -119,10 +119,7 @@ pub(crate) fn check_outcome(
 /// Fails with the reason for the operator if there is no such call, or the caller may not make it.
 fn call_for_salt(call: Invocation, may_run_anything: bool) -> Result<Invocation, String> {
     unsupported::check_function(&call)?;
-
-    if !may_run_anything {
-        authoriser::check_for_stock(&call).map_err(|denied| denied.to_string())?;
-    }
+    authoriser::check_for_stock(&call, may_run_anything).map_err(|denied| denied.to_string())?;
 
     let mut call = saltern_sls::unguarded_call(call).map_err(|error| {
         format!("on a stock minion, {error}, or for an event set `trust_data: true` on its rule")

@@ -118,12 +118,16 @@ pub(crate) fn authorise<T: Clone, E>(
     Ok(Verdict { targets, despite: Some((excess, sufficient)) })
 }
 
-/// Checks that a limited caller's `call`, which the state machine has authorised for native
-/// minions, may also go to a stock minion.
+/// Checks that a job's `call`, which the state machine has authorised for native minions, may also
+/// go to a stock minion. `may_run_anything` is whether the job's caller has full control.
 ///
-/// Fails if the call or one of its nested calls has an excess on a stock minion that it does not
-/// have on a native one.
-pub fn check_for_stock(call: &Invocation) -> Result<(), StockDenied> {
+/// Fails if the caller is limited, and the call or one of its nested calls has an excess on a stock
+/// minion that it does not have on a native one.
+pub fn check_for_stock(call: &Invocation, may_run_anything: bool) -> Result<(), StockDenied> {
+    if may_run_anything {
+        return Ok(());
+    }
+
     let nested = call.nested();
     let calls: Vec<&Invocation> = [call].into_iter().chain(&nested).collect();
     let on_native = excesses(&calls, MinionKind::Native);

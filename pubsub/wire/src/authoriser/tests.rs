@@ -1,5 +1,5 @@
 //! Tests of the declarations and of the authoriser. The table of all origins of jobs is in
-//! `store/tests/store/origins.rs`.
+//! `cluster/delivery/src/submit/tests/authoriser.rs`.
 
 use super::*;
 use crate::MinionId;
@@ -131,11 +131,11 @@ fn a_stock_minion_gets_less_where_the_row_says_so() {
         "schedule.add a function=test.ping hours=1",
     ] {
         assert_eq!(first_excess(line, MinionKind::Native), None, "{line}");
-        check_for_stock(&call(line)).expect_err(line);
+        check_for_stock(&call(line), false).expect_err(line);
     }
 
     // The state machine has already decided about this excess.
-    assert_eq!(check_for_stock(&call("state.apply pillar={} pillar_enc=gpg")), Ok(()));
+    assert_eq!(check_for_stock(&call("state.apply pillar={} pillar_enc=gpg"), false), Ok(()));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests of what each origin's jobs are trusted with, and of jids and request ids.
 
+mod authoriser;
+
 use super::*;
 use roaring::RoaringBitmap;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
