@@ -727,11 +727,16 @@ fn check_foreign_slots(function: &str, arguments: &IndexMap<String, Value>) -> C
         return Ok(());
     }
 
-    // The result would reach other templates without a mark, or would choose a call's arguments.
+    // The result would reach other templates or a shell script without a mark, or would choose a
+    // call's arguments.
+    let is_script = |lines: &Value| {
+        children(lines).first().is_some_and(|line| shell::is_shebang(&python_str(line)))
+    };
     let state = Call { function: function.into(), keywords: arguments.clone(), ..Call::default() };
     for (name, value) in arguments {
         let source = match Role::of(&state, name) {
             Role::Pillar => first_slot_in(value),
+            _ if VARIABLES.contains(&name.as_str()) || is_script(value) => first_slot_in(value),
             _ if KEYWORD_MAPS.contains(&name.as_str()) => source_of_slot(value),
             _ => None,
         };

@@ -176,6 +176,8 @@ fn a_slot_for_the_mine_is_refused_where_a_printed_value_could_be() {
         "a: {salt.function: [name: test.arg, arg: [SLOT]]}",
         "a: {salt.function: [name: cmd.run, kwarg: SLOT]}",
         "a: {salt.state: [pillar: {address: SLOT}]}",
+        "a: {file.managed: [template: jinja, context: {address: SLOT}]}",
+        "a: {file.managed: [contents: ['#!/bin/sh', SLOT]]}",
     ] {
         let error = compile(&with_mine_slot(state), &json!(1)).expect_err(state);
 
