@@ -135,10 +135,12 @@ impl Automations {
     /// Fails if the function is refused, its arguments are wrong, or its map file does not render.
     pub async fn plan_runner(
         &self,
-        call: saltern_wire::automation::runner::RunnerCall,
+        mut call: saltern_wire::automation::runner::RunnerCall,
         caller: &str,
         grant: &saltern_wire::access::Grant,
     ) -> Result<saltern_wire::automation::runner::RunnerAction, ApiError> {
+        saltern_wire::sealed_call::refuse_runner_masks(&mut call)?;
+
         let source = crate::runners::CallSource::new(caller.into(), grant);
         self.context.runner_action(call, source).await
     }

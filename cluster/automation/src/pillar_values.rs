@@ -16,13 +16,16 @@ const DESCRIBING_FIELDS: [&str; 4] = ["name", "comment", "warnings", "__commands
 pub(crate) struct PillarValues(Secrets);
 
 impl PillarValues {
-    /// Collects the values of `pillar`. The ids of minions are left out, because results name them.
-    pub(crate) fn new(tables: &Tables, pillar: &Map) -> Self {
+    /// Collects the values of `pillar`, and the `credentials` among the other arguments. The ids of
+    /// minions are left out, because results name them.
+    pub(crate) fn new(tables: &Tables, pillar: &Map, credentials: Vec<String>) -> Self {
         let is_minion =
             |text: &str| MinionId::new(text).is_ok_and(|id| tables.ordinal_of(&id).is_some());
 
         let secrets = Secrets::default();
-        secrets.hide(texts_of_map(pillar).into_iter().filter(|text| !is_minion(text)));
+        secrets.hide(
+            texts_of_map(pillar).into_iter().chain(credentials).filter(|text| !is_minion(text)),
+        );
         Self(secrets)
     }
 

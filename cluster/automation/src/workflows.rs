@@ -19,7 +19,7 @@ use saltern_wire::cloud::MachineRequest;
 use saltern_wire::event::Cause;
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
-use saltern_wire::sealed_call::seal_runner_call;
+use saltern_wire::sealed_call::{refuse_runner_masks, seal_runner_call};
 use saltern_wire::{JobId, Map, RequestId, Value};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -60,6 +60,7 @@ async fn start_once(
     let applied = match context.tables().stored_reply(request)? {
         Some((_, applied)) => applied,
         None => {
+            refuse_runner_masks(&mut call)?;
             let work = plan(&call)?;
             seal_runner_call(&mut call, &context.jobs.grant_of(&actor), context.jobs.keys())?;
 
@@ -100,7 +101,7 @@ pub(crate) async fn show(
     // The result for an automation is stored, while an operator only gets it as the response.
     let no_values = Map::new();
     let stored_pillar = if cause.is_some() { &call.pillar } else { &no_values };
-    let values = PillarValues::new(context.tables(), stored_pillar);
+    let values = PillarValues::new(context.tables(), stored_pillar, Vec::new());
     Ok(match shown {
         Ok(mut declarations) => {
             values.mask_json(&mut declarations);

@@ -156,9 +156,10 @@ impl From<SensitiveError> for RenderError {
     fn from(error: SensitiveError) -> Self {
         match error {
             SensitiveError::NoKey(cause) => Self::Later(cause),
-            SensitiveError::Unreadable | SensitiveError::AlreadySealed | SensitiveError::Masked => {
-                Self::public_error(error.to_string())
-            }
+            SensitiveError::Unreadable
+            | SensitiveError::AlreadySealed
+            | SensitiveError::Masked(_)
+            | SensitiveError::TooMany(_) => Self::public_error(error.to_string()),
         }
     }
 }

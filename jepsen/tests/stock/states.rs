@@ -210,6 +210,11 @@ fn check_masking(fleet: &StockFleet) -> anyhow::Result<()> {
     let read = fleet.call("web", "file.read $LAB/leak")?;
     ensure!(read == "(secret), (secret), (secret)", "{read}");
 
+    // A credential among a job's arguments reaches the minion, but not the job cache.
+    let line = "salt web cmd.run \"echo a://me:Zebra7-url@b | tee $LAB/url\"";
+    fleet.shell.check_output(line, 0, &["a://me:(secret)@b"])?;
+    fleet.shell.run("grep -x a://me:Zebra7-url@b $LAB/url")?;
+
     // Binary data is recorded in hexadecimal, in which the secret begins with these digits.
     std::fs::write(fleet.dir().join("leak"), b"\xff battery-staple")?;
     let read = fleet.call("web", "file.read $LAB/leak binary=True")?.to_string();

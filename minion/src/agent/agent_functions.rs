@@ -15,11 +15,13 @@ use crate::modules::{
 };
 use crate::statistics::SAMPLE_FUNCTION;
 use futures::FutureExt;
+use saltern_sls::secrets::Secrets;
 use saltern_states::masters::{Relay, Request, Response};
 use saltern_states::{fill_sealed_arguments, sealed_arguments_request};
 use saltern_wire::cast;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
+use saltern_wire::sealed_call::hidden_in_return;
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value, function, mine, sensitive};
@@ -76,13 +78,13 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
     (!loop_handle.requests.is_closed()).then_some(response)
 }
 
-/// Runs the `call` of the job `jid` like [`run_agent_function`], once a master has opened its
-/// sealed arguments.
-pub(super) async fn run_agent_job(
+/// Passes the `call` of the job `jid` to `run`, once a master has opened its sealed arguments.
+/// Returns the outcome with their credentials masked.
+pub(super) async fn run_opened<F: Future<Output = Outcome>>(
     loop_handle: LoopHandle,
-    context: Context,
     jid: JobId,
     mut call: Invocation,
+    run: impl FnOnce(LoopHandle, Invocation) -> F,
 ) -> Outcome {
     if let Some(request) = sealed_arguments_request(jid, &call) {
         let response = loop_handle.request(|reply| LoopRequest::Master(request, reply)).await;
@@ -95,7 +97,12 @@ pub(super) async fn run_agent_job(
         }
     }
 
-    run_agent_function(loop_handle, context, call).await
+    let hidden = Secrets::default();
+    hidden.hide(hidden_in_return(&call));
+
+    let mut outcome = run(loop_handle, call).await;
+    hidden.mask_json(&mut outcome.value);
+    outcome
 }
 
 /// Runs a function that the agent implements itself, such as `mine.send`, and returns its outcome.

@@ -27,7 +27,7 @@ use crate::job_rules::{Action, JobCapacity, Rules};
 use crate::journal::{Journal, JournalError, JournalHealth};
 use crate::ledger::LedgerStatus;
 use crate::mine::MineValues;
-use crate::modules::{self, Context};
+use crate::modules::{self, Context, Invocation};
 use crate::outbox::Outbox;
 use crate::refusals::{Refusals, RefusedFrameTotals, reason_of_job};
 use crate::schedule::Scheduler;
@@ -621,8 +621,9 @@ impl AgentCore {
         let jid = job.jid;
         let call = job_spec.invocation();
         let function = call.function.clone();
-        let future =
-            agent_functions::run_agent_job(self.loop_handle.clone(), self.context(), jid, call);
+        let context = self.context();
+        let run = |handle, call| agent_functions::run_agent_function(handle, context, call);
+        let future = agent_functions::run_opened(self.loop_handle.clone(), jid, call, run);
         let future =
             self.unless_in_blackout(job, future.map(modules::with_reported_failure).boxed());
         let running = RunningJob {
@@ -656,15 +657,18 @@ impl AgentCore {
             return;
         }
 
-        let call = job.invocation();
-        let runs_in_agent = catalog::runner_of(&call.function) == Some(Runner::Agent);
-        let outcome = if runs_in_agent {
-            agent_functions::run_agent_function(self.loop_handle.clone(), self.context(), call)
-                .boxed()
-        } else {
-            self.executor.call(self.context(), call)
+        let context = self.context();
+        let run = |handle: LoopHandle, call: Invocation| {
+            if catalog::runner_of(&call.function) == Some(Runner::Agent) {
+                agent_functions::run_agent_function(handle, context, call).boxed()
+            } else {
+                handle.executor.call(context, call)
+            }
         };
-        let outcome = self.unless_in_blackout(job, outcome).map(modules::with_reported_failure);
+        let outcome =
+            agent_functions::run_opened(self.loop_handle.clone(), jid, job.invocation(), run);
+        let outcome =
+            self.unless_in_blackout(job, outcome.boxed()).map(modules::with_reported_failure);
         self.futures.push(outcome.map(move |outcome| FinishedWork::Pure(jid, outcome)).boxed());
     }
 

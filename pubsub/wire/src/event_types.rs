@@ -60,8 +60,8 @@ const RUNNER_USER: Field = ("user", "The user or token that made the call, or `R
 const RUNNER_ARGUMENTS: Field = (
     "fun_args",
     "The positional arguments, followed by a mapping of the keyword arguments if there are any. \
-     A pillar is masked, and so are the path, headers and body of an HTTP request. Only admins, \
-     rules and the caller see the arguments of a runner.",
+     A pillar and credentials are masked, and so are the path, headers and body of an HTTP \
+     request. Only admins, rules and the caller see the arguments of a runner.",
 );
 
 /// The fields of the event about the start of a runner or wheel call.

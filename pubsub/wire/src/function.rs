@@ -32,7 +32,10 @@ const MINE_FUNCTION: &str = "mine_function";
 
 /// The keywords that `mine.send` consumes itself. It passes all others to the function that it
 /// runs.
-const MINE_SEND_KEYWORDS: [&str; 4] = ["name", MINE_FUNCTION, ALLOW, ALLOW_KIND];
+pub(crate) const MINE_SEND_KEYWORDS: [&str; 4] = ["name", MINE_FUNCTION, ALLOW, ALLOW_KIND];
+
+/// The functions that make a minion run another function later.
+const SCHEDULING_FUNCTIONS: [&str; 2] = ["schedule.add", "schedule.modify"];
 
 /// The keywords of `schedule.add` and `schedule.modify` other than those of a [`Timing`]. Only
 /// `function`, `job_args` and `job_kwargs` among them affect the scheduled call.
@@ -172,6 +175,15 @@ impl Invocation {
         (!kills_job).then_some(inner)
     }
 
+    /// Returns the function to which `mine.send`, `schedule.add` or `schedule.modify` passes
+    /// arguments on. It is empty for a schedule that keeps its function.
+    pub(crate) fn nested_function(&self) -> Option<String> {
+        if !SCHEDULING_FUNCTIONS.contains(&self.function.as_str()) {
+            return self.mine_send_inner_call().map(|inner| inner.function);
+        }
+        Some(self.keywords.get("function").and_then(Value::as_str).unwrap_or_default().to_owned())
+    }
+
     /// Removes the positional arguments that are written as `name=value`, and returns them as
     /// keyword arguments. A Salt minion reads the `arg` of a reaction or an orchestration that way.
     ///
@@ -228,7 +240,7 @@ impl Invocation {
     fn scheduled_call(&self) -> Option<Self> {
         let is_known =
             |name: &str| SCHEDULE_KEYWORDS.contains(&name) || Timing::KEYS.contains(&name);
-        if !matches!(self.function.as_str(), "schedule.add" | "schedule.modify")
+        if !SCHEDULING_FUNCTIONS.contains(&self.function.as_str())
             || !self.keywords.keys().all(|name| is_known(name))
         {
             return None;

@@ -81,6 +81,7 @@ pub mod catalog;
 pub mod cloud;
 pub mod codec;
 pub mod config;
+mod credentials;
 pub mod crypto;
 pub mod curl;
 pub mod decoder;

@@ -1,6 +1,6 @@
 //! Sensitive values, which can only be stored sealed and only be printed masked (ADR 121).
 //!
-//! A [`Sensitive`] holds a ciphertext and the text that is shown in its place. It never holds the
+//! A [`Sensitive`] holds a ciphertext and the mask that is shown in its place. It never holds the
 //! value, so neither a log entry, a broadcast, a response nor a log message can reveal one.
 //!
 //! Among the arguments of a call, a sensitive value is a mapping with the only key `__sealed__`.
@@ -11,6 +11,7 @@
 //! value, because the caller could have any ciphertext opened. Equal values have equal ciphertexts
 //! until the cluster encryption key changes, so that equal calls stay comparable.
 
+use crate::catalog::Accepts;
 use crate::crypto::PublicKey;
 use crate::crypto::seal::Sealer;
 use crate::value::MASK;
@@ -34,8 +35,8 @@ const CONTEXT: &str = "sensitive value";
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Sensitive {
-    /// The text that is shown in place of the value.
-    shown: String,
+    /// What is shown in place of the value: [`MASK`], or the value with its credentials masked.
+    shown: Value,
     /// The id of the data key, followed by the encrypted JSON of the value, in Base64.
     sealed: String,
     /// The digests of those patterns of the caller's permissions that the value matches. The state
@@ -45,6 +46,9 @@ pub struct Sensitive {
     /// The digests of those patterns that spell the value out, so that an admin has chosen it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     spelled_out: BTreeSet<String>,
+    /// The declarations of the catalog that accept the value, for the authoriser.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    declared_as: Vec<Accepts>,
 }
 
 /// The source of the keys that seal and open sensitive values. A master has the data keys of the
@@ -73,16 +77,20 @@ pub enum SensitiveError {
     NoKey(String),
     /// No key of the cluster decrypts the value.
     #[error(
-        "cannot decrypt a stored pillar argument or URL, which can happen after a restore without \
-         the root key; make the plan, push the schedule or save the command again"
+        "cannot decrypt a stored pillar argument, password or URL, which can happen after a \
+         restore without the root key; \
+         make the plan, push the schedule or save the command again"
     )]
     Unreadable,
     /// A caller has passed a sealed value.
     #[error("an argument has the key {SEALED_KEY}, which is reserved; pass the value itself")]
     AlreadySealed,
-    /// A caller has passed a mask as the pillar.
-    #[error("the argument pillar is masked; replace the mask with the pillar's value")]
-    Masked,
+    /// A caller has passed a mask in the argument with this name or position.
+    #[error("the argument {0} is masked; replace the mask with the value")]
+    Masked(String),
+    /// A call has more sensitive arguments than this limit.
+    #[error("more than {0} arguments have credentials; pass them together, in a list or a mapping")]
+    TooMany(usize),
 }
 
 impl Sensitive {
@@ -105,6 +113,7 @@ impl Sensitive {
             sealed,
             matches: BTreeSet::new(),
             spelled_out: BTreeSet::new(),
+            declared_as: Vec::new(),
         })
     }
 
@@ -132,10 +141,26 @@ impl Sensitive {
         json!({ SEALED_KEY: self })
     }
 
-    /// Replaces the text that is shown in place of the value.
+    /// Returns what is shown in place of the value.
+    pub(crate) fn shown(&self) -> &Value {
+        &self.shown
+    }
+
+    /// Replaces what is shown in place of the value.
     #[must_use]
-    pub(crate) fn shown_as(self, shown: String) -> Self {
+    pub(crate) fn shown_as(self, shown: Value) -> Self {
         Self { shown, ..self }
+    }
+
+    /// Records that each of `declarations` accepts the value.
+    #[must_use]
+    pub(crate) fn declared_as(self, declarations: Vec<Accepts>) -> Self {
+        Self { declared_as: declarations, ..self }
+    }
+
+    /// Returns whether the master that sealed the value has found that `declaration` accepts it.
+    pub(crate) fn is_accepted_by(&self, declaration: Accepts) -> bool {
+        self.declared_as.contains(&declaration)
     }
 
     /// Records that the value matches each of `patterns`.
@@ -169,13 +194,16 @@ impl Sensitive {
 
 impl fmt::Display for Sensitive {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.shown)
+        match self.shown.as_str() {
+            Some(text) => out.write_str(text),
+            None => write!(out, "{}", self.shown),
+        }
     }
 }
 
 impl fmt::Debug for Sensitive {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.shown)
+        fmt::Display::fmt(self, out)
     }
 }
 
@@ -207,7 +235,7 @@ pub fn is_among(arguments: &[Value], keywords: &Map) -> bool {
 pub fn mask(arguments: &mut [Value], keywords: &mut Map) {
     // A minion can nest two values so that the mask of the inner one completes the outer one.
     while is_among(arguments, keywords) {
-        let Ok(()) = replace::<Infallible>(arguments, keywords, |sealed| Ok(sealed.shown.into()));
+        let Ok(()) = replace::<Infallible>(arguments, keywords, |sealed| Ok(sealed.shown));
     }
 }
 

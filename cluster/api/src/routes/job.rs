@@ -127,7 +127,7 @@ pub async fn submit(
         return Ok(api.answer(submitted));
     }
 
-    super::saved_command::fill_in_saved_pillar(&api, &operator, &mut submit)?;
+    super::saved_command::fill_in_saved_values(&api, &operator, &mut submit)?;
 
     let function = submit.function.clone();
     let (submitted, _) = api

@@ -12,9 +12,10 @@ use saltern_delivery::submit;
 use saltern_store::command::{Command, SavedCommandChange};
 use saltern_wire::access::Role;
 use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
+use saltern_wire::function::Invocation;
 use saltern_wire::saved_command::{SaveCommandRequest, SavedCommand};
-use saltern_wire::sealed_call::{pillars, saved_command_of, seal_saved_call};
-use saltern_wire::sensitive::{self, Sensitive};
+use saltern_wire::sealed_call::{fill_in_saved, saved_command_of, seal_saved_call};
+use saltern_wire::sensitive;
 use saltern_wire::target::{Budget, Target};
 use std::sync::Arc;
 
@@ -79,7 +80,7 @@ pub async fn save(
     let name = request.name.clone();
 
     // Words stay as they were typed, unless one of them has to be sealed.
-    fill_in_saved_pillar(&api, &operator, &mut request.job)?;
+    fill_in_saved_values(&api, &operator, &mut request.job)?;
     let mut call = submit::invocation(&request.job)?;
     seal_saved_call(&mut call, &name, api.jobs.keys())?;
     if sensitive::is_among(&call.arguments, &call.keywords) {
@@ -108,36 +109,32 @@ pub async fn delete(
     Ok(api.answer(name))
 }
 
-/// Replaces a mask in `job` that names a saved command with the pillar of that command. The mask
-/// stays, and the job is then refused, unless `operator` is an admin or repeats a command that they
-/// may read. Another function, SLS or minion could print the pillar.
+/// Replaces the masks in `job` that name a saved command with the values of that command. The masks
+/// stay, and the job is then refused, unless `operator` is an admin or repeats a command that they
+/// may read. Another function, SLS or minion could print the values.
 ///
-/// Fails if the tables cannot be read, or if the pillar cannot be opened.
-pub(super) fn fill_in_saved_pillar(
+/// Fails if the tables cannot be read, or if a value cannot be opened.
+pub(super) fn fill_in_saved_values(
     api: &Api,
     operator: &Operator,
     job: &mut SubmitJobRequest,
 ) -> Result<(), HttpError> {
-    let passed = pillars(&job.function, &mut job.arguments, &mut job.keywords);
-    if passed.iter().all(|pillar| saved_command_of(pillar).is_none()) {
-        return Ok(());
-    }
+    let call_of = |job: &SubmitJobRequest| Invocation {
+        function: job.function.clone(),
+        arguments: job.arguments.clone(),
+        keywords: job.keywords.clone(),
+    };
+    let mut call = call_of(job);
+    let Some(name) = saved_command_of(&call) else { return Ok(()) };
 
-    let requested = job.clone();
-    for pillar in pillars(&job.function, &mut job.arguments, &mut job.keywords) {
-        let Some(name) = saved_command_of(pillar) else { continue };
-        let grant = api.pusher(operator).grant;
-        let command = api.consensus.tables().saved_command(name)?;
-        let command = command.filter(|command| command.is_readable_with(&grant));
-        let Some(SavedCommand { job: mut saved, .. }) = command else { continue };
-        if operator.role != Role::Admin && !repeats(&requested, &saved) {
-            continue;
-        }
-
-        let saved = pillars(&saved.function, &mut saved.arguments, &mut saved.keywords);
-        if let Some(sealed) = saved.into_iter().find_map(|value| Sensitive::of(value)) {
-            *pillar = sealed.open(api.jobs.keys())?;
-        }
+    let grant = api.pusher(operator).grant;
+    let command = api.consensus.tables().saved_command(&name)?;
+    if let Some(command) = command.filter(|command| command.is_readable_with(&grant))
+        && (operator.role == Role::Admin || repeats(job, &command.job))
+    {
+        fill_in_saved(&mut call, call_of(&command.job), api.jobs.keys())?;
+        job.arguments = call.arguments;
+        job.keywords = call.keywords;
     }
     Ok(())
 }
@@ -153,7 +150,7 @@ fn repeats(job: &SubmitJobRequest, saved: &SubmitJobRequest) -> bool {
     shown(job) == shown(saved)
 }
 
-/// Returns `command` with its pillar masked.
+/// Returns `command` with its sensitive arguments masked.
 fn masked(mut command: SavedCommand) -> SavedCommand {
     sensitive::mask(&mut command.job.arguments, &mut command.job.keywords);
     command

@@ -19,15 +19,17 @@ use crate::runners::{OutsideCall, Slot};
 use crate::workflows;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_pillar::reactions::PYTHON_REACTION;
+use saltern_sls::secrets::Secrets;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::catalog::{Runner, Work};
 use saltern_wire::automation::reaction::ActionSource;
-use saltern_wire::automation::runner::StartedRunner;
+use saltern_wire::automation::runner::{RunnerCall, StartedRunner};
 use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::{Automation, DefinitionKind, Step};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::io::draw;
+use saltern_wire::sealed_call::hidden_in_result;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::value::check_depth;
 use saltern_wire::{LogicalTime, Value};
@@ -244,21 +246,42 @@ async fn finish(
     row: &Automation,
     result: Result<Value, String>,
 ) -> Result<Step, Blocked> {
-    match (&row.definition.kind, result) {
-        (DefinitionKind::Runner(started), Ok(returned))
-            if started.call.function == PYTHON_REACTION =>
-        {
-            let actions = match reaction::plan_returned(context, started, returned).await? {
-                Ok(actions) => actions,
-                Err(message) => return Ok(final_step(row, Vec::new(), Err(message))),
-            };
-            if started.cause.as_ref().is_some_and(|cause| lacks_slots(context, cause, &actions)) {
-                return Err(Blocked(WAITING_FOR_SLOTS.into()));
+    let DefinitionKind::Runner(started) = &row.definition.kind else {
+        return Ok(final_step(row, Vec::new(), result));
+    };
+
+    // The guard finds an event's values in the returned calls only if it sees them in full.
+    let mut started = started.clone();
+    let opened = context.open_arguments(&mut started.call.arguments, &mut started.call.keywords)?;
+    let result = opened.and(result);
+
+    let result = match result {
+        Ok(returned) if started.call.function == PYTHON_REACTION => {
+            match reaction::plan_returned(context, &started, returned).await? {
+                Ok(actions) => {
+                    let cause = started.cause.as_ref();
+                    if cause.is_some_and(|cause| lacks_slots(context, cause, &actions)) {
+                        return Err(Blocked(WAITING_FOR_SLOTS.into()));
+                    }
+                    return Ok(final_step(row, actions, Ok(true.into())));
+                }
+                Err(message) => Err(message),
             }
-            Ok(final_step(row, actions, Ok(true.into())))
         }
-        (_, result) => Ok(final_step(row, Vec::new(), result)),
+        result => result,
+    };
+    Ok(final_step(row, Vec::new(), masked(&started.call, result)))
+}
+
+/// Returns the `result` of the opened `call`, with the credentials among its arguments masked.
+fn masked(call: &RunnerCall, mut result: Result<Value, String>) -> Result<Value, String> {
+    let credentials = Secrets::default();
+    credentials.hide(hidden_in_result(call));
+
+    if let Ok(value) = &mut result {
+        credentials.mask_json(value);
     }
+    result.map_err(|error| credentials.mask(&error))
 }
 
 /// Returns whether the jobs among `actions` must wait for the share of the rule in `cause`.

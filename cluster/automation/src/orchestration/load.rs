@@ -12,6 +12,7 @@ use saltern_store::view::StoredOrchestration;
 use saltern_wire::access::Grant;
 use saltern_wire::automation::orchestration::{Ending, OrchestrationRequest, SealedPart, Wait};
 use saltern_wire::automation::workflow::Workflow;
+use saltern_wire::sealed_call::hidden_in_result;
 use saltern_wire::sensitive::{Sensitive, SensitiveError};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::text::truncate;
@@ -44,7 +45,8 @@ pub(super) async fn load(
         Err(error) => return Ok(Err(Ending::Stopped(error.message))),
     };
 
-    let values = PillarValues::new(context.tables(), &call.pillar);
+    let credentials = hidden_in_result(&stored.request.call);
+    let values = PillarValues::new(context.tables(), &call.pillar, credentials);
 
     if !stored.record.is_compiled {
         let (low, json) = match compile(context, workflow, grant, &call, &stored.request).await? {

@@ -26,7 +26,9 @@ use saltern_wire::job::Job;
 use saltern_wire::limits::JOB_BYTES_MAX;
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
-use saltern_wire::{JobId, LogicalTime, sealed_call, sensitive};
+use saltern_wire::sensitive::{self, Sensitive};
+use saltern_wire::value::MASK;
+use saltern_wire::{JobId, LogicalTime, Map, sealed_call};
 
 /// The maximum memory that the decoded arguments of a job may take, in bytes. A list of jobs
 /// decodes dozens at once, and deeply nested lists take hundreds of times their length.
@@ -105,9 +107,20 @@ impl Jobs {
         credentials: &[String],
         may_run_anything: bool,
     ) -> Result<(), ApiError> {
+        if credentials.is_empty() {
+            return Ok(());
+        }
+
         for argument in call.arguments.iter_mut().chain(call.keywords.values_mut()) {
-            let texts = sealed_call::texts_of(argument);
-            if !credentials.iter().any(|secret| texts.iter().any(|text| text.contains(secret))) {
+            // The mask of an argument that is sealed already may show a part of such a password.
+            let mut opened = argument.clone();
+            sensitive::open(std::slice::from_mut(&mut opened), &mut Map::new(), self.keys())?;
+            let is_hidden =
+                Sensitive::of(argument).is_some_and(|sealed| sealed.to_string() == MASK);
+
+            let texts = sealed_call::texts_of(&opened);
+            let is_within = |secret: &String| texts.iter().any(|text| text.contains(secret));
+            if is_hidden || !credentials.iter().any(is_within) {
                 continue;
             }
 
@@ -117,7 +130,7 @@ impl Jobs {
                                ask an admin for the permission for cmd.run with any arguments";
                 return Err(ApiError::new(ApiErrorCode::Forbidden, message));
             }
-            *argument = sensitive::Sensitive::seal(argument, self.keys())?.to_argument();
+            *argument = Sensitive::seal(&opened, self.keys())?.to_argument();
         }
         Ok(())
     }
@@ -160,6 +173,9 @@ impl Jobs {
             sealed_call::mask_reported_call(&mut call);
         } else if !is_sealed {
             sealed_call::refuse_sealed(&call.arguments, &call.keywords)?;
+        }
+        if actor.is_some() {
+            sealed_call::refuse_masks(&mut call)?;
         }
 
         // Determine the targeted minions.
@@ -225,7 +241,8 @@ impl Jobs {
             .map(|version| if batch.is_some() { PillarVersion::UNKNOWN } else { version });
 
         // The arguments of a plan are sealed again, because other patterns apply to this caller.
-        if !is_record && !is_sealed {
+        // Orders for machines are never sealed, because the state machine has to read them.
+        if !is_record && !is_sealed && !matches!(origin, JobOrigin::MachineOperation(_)) {
             sensitive::open(&mut call.arguments, &mut call.keywords, self.keys())?;
             let regexes = provenance.argument_regexes(tables);
             sealed_call::seal_job_call(&mut call, &regexes, self.keys())?;

@@ -66,6 +66,24 @@ impl Default for KnownSecrets {
     }
 }
 
+/// Masks `texts` in `value`, in each encoding. Fails only if the search panics.
+pub(crate) async fn mask_texts(texts: Vec<String>, value: &mut Value) -> Result<(), CallError> {
+    if texts.is_empty() {
+        return Ok(());
+    }
+
+    // The search decodes the text in many ways, which takes long for a large return.
+    let mut masked = value.take();
+    let search = move || {
+        let secrets = Secrets::default();
+        secrets.hide(texts);
+        secrets.mask_json(&mut masked);
+        masked
+    };
+    *value = panic::spawn_blocking(search).await.map_err(|_| CallError::Unknown)?;
+    Ok(())
+}
+
 impl KnownSecrets {
     /// Masks the secrets in `pillar` from now on, whenever `minion` sends them.
     pub(super) fn remember(&self, minion: Ordinal, pillar: &Pillar) {
@@ -98,20 +116,7 @@ impl KnownSecrets {
 
         texts.extend(hidden);
         texts.extend(self.of(minion.ordinal).texts);
-        if texts.is_empty() {
-            return Ok(());
-        }
-
-        // The search decodes the text in many ways, which takes long for a large return.
-        let mut masked = value.take();
-        let search = move || {
-            let secrets = Secrets::default();
-            secrets.hide(texts);
-            secrets.mask_json(&mut masked);
-            masked
-        };
-        *value = panic::spawn_blocking(search).await.map_err(|_| CallError::Unknown)?;
-        Ok(())
+        mask_texts(texts, value).await
     }
 
     /// Remembers the values to mask in the pillar of `job`, which the minion has started last.

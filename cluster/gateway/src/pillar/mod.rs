@@ -10,6 +10,7 @@ mod masking;
 use crate::context::{Context, Minion, parse, unreadable};
 use crate::pinning;
 use masking::KnownSecrets;
+pub(crate) use masking::mask_texts;
 use saltern_pubsub::panic;
 use saltern_salt_protocol::{Packed, packed};
 use saltern_sls::data::{self, ValueKind};

@@ -5,10 +5,14 @@
 //! that is repeated, or recovered through another master, is therefore a duplicate and no conflict.
 
 use super::{Sender, hash, invalid, is_trimmed, unexpected_response};
-use crate::context::{Context, Minion};
+use crate::context::{Context, Minion, unreadable};
+use crate::pillar::mask_texts;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict, ScheduledRun};
+use saltern_wire::lowstate::KEYWORDS_MARK;
 use saltern_wire::run_report::{RunReport, RunVerdict, SALT_CALL, UNNUMBERED};
+use saltern_wire::sealed_call::{hidden_in_return, mask_reported_call};
+use saltern_wire::sensitive::{self, SensitiveError};
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::stock::RECOMMENDED_MAX_EVENT_SIZE;
 use saltern_wire::value::MASK;
@@ -58,7 +62,45 @@ pub(super) struct Return {
     nonce: Value,
 }
 
-/// Masks each `pillar` in `jobs`, a minion's description of its running jobs.
+/// Masks the sensitive arguments in `jobs`, a minion's description of one running job or of all.
+fn mask_listed_jobs(jobs: &mut Value) {
+    jobs.as_array_mut().into_iter().flatten().for_each(mask_listed_jobs);
+
+    let function = jobs["fun"].as_str().unwrap_or_default().to_owned();
+    let Some(listed) = jobs.get_mut("arg").and_then(Value::as_array_mut) else { return };
+
+    let mut arguments = std::mem::take(listed);
+    let keywords = arguments.pop_if(|last| last.get(KEYWORDS_MARK).is_some());
+    let keywords = keywords.and_then(|last| last.as_object().cloned()).unwrap_or_default();
+    let mut call = Invocation { function, arguments, keywords };
+    mask_reported_call(&mut call);
+
+    *listed = call.arguments;
+    listed.extend((!call.keywords.is_empty()).then(|| call.keywords.into()));
+}
+
+/// Masks the credentials among the arguments of the job `jid` in `value`, which is its return.
+///
+/// Fails if the job cannot be read, or if this master lacks the key for its arguments.
+async fn mask_credentials(
+    context: &Context,
+    jid: JobId,
+    value: &mut Value,
+) -> Result<(), CallError> {
+    let job = context.tables().decoded_job(&jid).map_err(unreadable)?;
+    let Some(job) = job.filter(|job| sensitive::is_among(&job.arguments, &job.keywords)) else {
+        return Ok(());
+    };
+
+    match context.opened_call(&job) {
+        Ok(call) => mask_texts(hidden_in_return(&call), value).await,
+        Err(SensitiveError::NoKey(_)) => Err(CallError::Unknown),
+        Err(_) => Ok(()),
+    }
+}
+
+/// Masks each `pillar` in `jobs`, a minion's description of its running jobs. A scheduled run has
+/// its pillar in other places than a job from a master.
 fn mask_pillar_arguments(jobs: &mut Value) {
     for item in jobs.as_array_mut().into_iter().flatten() {
         mask_pillar_arguments(item);
@@ -82,6 +124,7 @@ pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(),
     sender.mask(&mut sent.value).await?;
     if JOB_LISTS.contains(&sent.fun.as_str()) {
         mask_pillar_arguments(&mut sent.value);
+        mask_listed_jobs(&mut sent.value);
     }
 
     let jid = match &sent.schedule {
@@ -93,6 +136,8 @@ pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(),
         }
         None => sent.jid.parse().map_err(invalid)?,
     };
+    mask_credentials(sender.context, jid, &mut sent.value).await?;
+
     let outcome = crate::translate::check_outcome(sender.context, jid, sent.into_outcome())?;
     record(sender.context, sender.minion, jid, &outcome).await
 }
@@ -236,6 +281,19 @@ mod tests {
         check(json!({"success": false}), 1);
         check(json!({"retcode": 1_u64 << 32}), 1);
         check(json!({"retcode": "bad"}), 1);
+    }
+
+    #[test]
+    fn a_listed_job_shows_no_credential() {
+        let job = |url: &str, password: &str| {
+            let keywords = json!({ "__kwarg__": true, "https_pass": password });
+            json!([{ "fun": "git.clone", "arg": ["/srv", url, keywords] }])
+        };
+        let mut listed = job("https://me:first@h", "second");
+
+        mask_listed_jobs(&mut listed);
+
+        assert_eq!(listed, job("https://me:(secret)@h", MASK));
     }
 
     #[test]

@@ -46,8 +46,13 @@ impl LiveOutput {
     /// Returns the target for these `sources` of a command. `secrets` are those of the calling
     /// engine, which are masked from now on even if they are not stored.
     pub(crate) fn target(&self, sources: &'static [OutputSource], secrets: &Secrets) -> LiveTarget {
-        self.secrets.hide(secrets.hidden());
+        self.hide(secrets);
         LiveTarget { queue: self.queue.clone(), sources }
+    }
+
+    /// Masks `secrets` in this job's output from now on.
+    pub(crate) fn hide(&self, secrets: &Secrets) {
+        self.secrets.hide(secrets.hidden());
     }
 
     /// Adds a line about the progress of a state run. The caller has masked its secrets.

@@ -101,6 +101,9 @@ pub async fn run(
 
     let hidden = Secrets::default();
     hidden.hide(hidden_in_return(&call));
+    if let Some(live) = &location.live {
+        live.hide(&hidden);
+    }
 
     let mut outcome = run_opened(context, settings, location, call).await;
     hidden.mask_json(&mut outcome.value);

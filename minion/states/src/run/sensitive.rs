@@ -29,7 +29,7 @@ pub fn sealed_arguments_request(jid: JobId, call: &Invocation) -> Option<Call> {
 /// Fails with a message for the operator if no master has sent them.
 pub fn fill_sealed_arguments(call: &mut Invocation, response: MasterResult) -> Result<(), String> {
     let response =
-        response.map_err(|reason| format!("Cannot get the job's pillar argument: {reason}"))?;
+        response.map_err(|reason| format!("Cannot get the job's sealed arguments: {reason}"))?;
     let CallResponse::Pillar(part) = response else { return Err(UNEXPECTED_RESPONSE.into()) };
 
     let values: Vec<Value> = Decoder::RECORD.json(&part.bytes).map_err(|_| UNEXPECTED_RESPONSE)?;

@@ -134,9 +134,10 @@ impl From<SensitiveError> for ApiError {
     fn from(error: SensitiveError) -> Self {
         let code = match error {
             SensitiveError::NoKey(_) => ApiErrorCode::Busy,
-            SensitiveError::Unreadable | SensitiveError::AlreadySealed | SensitiveError::Masked => {
-                ApiErrorCode::Invalid
-            }
+            SensitiveError::Unreadable
+            | SensitiveError::AlreadySealed
+            | SensitiveError::Masked(_)
+            | SensitiveError::TooMany(_) => ApiErrorCode::Invalid,
         };
         Self::new(code, error.to_string())
     }

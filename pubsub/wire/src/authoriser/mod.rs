@@ -17,6 +17,7 @@
 
 use crate::catalog::{self, Accepts, Parameter, is_harmless_beacon};
 use crate::function::Invocation;
+use crate::sensitive::Sensitive;
 use crate::stock::MinionKind;
 use crate::{Value, parameters};
 use serde::{Deserialize, Serialize};
@@ -161,9 +162,13 @@ pub(crate) fn excesses_of(
     let mut excesses = Vec::new();
     for (name, parameter, value) in arguments(call, entry.parameters) {
         let accepts = parameter.map_or(Accepts::Nothing, |parameter| parameter.accepts(kind));
-        let is_accepted = accepts.contains(value)
-            || (accepts == Accepts::Call && has_nested_call)
-            || (accepts == Accepts::Beacon && is_harmless_beacon(call.name_argument(), value));
+        let is_accepted = match (accepts, Sensitive::of(value)) {
+            (Accepts::Call, _) => has_nested_call,
+            (Accepts::Data, _) => true,
+            (_, Some(sealed)) => sealed.is_accepted_by(accepts),
+            (Accepts::Beacon, None) => is_harmless_beacon(call.name_argument(), value),
+            (_, None) => accepts.contains(value),
+        };
         if !is_accepted {
             excesses.push(Excess::Argument { name: shorten(name), accepts });
         }

@@ -77,6 +77,14 @@ impl Accepts {
         }
     }
 
+    /// Returns the declarations for text or beacons that accept `value`, in a call whose first
+    /// argument is `name`. [`Self::Data`] accepts any value.
+    pub(crate) fn all_for(name: Option<&Value>, value: &Value) -> Vec<Self> {
+        let for_text = [Self::Word, Self::Path, Self::Phrase, Self::Grain, Self::Text];
+        let for_text = for_text.into_iter().filter(|declaration| declaration.contains(value));
+        for_text.chain(is_harmless_beacon(name, value).then_some(Self::Beacon)).collect()
+    }
+
     fn contains_text(self, text: &str) -> bool {
         match self {
             Self::Nothing | Self::Call | Self::Beacon => false,

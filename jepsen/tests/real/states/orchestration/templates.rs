@@ -55,6 +55,14 @@ def run():
     return {__grains__['id']: {'salt.function': arguments}}
 ";
 
+/// A reaction file in Python that puts a text from its event into a command line.
+const PYTHON_REACTION: &str = "\
+#!py
+def run():
+    line = 'echo ' + data['text'] + ' > LAB/reacted'
+    return {'note': {'local.cmd.run': [{'tgt': 'minion-1'}, {'arg': [line]}]}}
+";
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_event_adds_no_step_and_a_runaway_template_fails_alone() -> anyhow::Result<()> {
     let test_cluster = RealCluster::start(1, 1).await?;
@@ -88,7 +96,7 @@ async fn an_event_adds_no_step_and_a_runaway_template_fails_alone() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn python_renders_an_orchestration_in_stock_salt() -> anyhow::Result<()> {
+async fn python_renders_an_orchestration_and_a_guarded_reaction() -> anyhow::Result<()> {
     let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
     let installed = std::process::Command::new(setup).output()?;
     ensure!(installed.status.success(), "{}", describe_output(&installed));
@@ -98,8 +106,21 @@ async fn python_renders_an_orchestration_in_stock_salt() -> anyhow::Result<()> {
     let options = RealClusterOptions { masters: 1, minions: 1, master_extra, ..Default::default() };
     let test_cluster = RealCluster::start_with(options).await?;
     let shell = Shell::of(&test_cluster)?;
-    push(&shell, &[("python.sls", PYTHON)])?;
+    push(&shell, &[("python.sls", PYTHON), ("react.sls", PYTHON_REACTION)])?;
 
     let line = "salt-run state.orchestrate python pillar='{word: salt}'";
-    shell.check_output(line, 0, &["ID: saltern_master", "saltsalt"]).map(drop)
+    shell.check_output(line, 0, &["ID: saltern_master", "saltsalt"])?;
+
+    // Both texts have a credential, so the masters keep the event sealed while Python runs.
+    std::fs::write(test_cluster.dir.path().join("rules.yaml"), RULES)?;
+    shell.run("saltern automation push $LAB/rules.yaml --yes")?;
+    let send =
+        |text: &str| shell.run(&format!("saltern event send note '{}'", json!({ "text": text })));
+
+    send("a://me:pw@b;id")?;
+    shell.retry("saltern reactor history note | grep -F 'from an event adds a command'")?;
+    shell.run("test ! -e $LAB/reacted")?;
+
+    send("a://me:pw@b")?;
+    shell.retry("grep -x a://me:pw@b $LAB/reacted").map(drop)
 }

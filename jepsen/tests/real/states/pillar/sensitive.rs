@@ -1,12 +1,12 @@
-//! Pillar arguments, URLs, and decrypted and external pillar reach their destination, and appear in
-//! no data directory, backup or response to a viewer (ADR 121).
+//! Pillar arguments, passwords, URLs, and decrypted and external pillar reach their destination, and
+//! appear in no data directory, backup or response to a viewer (ADR 121).
 //!
 //! Every planted value contains `Zebra7`.
 
 use super::PillarLab;
 use super::secrets::save_rows;
 use crate::support::backup_steps::restore_backup;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use saltern_jepsen::real::{RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_wire::Value;
 
@@ -95,6 +95,7 @@ async fn check_sensitive_values(lab: &mut PillarLab) -> Result<()> {
     lab.run(&format!("salt minion-1 test.echo {CONTROL}"))?;
 
     run_a_job(lab)?;
+    pass_credentials(lab)?;
     use_stored_calls_after_a_rotation(lab)?;
     call_runners(lab)?;
     start_a_rollout(lab)?;
@@ -150,6 +151,38 @@ fn run_a_job(lab: &PillarLab) -> Result<()> {
 
     lab.run("grep -x 'Zebra7-gpg Zebra7-external datacenter-north' $LAB/out/sources")?;
     wait_for_password(lab, "job")
+}
+
+/// Checks that functions get the credentials among their arguments, and that their returns mask
+/// them. `cmd.run` runs in a process of its own, and `test.echo` in the agent.
+fn pass_credentials(lab: &PillarLab) -> Result<()> {
+    const COMMAND: &str = r#"cmd.run "echo https://me:Zebra7-url@git.example \$TOKEN | tee $LAB/out/url" env='{TOKEN: Zebra7-env}'"#;
+    const SHOWN: &str = "https://me:(secret)@git.example (secret)";
+    const TAKE_FILE: &str =
+        "grep -x 'https://me:Zebra7-url@git.example Zebra7-env' $LAB/out/url && rm $LAB/out/url";
+
+    let token = lab.run(
+        "saltern token create limited --role operator --function cmd.run_stdout --target '*'",
+    )?;
+    lab.run(&format!("saltern command save fetch minion-1 {COMMAND}"))?;
+    for line in [
+        format!("salt minion-1 {COMMAND}"),
+        format!("saltern run --follow minion-1 {COMMAND}"),
+        format!("SALTERN_TOKEN={token} salt minion-1 {}", COMMAND.replace("run", "run_stdout")),
+        "saltern command run fetch -t 120".into(),
+    ] {
+        let printed = lab.check_output(&line, 0, &[SHOWN])?;
+        ensure!(!printed.contains("Zebra7"), "{printed}");
+        lab.run(TAKE_FILE)?;
+    }
+
+    lab.check_output("salt minion-1 test.echo a://me:Zebra7-pure@b", 0, &["a://me:(secret)@b"])?;
+    lab.check_output(
+        "! salt minion-1 test.echo 'a://me:(secret)@b' 2>&1",
+        0,
+        &["the argument text is masked"],
+    )
+    .map(drop)
 }
 
 /// Stores a plan, a schedule and a command, rotates the cluster encryption key, and runs each.
