@@ -50,7 +50,7 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "virt.purge",
         parameters: parameters!(
-            "vm_ @word, dirs=False @flag, removables=False @flag, connection=None, \
+            "vm_ @word, dirs=False @flag stock:none, removables=False @flag, connection=None, \
              username=None @word, password=None @text"
         ),
         runner: Runner::Module,
