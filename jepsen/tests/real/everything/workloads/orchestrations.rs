@@ -22,7 +22,7 @@ step-{{ loop.index }}:
     - name: cmd.run
     - tgt: {{ step.targets | json }}
     - tgt_type: list
-    - arg: ['MARK {{ step.token }} 0.5']
+    - arg: ['MARK {{ step.label }} 0.5']
     - timeout: TTL
     - expect_minions: True
     {% if not loop.first %}
@@ -44,7 +44,8 @@ struct Orchestration {
 
 #[derive(Serialize)]
 struct Step {
-    token: String,
+    /// The token of its runs. Under the key `token`, the masters would hide it as a password.
+    label: String,
     targets: Vec<&'static str>,
 }
 
@@ -67,7 +68,7 @@ impl Workload for Orchestrations {
         ];
         let mut steps = Vec::new();
         for (number, targets) in targets.into_iter().enumerate() {
-            steps.push(Step { token: format!("{}-{number}", self.token(round)), targets });
+            steps.push(Step { label: format!("{}-{number}", self.token(round)), targets });
         }
 
         let call = json!({
@@ -94,23 +95,23 @@ impl Workload for Orchestrations {
 impl Orchestration {
     fn check(&self, evidence: &Evidence) -> Vec<String> {
         let mut violations = Vec::new();
-        let has_run = self.steps.iter().any(|step| !evidence.runs_of(&step.token).is_empty());
+        let has_run = self.steps.iter().any(|step| !evidence.runs_of(&step.label).is_empty());
         let mut times = self.outcome.times_given(has_run);
-        for Step { token, targets } in &self.steps {
-            violations.extend(evidence.check_runs(token, targets, &times));
+        for Step { label, targets } in &self.steps {
+            violations.extend(evidence.check_runs(label, targets, &times));
 
             // A step fails if it is cut short on any minion, and the later steps must not run.
-            if targets.iter().any(|minion| evidence.count_cut_short(token, minion) > 0) {
+            if targets.iter().any(|minion| evidence.count_cut_short(label, minion) > 0) {
                 times = 0..=0;
             }
         }
 
         for (requisite, step) in self.steps.iter().zip(&self.steps[1..]) {
-            let Some(first) = evidence.runs_of(&step.token).first().copied() else { continue };
-            let earlier = evidence.runs_of(&requisite.token);
+            let Some(first) = evidence.runs_of(&step.label).first().copied() else { continue };
+            let earlier = evidence.runs_of(&requisite.label);
             for minion in &requisite.targets {
                 if !earlier.iter().any(|run| run.minion == *minion && run.ended_before(first)) {
-                    violations.push(format!("{} started before {minion} was done", step.token));
+                    violations.push(format!("{} started before {minion} was done", step.label));
                 }
             }
         }
@@ -120,7 +121,7 @@ impl Orchestration {
 
 #[test]
 fn lost_early_and_unwarranted_steps_are_found() {
-    let steps = ["a", "b"].map(|token| Step { token: token.into(), targets: vec![STOCK] });
+    let steps = ["a", "b"].map(|label| Step { label: label.into(), targets: vec![STOCK] });
     let orchestration = Orchestration { steps: steps.into(), outcome: Outcome::Acknowledged(()) };
     let check = |log: &[&str]| orchestration.check(&Evidence::made_up(log));
     let log = ["start stock-1 a", "end stock-1 a", "start stock-1 b", "end stock-1 b"];
