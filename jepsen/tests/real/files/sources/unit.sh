@@ -70,4 +70,5 @@ saltern files push --pillar /srv/pillar
 saltern config set auto_accept true
 pinned=$(saltern cluster status -o json | grep -oP '"ca_fingerprint": *"\K[^"]+')
 systemd-run /opt/saltern-minion run --id web --master 127.0.0.1 --ca-fingerprint "$pinned"
-timeout 120 sh -c 'until saltern pillar show web | grep decrypted; do sleep 1; done'
+# A value is masked once gpg has decrypted it.
+timeout 120 sh -c 'until saltern pillar show web | grep -F "(secret)"; do sleep 1; done'
