@@ -140,6 +140,8 @@ def parse_parameters(source):
     signature = re.sub(r"\\\n\s*", "", source[source.index('"') + 1 : source.rindex('"')])
     parameters = []
     for item in re.findall(r"(?:'[^']*'|[^,'])+", signature):
+        # What limited callers may pass, as in `name @text stock:word`, does not matter here.
+        item = re.sub(r"\s+@\w+(\s+stock:\w+)?\s*$", "", item)
         declaration, _, default = item.strip().partition("=")
         name, _, annotation = declaration.partition(":")
         is_typed = annotation or name.startswith("**") or re.match(r"True|False|[-\d]", default)
