@@ -2,7 +2,7 @@
 
 // A dependency on `saltern-reference` would apply to the whole package. An edit of a page would
 // then rebuild the minion's library, and every crate that uses it.
-#[path = "../../ops/reference/src/pages.rs"]
+#[path = "../../pubsub/reference/src/pages.rs"]
 mod pages;
 
 use saltern_minion::modules::Reference;

@@ -381,7 +381,7 @@ fn every_function_documents_its_arguments_and_result_and_has_a_valid_example() {
             let section = kind.sections().find(|section| section.name == function.name);
             let result = match section {
                 Some(section) => check_section(kind, function, section.text),
-                None => Err("ops/reference/src/pages.rs embeds no page for it".into()),
+                None => Err("pubsub/reference/src/pages.rs embeds no page for it".into()),
             };
             if let Err(error) = result {
                 complaints.push(format!("{}: {}: {error}", directory(kind), function.name));

@@ -22,7 +22,7 @@ const LIBRARIES: [(&str, &[&str]); 4] = [
             "minion/src/config/keys.rs",
             "ops/cli/src/cli/automation/mod.rs",
             "ops/drill/src/scenario/mod.rs",
-            "pubsub/salt-config/src/convert/mod.rs",
+            "minion/salt-config/src/convert/mod.rs",
             "pubsub/wire/src/access/call.rs",
         ],
     ),

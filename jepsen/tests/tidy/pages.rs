@@ -10,7 +10,7 @@ const CRATE: &str = "saltern-reference";
 const DEPENDENTS: [&str; 2] = ["saltern-web", "saltern-jepsen"];
 
 /// The files other than tests that may embed pages.
-const EMBEDDERS: [&str; 2] = ["ops/reference/src/pages.rs", "minion/src/main.rs"];
+const EMBEDDERS: [&str; 2] = ["pubsub/reference/src/pages.rs", "minion/src/main.rs"];
 
 /// Returns a complaint for each crate that depends on [`CRATE`] and is not one of [`DEPENDENTS`],
 /// and for each file that embeds pages and is neither a test nor one of [`EMBEDDERS`].
@@ -53,7 +53,7 @@ fn no_library_is_rebuilt_for_an_edit_of_a_page() {
 
     for code in [
         "const PAGE: &str =\n    include_str!(\"../../ops/docs/reference/glossary.md\");",
-        "#[path = \"../../ops/reference/src/pages.rs\"]\nmod pages;",
+        "#[path = \"../../pubsub/reference/src/pages.rs\"]\nmod pages;",
     ] {
         let library = File::fake("minion/src/lib.rs", code);
         assert_one_complaint(&uses_of_pages(&[library]), &["minion/src/lib.rs"]);

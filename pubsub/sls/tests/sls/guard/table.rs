@@ -45,14 +45,14 @@ enum Route {
 /// Every file of the product that starts to render a template, with the kinds that it renders.
 const RENDERING_FILES: [(&str, &[Kind]); 15] = [
     ("cluster/pillar/src/worker/preview/inputs.rs", &[Kind::ManagedFile]),
-    ("minion/sls/src/compile/gather.rs", &[Kind::State, Kind::Orchestration]),
+    ("pubsub/sls/src/compile/gather.rs", &[Kind::State, Kind::Orchestration]),
     // `slsutil.renderer` and the renderer itself serve all kinds.
-    ("minion/sls/src/jinja/functions.rs", &KINDS),
-    ("minion/sls/src/jinja/mod.rs", &KINDS),
-    ("minion/sls/src/orchestration.rs", &[Kind::MachineMap]),
-    ("minion/sls/src/pillar.rs", &[Kind::Pillar]),
-    ("minion/sls/src/reactor/mod.rs", &[Kind::Reaction]),
-    ("minion/sls/src/top.rs", &[Kind::State, Kind::Pillar]),
+    ("pubsub/sls/src/jinja/functions.rs", &KINDS),
+    ("pubsub/sls/src/jinja/mod.rs", &KINDS),
+    ("pubsub/sls/src/orchestration.rs", &[Kind::MachineMap]),
+    ("pubsub/sls/src/pillar.rs", &[Kind::Pillar]),
+    ("pubsub/sls/src/reactor/mod.rs", &[Kind::Reaction]),
+    ("pubsub/sls/src/top.rs", &[Kind::State, Kind::Pillar]),
     ("minion/states/src/assess/compare.rs", &[Kind::State]),
     ("minion/states/src/assess/grains.rs", &[Kind::State]),
     ("minion/states/src/assess/render.rs", &[Kind::State]),

@@ -7,7 +7,7 @@
 macro_rules! pages {
     ($dir:literal: $($module:ident)*) => {
         &[$(include_str!(concat!(
-            "../../docs/reference/", $dir, "/", stringify!($module), ".md"
+            "../../../ops/docs/reference/", $dir, "/", stringify!($module), ".md"
         ))),*]
     };
 }
