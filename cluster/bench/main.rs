@@ -37,7 +37,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// the environment variable `SOCKET_VARIABLE` names.
 fn main() -> ExitCode {
     // The master starts its own executable again to render pillar. In that case, be the worker.
-    if let Some(code) = saltern_pillar::run_worker_if_asked() {
+    if let Some(code) = saltern_render::run_worker_if_asked() {
         return code;
     }
 

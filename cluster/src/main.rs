@@ -18,7 +18,7 @@ fn main() -> ExitCode {
     saltern_pubsub::signals::survive_user_signals();
 
     // The master also starts this executable as a worker that renders pillar templates.
-    if let Some(code) = saltern_pillar::run_worker_if_asked() {
+    if let Some(code) = saltern_render::run_worker_if_asked() {
         return code;
     }
 

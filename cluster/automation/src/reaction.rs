@@ -8,7 +8,7 @@ use crate::filter::{cause_of, is_about_key};
 use crate::runners::CallSource;
 use crate::senders::Confinement;
 use saltern_delivery::submit::{JobOrigin, JobSpec};
-use saltern_pillar::reactions::PYTHON_REACTION;
+use saltern_render::reactions::PYTHON_REACTION;
 use saltern_sls::reactor::{Trigger, parse_returned};
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_wire::automation::Definition;

@@ -54,7 +54,7 @@ impl PillarConfig {
 /// The settings of the worker processes in which this master parses and renders templates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct WorkerConfig {
-    /// The executable to start as a worker. It must call `saltern_pillar::run_worker_if_asked`.
+    /// The executable to start as a worker. It must call `saltern_render::run_worker_if_asked`.
     /// With `None`, templates run in the master's own process, which simulations require.
     #[serde(skip)]
     pub program: Option<PathBuf>,

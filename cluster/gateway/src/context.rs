@@ -6,7 +6,7 @@ use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
 use saltern_delivery::sessions::stock::StockCaller;
 use saltern_fileserver::Files;
-use saltern_pillar::Pillars;
+use saltern_render::Pillars;
 use saltern_store::Tables;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::function::Invocation;

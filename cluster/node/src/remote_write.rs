@@ -78,7 +78,7 @@ impl Receiver for HttpReceiver {
         let reading = tokio::task::spawn_blocking(move || curl_options(&config, disk.as_ref()));
         let options = reading.await.map_err(|error| error.to_string())??;
 
-        let (status, body) = saltern_pillar::curl_post(options, body, REQUEST_TIMEOUT).await?;
+        let (status, body) = saltern_render::curl_post(options, body, REQUEST_TIMEOUT).await?;
         Ok(Reply { status, body: String::from_utf8_lossy(&body).into_owned() })
     }
 }

@@ -16,7 +16,7 @@ use saltern_fileserver::Files;
 use saltern_gateway::Gateway;
 use saltern_members::bootstrap::grant;
 use saltern_members::membership::{change, secrets, wiped};
-use saltern_pillar::Pillars;
+use saltern_render::Pillars;
 use saltern_statistics::Statistics;
 use saltern_statistics::remote_write::Progress;
 use saltern_store::command::{Command, CommandError, FilesCommand, MasterCommand, SecretCommand};

@@ -9,7 +9,7 @@ use crate::publish::{Pusher, Sources, blocking, invalid, no_environment};
 use crate::slots::WorkSlot;
 use crate::upload::OBJECTS_MAX;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use saltern_pillar::preview::Branch;
+use saltern_render::preview::Branch;
 use saltern_repository::{Repository, RepositoryError, ScratchRepository, View, layer};
 use saltern_wire::api::branch::{
     BranchContent, BranchTree, BranchUpload, ReplacedRevision, replaced_source,

@@ -1,7 +1,7 @@
 //! Builds a new revision from the files of all its sources (one commit, or layer, per source) and
 //! checks it before it is replicated to the other masters. Only files that changed are read.
 
-use saltern_pillar::Pillars;
+use saltern_render::Pillars;
 use saltern_repository::layer::{self, Checked};
 use saltern_repository::manifest::{self, Role};
 use saltern_repository::{Listing, Repository, RepositoryError, TreeCache, View, overlay};

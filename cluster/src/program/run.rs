@@ -65,7 +65,7 @@ fn abort_on_panic() {
                  master at every start, see runbook/bad-record.md in the documentation"
             ));
         }
-        let is_rendering = std::thread::current().name() == Some(saltern_pillar::RENDER_THREAD);
+        let is_rendering = std::thread::current().name() == Some(saltern_render::RENDER_THREAD);
         if !is_rendering && !saltern_pubsub::panic::is_panic_caught() {
             std::process::abort();
         }

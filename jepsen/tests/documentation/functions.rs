@@ -368,7 +368,7 @@ fn the_masters_list_of_state_functions_is_up_to_date() {
     let mut names: Vec<&str> = all_states().map(|state| state.name).collect();
     names.sort_unstable();
 
-    let path = "../../cluster/pillar/src/worker/preview/state_functions.txt";
+    let path = "../../cluster/render/src/worker/preview/state_functions.txt";
     assert_up_to_date(path, &format!("{}\n", names.join("\n")));
 }
 

@@ -178,7 +178,7 @@ pub struct Api {
     /// published.
     followers: Arc<Followers>,
     /// The service that renders the pillars of minions.
-    pub pillar: saltern_pillar::Pillars,
+    pub pillar: saltern_render::Pillars,
     /// This master's name, keys and certificates.
     pub credentials: Arc<Credentials>,
     /// The operator's own TLS certificates, of which each port has at most one.

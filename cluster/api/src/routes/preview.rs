@@ -16,7 +16,7 @@ use axum::response::sse::Event as SentEvent;
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
 use saltern_consensus::admission::Client;
-use saltern_pillar::preview::Comparison;
+use saltern_render::preview::Comparison;
 use saltern_sources::branch::BranchSlot;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::branch::{BRANCH_BYTES_MAX, PreviewEvent, PreviewReport, PreviewRequest};

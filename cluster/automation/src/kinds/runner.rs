@@ -18,7 +18,7 @@ use crate::reaction;
 use crate::runners::{OutsideCall, Slot};
 use crate::workflows;
 use saltern_consensus::handle::ProposeRequest;
-use saltern_pillar::reactions::PYTHON_REACTION;
+use saltern_render::reactions::PYTHON_REACTION;
 use saltern_sls::secrets::Secrets;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::api::ApiErrorCode;

@@ -50,7 +50,7 @@ impl Destination for Http {
         document["events"] = batch.records.iter().map(super::Record::as_event).collect();
 
         let body = document.to_string().into_bytes();
-        let posted = saltern_pillar::curl_post(self.options.clone(), body, self.timeout).await;
+        let posted = saltern_render::curl_post(self.options.clone(), body, self.timeout).await;
         let (status, _) = posted.map_err(|error| {
             WriteError::Unavailable(format!("{error}; check the server and the returner's url"))
         })?;

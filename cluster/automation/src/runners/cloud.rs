@@ -5,7 +5,7 @@
 
 use super::arguments::Arguments;
 use super::invalid;
-use saltern_pillar::orchestrations::{CompileRequest, Rendered, Source};
+use saltern_render::orchestrations::{CompileRequest, Rendered, Source};
 use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::catalog::{Callee, Cloud, Work, classify};

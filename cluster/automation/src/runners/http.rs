@@ -112,7 +112,7 @@ impl HttpQuery {
             options.push(("header", format!("{IDEMPOTENCY_KEY}: {jid}")));
         }
 
-        let (status, output) = saltern_pillar::curl(&options, timeout).await.map_err(|error| {
+        let (status, output) = saltern_render::curl(&options, timeout).await.map_err(|error| {
             if UNSENT_EXIT_CODES.iter().any(|code| error.contains(&format!("curl: ({code})"))) {
                 return format!("{error}; the request was not sent, so it is safe to repeat");
             }

@@ -6,7 +6,7 @@
 use super::{RESULT_BYTES_MAX, Reading, invalid};
 use roaring::RoaringBitmap;
 use saltern_delivery::target::{explain_unmatched, selection_api_error};
-use saltern_pillar::Pillars;
+use saltern_render::Pillars;
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::api::{ApiError, ApiErrorCode, MissingMinion, Presence};
 use saltern_wire::automation::catalog::Read;

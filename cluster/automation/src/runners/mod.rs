@@ -36,7 +36,7 @@ use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::Files;
-use saltern_pillar::{Pillars, ReadingRunners};
+use saltern_render::{Pillars, ReadingRunners};
 use saltern_sources::Followers;
 use saltern_store::Tables;
 use saltern_wire::access::{Actor, Grant, ReadScope, Role};
@@ -303,7 +303,7 @@ pub fn plan_call(
     call: &RunnerCall,
     pinned_key: Option<&(MinionId, Fingerprint)>,
 ) -> Result<RunnerWork, ApiError> {
-    if call.function == saltern_pillar::reactions::PYTHON_REACTION {
+    if call.function == saltern_render::reactions::PYTHON_REACTION {
         return Ok(RunnerWork::Start);
     }
     let Callee::Builtin(runner, bound) = classify(call).map_err(invalid)? else {

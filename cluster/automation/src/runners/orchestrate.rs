@@ -2,7 +2,7 @@
 
 use super::arguments::Arguments;
 use super::invalid;
-use saltern_pillar::orchestrations::{CompileRequest, Source};
+use saltern_render::orchestrations::{CompileRequest, Source};
 use saltern_store::Tables;
 use saltern_wire::access::Grant;
 use saltern_wire::api::ApiError;

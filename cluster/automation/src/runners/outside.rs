@@ -5,7 +5,7 @@
 use super::arguments::Arguments;
 use super::http::HttpQuery;
 use super::{Runners, files, invalid, python};
-use saltern_pillar::reactions::PYTHON_REACTION;
+use saltern_render::reactions::PYTHON_REACTION;
 use saltern_wire::access::Grant;
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::catalog::{Callee, Runner, Work, classify};

@@ -6,7 +6,7 @@ use crate::Context;
 use crate::context::{Blocked, Renderer};
 use crate::runners::plan_call;
 use saltern_consensus::replica::Replica;
-use saltern_pillar::orchestrations::{CompileRequest, Rendered, Source};
+use saltern_render::orchestrations::{CompileRequest, Rendered, Source};
 use saltern_sls::compile::Low;
 use saltern_store::command::{AccessCommand, Applied, AutomationCommand, Command, JobCommand};
 use saltern_wire::access::{Actor, Grant, Role, TokenId};

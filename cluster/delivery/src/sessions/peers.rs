@@ -13,7 +13,7 @@ use crate::submit::{JobSpec, Jobs, check_call};
 use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
-use saltern_pillar::ReadingRunners;
+use saltern_render::ReadingRunners;
 use saltern_store::Tables;
 use saltern_store::command::{AuditCommand, Command, Reply};
 use saltern_store::view::SelectError;

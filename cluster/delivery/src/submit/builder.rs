@@ -237,7 +237,7 @@ impl Jobs {
         // A minion may start a batch job hours later, when the pillar has changed.
         let pillar = self.pillar.as_ref().filter(|_| !is_record);
         let pillar_version = pillar
-            .and_then(saltern_pillar::Pillars::version)
+            .and_then(saltern_render::Pillars::version)
             .map(|version| if batch.is_some() { PillarVersion::UNKNOWN } else { version });
 
         // The arguments of a plan are sealed again, because other patterns apply to this caller.

@@ -121,7 +121,7 @@ pub struct Jobs {
     identity: Arc<Identity>,
     keys: Box<dyn SealingKeys>,
     jid_generator: Mutex<JidGenerator>,
-    pillar: Option<saltern_pillar::Pillars>,
+    pillar: Option<saltern_render::Pillars>,
     /// The threads that match operators' targets. Minions' targets run on other threads, so they
     /// cannot delay a job.
     matching: FairWorkers,

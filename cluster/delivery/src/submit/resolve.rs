@@ -13,7 +13,7 @@ use super::Jobs;
 use crate::target::selection_api_error;
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::workers::FairWorkers;
-use saltern_pillar::Pillars;
+use saltern_render::Pillars;
 use saltern_store::Tables;
 use saltern_store::view::SelectError;
 use saltern_wire::MinionId;

@@ -195,7 +195,7 @@ impl ProviderClient {
             options.push(("capath", "/dev/null".to_owned()));
         }
 
-        let response = saltern_pillar::curl(&options, REQUEST_TIMEOUT).await;
+        let response = saltern_render::curl(&options, REQUEST_TIMEOUT).await;
         response.map_err(|error| LoginError::Unavailable(format!("cannot reach {url}: {error}")))
     }
 }

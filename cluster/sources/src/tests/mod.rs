@@ -10,7 +10,7 @@ use crate::publish::{Pusher, SourceChange, Sources};
 use saltern_config::pillar::PillarConfig;
 use saltern_config::sources::SourcesConfig;
 use saltern_fileserver::testing::TestCluster;
-use saltern_pillar::Pillars;
+use saltern_render::Pillars;
 use saltern_repository::View;
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::files::PushResult;

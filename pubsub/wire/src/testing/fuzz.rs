@@ -5,9 +5,9 @@
 //!   #[test]
 //!   fn fuzz_thing() {
 //!       // Offer a valid input for the corpus.
-//!       saltern_wire::keep!("thing", "small", encode(&thing()));
+//!       crate::keep!("thing", "small", encode(&thing()));
 //!       // The closure returns whether the parser accepted the input.
-//!       saltern_wire::fuzz!("thing", |bytes| decode::<Thing>(bytes).is_ok());
+//!       crate::fuzz!("thing", |bytes| decode::<Thing>(bytes).is_ok());
 //!   }
 //! ```
 //!

@@ -2,7 +2,7 @@
 
 use super::results::Absence;
 use super::*;
-use saltern_pillar::orchestrations::{CompileRequest, Source};
+use saltern_render::orchestrations::{CompileRequest, Source};
 use saltern_sls::run::{Run, StateRunOptions};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::Grant;

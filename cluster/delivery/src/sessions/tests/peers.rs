@@ -19,7 +19,7 @@ use serde_json::json;
 /// Runners that return the name of the function.
 struct EchoRunners;
 
-impl saltern_pillar::ReadingRunners for EchoRunners {
+impl saltern_render::ReadingRunners for EchoRunners {
     fn read(&self, call: RunnerCall, _: Grant) -> BoxFuture<'static, Result<Value, ApiError>> {
         Box::pin(std::future::ready(Ok(call.function.into())))
     }

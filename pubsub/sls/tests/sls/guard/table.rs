@@ -44,7 +44,7 @@ enum Route {
 
 /// Every file of the product that starts to render a template, with the kinds that it renders.
 const RENDERING_FILES: [(&str, &[Kind]); 15] = [
-    ("cluster/pillar/src/worker/preview/inputs.rs", &[Kind::ManagedFile]),
+    ("cluster/render/src/worker/preview/inputs.rs", &[Kind::ManagedFile]),
     ("pubsub/sls/src/compile/gather.rs", &[Kind::State, Kind::Orchestration]),
     // `slsutil.renderer` and the renderer itself serve all kinds.
     ("pubsub/sls/src/jinja/functions.rs", &KINDS),
