@@ -3,7 +3,7 @@
 use crate::load;
 use crate::request::{Bench, into_object};
 use saltern_consensus::handle::ProposeRequest;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use std::time::Duration;

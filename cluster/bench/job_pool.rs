@@ -2,10 +2,10 @@
 
 use anyhow::Context;
 use saltern_delivery::submit::Jobs;
+use saltern_system::lock::Mutex;
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
-use saltern_wire::lock::Mutex;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Ordinal, RequestId, Value};
 use std::collections::VecDeque;

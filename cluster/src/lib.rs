@@ -10,7 +10,7 @@
 //! This crate builds the real dependencies (disk, clock, ZeroMQ, TLS) and passes them to
 //! [`saltern_node::Node`].
 
-// These macros panic if the reader has closed the pipe. Use `saltern_pubsub::stdio` instead.
+// These macros panic if the reader has closed the pipe. Use `saltern_system::stdio` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use clap::Parser;
 use saltern_cluster::isolation;
 use saltern_cluster::program::{Arguments, run_command};
-use saltern_pubsub::stdio;
+use saltern_system::stdio;
 use std::process::ExitCode;
 
 /// The master's allocator. Thousands of log entries and write batches of 100 KiB and more are
@@ -15,7 +15,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs `saltern-master`: prepares the process, parses the command line, and runs the command.
 fn main() -> ExitCode {
-    saltern_pubsub::signals::survive_user_signals();
+    saltern_system::signals::survive_user_signals();
 
     // The master also starts this executable as a worker that renders pillar templates.
     if let Some(code) = saltern_render::run_worker_if_asked() {

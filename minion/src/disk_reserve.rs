@@ -11,7 +11,7 @@
 
 use crate::dir::{EVENT_OUTBOX_FILE, MinionDataDir, RUN_LOCK_FILE, STATISTICS_DIR};
 use rustix::fs::{Access, access, statvfs};
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use std::fs::File;
 use std::io::{ErrorKind, Result};

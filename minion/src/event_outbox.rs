@@ -516,7 +516,7 @@ saltern_formats::fixtures!(saltern_wire::codec, "minion-event-outbox-record" => 
 mod tests {
     use super::*;
     use crate::testing::MemoryDisk;
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
     use serde_json::json;
     use std::path::Path;
 
@@ -707,7 +707,7 @@ mod tests {
     #[test]
     fn an_event_that_cannot_be_written_is_refused() {
         let dir = tempfile::tempdir().expect("a directory");
-        let disk = Arc::new(saltern_pubsub::disk::SystemDisk);
+        let disk = Arc::new(saltern_system::disk::SystemDisk);
         let path = dir.path().join("missing/events");
         let mut outbox =
             EventOutbox::open(disk, Arc::new(SystemClock::new()), path).expect("opens");

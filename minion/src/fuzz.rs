@@ -13,7 +13,7 @@ use crate::outbox::{self, Outbox};
 use crate::record_file;
 use crate::testing::{self, MemoryDisk};
 use crate::trust::Trust;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::fanout::Offer;
 use saltern_wire::io::Disk;

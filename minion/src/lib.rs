@@ -25,7 +25,7 @@
 //! never guesses: a job that was lost in a crash is reported as interrupted, and anything that
 //! exceeds a limit is refused with the reason.
 
-// These macros panic if the reader has closed the pipe. Use `saltern_pubsub::stdio` instead.
+// These macros panic if the reader has closed the pipe. Use `saltern_system::stdio` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod agent;

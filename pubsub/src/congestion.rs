@@ -9,7 +9,7 @@
 //! that a route's `congctl` overrides the algorithm that a socket inherits or selects before it
 //! connects. If the kernel refuses the algorithm, the connection still works.
 
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use serde::Deserialize;
 use socket2::{Domain, SockRef, Socket, Type};
 use std::io::{self, ErrorKind};

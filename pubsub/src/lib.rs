@@ -10,9 +10,7 @@
 //!                  └─ over TCP or quic
 //! ```
 //!
-//! [`clock`], [`disk`], [`signals`], [`stdio`] and [`terminal`] are a process's other interfaces to
-//! the operating system. Only [`clock`] reads the machine's clock and random source, and only `zmq`
-//! uses ZeroMQ.
+//! Only `zmq` uses ZeroMQ.
 //!
 //! The identity of a session's peer is the one that it proved in the handshake. Data from a socket
 //! is checked against a size limit before it is stored, and decrypted before it is decoded. A link
@@ -24,17 +22,11 @@
 mod admission;
 pub mod call;
 pub mod channel;
-pub mod clock;
 pub mod congestion;
-pub mod disk;
 pub mod memory;
-pub mod panic;
 pub mod publisher;
 pub mod quic;
 pub mod refusal;
 pub mod serve;
-pub mod signals;
-pub mod stdio;
 pub mod subscriber;
-pub mod terminal;
 pub mod zmq;

@@ -5,8 +5,8 @@
 //! their own counters in [`crate::subscriber::RefusedFrames`].
 
 use crate::channel::SessionError;
+use saltern_system::lock::Mutex;
 use saltern_wire::handshake::HandshakeError;
-use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 
 impl SessionError {

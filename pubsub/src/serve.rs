@@ -5,8 +5,8 @@
 //! nothing yet. A busy master can tell it to come back later without doing any cryptography.
 
 use crate::channel::{MessageReceiver, MessageSender, SessionError, with_timeout};
-use crate::clock::SystemClock;
 use bytes::Bytes;
+use saltern_system::clock::SystemClock;
 use saltern_wire::MinionId;
 use saltern_wire::crypto::{Identity, PublicKey, Signed};
 use saltern_wire::handshake::Responder;

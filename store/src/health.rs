@@ -10,7 +10,7 @@
 
 use crate::bad_row::{BadRow, RowId};
 use crate::error::StoreError;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 

@@ -16,7 +16,7 @@ use entry::{Entry, entries, entry};
 use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, Log, Snapshots, StoreError, StoreHealth};
-use saltern_wire::lock::{Mutex, MutexGuard};
+use saltern_system::lock::{Mutex, MutexGuard};
 use saltern_wire::testing::fault;
 use std::path::Path;
 use std::sync::mpsc::channel;

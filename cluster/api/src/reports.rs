@@ -94,7 +94,7 @@ impl DrillReports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::disk::SystemDisk;
+    use saltern_system::disk::SystemDisk;
     use serde_json::json;
 
     #[test]

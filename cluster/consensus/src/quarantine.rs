@@ -17,8 +17,8 @@
 
 use crate::mesh::Mesh;
 use crate::mesh::message::{Channel, Request};
+use saltern_system::lock::Mutex;
 use saltern_wire::io::Disk;
-use saltern_wire::lock::Mutex;
 use saltern_wire::master::MasterList;
 use saltern_wire::{Decoder, LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};
@@ -201,7 +201,7 @@ impl PeerQuarantines {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::disk::SystemDisk;
+    use saltern_system::disk::SystemDisk;
 
     fn quarantine(cause: &str) -> Quarantine {
         let since = LogicalTime::from_unix_micros(1_795_392_390_000_000);

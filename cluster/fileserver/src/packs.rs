@@ -7,9 +7,9 @@
 use crate::local::{LocalTree, spool};
 use crate::peers::WORKING_AFTER;
 use saltern_consensus::mesh::files::FilesReply;
+use saltern_system::lock::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::files::{ObjectId, TreeKind};
-use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::sync::Arc;

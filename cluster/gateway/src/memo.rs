@@ -3,7 +3,7 @@
 //! A stock minion makes about forty requests in one small state run. Each of them needs the same
 //! rows, and reading those costs more than answering most requests.
 
-use saltern_wire::lock::PrivateMutex;
+use saltern_system::lock::PrivateMutex;
 
 /// The last value that was derived from the tables, with the log index at which it was derived.
 ///
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn a_panic_in_deriving_a_value_keeps_the_former_one_and_does_not_stop_the_master() {
         static WOULD_STOP: AtomicBool = AtomicBool::new(false);
-        saltern_wire::lock::set_panic_handler(|| WOULD_STOP.store(true, Ordering::Relaxed));
+        saltern_system::lock::set_panic_handler(|| WOULD_STOP.store(true, Ordering::Relaxed));
         let memo = Memo::default();
         assert_eq!(memo.get::<()>(1, |_| Ok('a')), Ok('a'));
 

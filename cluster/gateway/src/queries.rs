@@ -5,9 +5,9 @@
 
 use crate::context::Context;
 use saltern_consensus::mesh::message::{Channel, Request};
+use saltern_system::lock::Mutex;
 use saltern_wire::id::JOB_SLOTS;
 use saltern_wire::io::draw;
-use saltern_wire::lock::Mutex;
 use saltern_wire::stock::{Finding, QueryAnswer, StockConfig};
 use saltern_wire::{JobId, Map, MasterId, Value};
 use serde::Deserialize;

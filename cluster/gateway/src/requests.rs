@@ -9,11 +9,11 @@ use crate::keys::Keys;
 use crate::services::{AcceptedMinion, Services, crypto_failed, network};
 use crate::{files, pillar, queries, sign_in};
 use saltern_consensus::admission::rejections::Reason;
-use saltern_pubsub::panic::{Scope, isolate};
 use saltern_pubsub::zmq::stock::RequestConnection;
 use saltern_salt_protocol::{
     Crypticle, Envelope, Packed, ProtocolError, Request, SealedRequest, bad_load, ping_reply,
 };
+use saltern_system::panic::{Scope, isolate};
 use saltern_wire::LogicalTime;
 use saltern_wire::io::draw;
 use saltern_wire::session::CallError;

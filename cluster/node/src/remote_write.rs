@@ -7,7 +7,7 @@ use saltern_config::remote_write::RemoteWrite;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_statistics::remote_write::{HEADERS, Peers, Receiver, Reply, Sender};
-use saltern_wire::curl;
+use saltern_system::curl;
 use saltern_wire::io::{Disk, read_secret};
 use std::path::Path;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ fn curl_options(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::disk::SystemDisk;
+    use saltern_system::disk::SystemDisk;
     use serde_json::json;
 
     #[test]

@@ -6,9 +6,9 @@
 use crate::error::RenderError;
 use crate::snapshot::{Revisions, Snapshot};
 use lru::LruCache;
+use saltern_system::lock::Mutex;
 use saltern_wire::MinionId;
 use saltern_wire::files::ObjectId;
-use saltern_wire::lock::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 
 use crate::programs::Programs;
 use saltern_sls::Decrypt;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use tokio::process::Command;

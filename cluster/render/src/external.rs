@@ -12,9 +12,9 @@ use saltern_config::pillar::{
 };
 use saltern_consensus::pki::secrets;
 use saltern_sls::data::{self, Value, ValueKind, from_json, lookup_path, map_of, python_str};
+use saltern_system::curl;
 use saltern_wire::Decoder;
 use saltern_wire::Value as Json;
-use saltern_wire::curl;
 use saltern_wire::pillar::LABELS_GRAIN;
 
 /// The bytes that are percent-encoded when a value is inserted into a URL.

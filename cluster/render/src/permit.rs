@@ -1,7 +1,7 @@
 //! The permit that a pillar rendering needs to use a worker process, a CPU and a lot of memory. A
 //! rendering releases it while it waits for an external server.
 
-use saltern_wire::lock::PrivateMutex;
+use saltern_system::lock::PrivateMutex;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;

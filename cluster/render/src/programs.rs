@@ -5,7 +5,7 @@
 //! command line.
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use saltern_pubsub::panic;
+use saltern_system::panic;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use std::io::{self, Write};
 use std::process::{Output, Stdio};
@@ -58,7 +58,7 @@ impl Programs {
 /// Fails with a message for the operator if a value cannot be sent, or if no complete response
 /// arrives within `timeout`.
 pub async fn curl(options: &[(&str, String)], timeout: Duration) -> Result<(u16, Vec<u8>), String> {
-    let config = saltern_wire::curl::config(options).map_err(|error| error.to_string())?;
+    let config = saltern_system::curl::config(options).map_err(|error| error.to_string())?;
     let mut command = Command::new("curl");
     command.args(CURL_OPTIONS.split(' '));
     let output = run_within(&mut command, config.as_bytes(), timeout).await?;

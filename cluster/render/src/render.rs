@@ -16,10 +16,10 @@ use saltern_sls::data::{Value, from_json, lookup_path, map_of, pack, to_json, un
 use saltern_sls::pillar;
 use saltern_sls::secrets::{Secrets, scalar_texts};
 use saltern_sls::top::UNLISTED_PILLARENV_IS_EMPTY;
+use saltern_system::lock::PrivateMutex;
 use saltern_wire::environment::TopFileRule;
 use saltern_wire::files::Environment;
 use saltern_wire::limits::{PILLAR_BYTES_MAX, SECRET_CHARS_MIN};
-use saltern_wire::lock::PrivateMutex;
 use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarOrigin, set_labels};
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, Value as Json, encode};

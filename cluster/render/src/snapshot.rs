@@ -7,11 +7,11 @@ use saltern_repository::manifest::{self, Part};
 use saltern_repository::passes::Pass;
 use saltern_repository::{Listing, Repository, RepositoryError, View};
 use saltern_sls::Tree;
+use saltern_system::lock::RwLock;
 use saltern_wire::files::{
     EntryKind, Environment, Modes, ObjectId, ObjectKind, TreeKind, split_path,
 };
 use saltern_wire::limits::PILLAR_BYTES_MAX;
-use saltern_wire::lock::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;

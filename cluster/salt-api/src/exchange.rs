@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use saltern_config::salt_api::SaltApiConfig;
-use saltern_pubsub::panic;
+use saltern_system::panic;
 use saltern_wire::api::login::LoginRequest;
 use saltern_wire::api::web_request::{FORM, media_type};
 use saltern_wire::decoder::counted_bytes;

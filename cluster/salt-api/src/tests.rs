@@ -10,7 +10,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Extensions, HeaderMap, Request, StatusCode};
 use axum::routing::post;
 use saltern_config::salt_api::{SaltApiConfig, SaltClient};
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::Value;
 use saltern_wire::api::web_request::FORM;
 use saltern_wire::api::{ApiError, ApiErrorCode, REQUEST_HEADER};

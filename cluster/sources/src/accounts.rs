@@ -1,7 +1,7 @@
 //! Tracks how much space each API token uses in this master's repositories.
 
+use saltern_system::lock::Mutex;
 use saltern_wire::files::TreeKind;
-use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

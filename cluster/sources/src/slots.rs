@@ -1,7 +1,7 @@
 //! A fixed number of slots for expensive work, of which one caller may hold only half.
 
 use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 

@@ -4,7 +4,7 @@
 use super::MasterCliError;
 use saltern_config::Config;
 use saltern_members::http::post_json;
-use saltern_pubsub::stdio;
+use saltern_system::stdio;
 use saltern_wire::Decoder;
 use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody};

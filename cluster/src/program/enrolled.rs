@@ -10,7 +10,7 @@
 
 use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::master::{Endpoints, MasterRecord, MasterState, Role};
 use std::path::PathBuf;
 

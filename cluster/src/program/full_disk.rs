@@ -12,7 +12,7 @@ use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::{self, SpaceLevel, SpaceMonitorConfig};
 use saltern_members::drill::outage;
-use saltern_pubsub::signals::exec_unless_stopping;
+use saltern_system::signals::exec_unless_stopping;
 use std::time::Duration;
 
 /// The interval between checks of the free disk space, and between notifications of systemd's

@@ -3,7 +3,7 @@
 use saltern_config::{Config, LogFormat, LogLevel};
 use saltern_consensus::raft::LOG_TARGET;
 use saltern_pubsub::quic::LOG_TARGET as QUIC_LOG_TARGET;
-use saltern_pubsub::stdio::{self, StderrLog};
+use saltern_system::stdio::{self, StderrLog};
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::{Event, Subscriber};

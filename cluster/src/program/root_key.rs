@@ -7,9 +7,9 @@ use saltern_consensus::ca::root_key::{FILE_BYTES_MAX, RootKey, check_passphrase}
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::MASTER_FILE;
 use saltern_members::bootstrap::{self, BootstrapError};
-use saltern_pubsub::clock::SystemEntropy;
-use saltern_pubsub::disk::SystemDisk;
-use saltern_pubsub::terminal::prompt_secret;
+use saltern_system::clock::SystemEntropy;
+use saltern_system::disk::SystemDisk;
+use saltern_system::terminal::prompt_secret;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::io::Disk;

@@ -22,9 +22,6 @@ use saltern_node::{
     Dependencies, DiskWatch, GatewayConfig, Node, NodeConfig, NodeError, bind_address,
     removal_message,
 };
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
-use saltern_pubsub::disk::SystemDisk;
-use saltern_pubsub::signals::StopSignals;
 use saltern_pubsub::zmq::{
     AvailableResources, ConnectionLimits, HttpConnection, RequiredResources, ZmqTransport,
 };
@@ -32,6 +29,9 @@ use saltern_sources::{Followers, Sources};
 use saltern_statistics::StoreConfig;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{FlushBy, StoreError};
+use saltern_system::clock::{SystemClock, SystemEntropy};
+use saltern_system::disk::SystemDisk;
+use saltern_system::signals::StopSignals;
 use saltern_wire::LogicalTime;
 use saltern_wire::cast;
 use saltern_wire::io::{Clock, Io};
@@ -47,8 +47,8 @@ use tokio::sync::mpsc;
 /// A master that lost a task or a thread, such as the log writer, would continue half working. Its
 /// peers and systemd cope much better with a dead master.
 fn abort_on_panic() {
-    saltern_pubsub::panic::enable_isolation();
-    saltern_wire::lock::set_panic_handler(|| {
+    saltern_system::panic::enable_isolation();
+    saltern_system::lock::set_panic_handler(|| {
         tracing::error!(
             "a panic may have left shared state half changed, so this master stops; start it \
              again, and please report the panic as a bug"
@@ -60,13 +60,13 @@ fn abort_on_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);
         if let Some(index) = saltern_store::entry_being_applied() {
-            saltern_pubsub::stdio::print_error(format_args!(
+            saltern_system::stdio::print_error(format_args!(
                 "saltern-master: Raft log entry {index} has triggered a bug; if that stops this \
                  master at every start, see runbook/bad-record.md in the documentation"
             ));
         }
         let is_rendering = std::thread::current().name() == Some(saltern_render::RENDER_THREAD);
-        if !is_rendering && !saltern_pubsub::panic::is_panic_caught() {
+        if !is_rendering && !saltern_system::panic::is_panic_caught() {
             std::process::abort();
         }
     }));
@@ -85,7 +85,7 @@ pub async fn run(
 ) -> Result<(), MasterCliError> {
     logging::start(&config);
     abort_on_panic();
-    saltern_pubsub::signals::log_user_signals().map_err(MasterCliError::Signals)?;
+    saltern_system::signals::log_user_signals().map_err(MasterCliError::Signals)?;
 
     // A master that an earlier run has quarantined must not start.
     let credentials = Arc::new(Credentials::load(&SystemDisk, &config.data_dir)?);

@@ -11,8 +11,8 @@ use saltern_consensus::pki::reloading::ReloadingCertificate;
 use saltern_consensus::pki::{Credentials, PkiError, tls};
 use saltern_node::Node;
 use saltern_pubsub::congestion::Congestion;
-use saltern_pubsub::disk::SystemDisk;
 use saltern_salt_api::NativeApi;
+use saltern_system::disk::SystemDisk;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 

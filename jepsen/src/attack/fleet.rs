@@ -119,7 +119,7 @@ fn is_complete(view: &JobView, minions: usize) -> bool {
 
 /// Awaits `work` and returns its output together with the elapsed milliseconds.
 async fn timed<T>(work: impl Future<Output = T>) -> (T, u64) {
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
     use saltern_wire::io::Clock;
     let clock = SystemClock::new();
     let outcome = work.await;

@@ -10,10 +10,10 @@
 
 use parking_lot::Mutex;
 use saltern_consensus::pki::Credentials;
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
-use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::serve::{MasterCredentials, ServedSession};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
+use saltern_system::clock::{SystemClock, SystemEntropy};
+use saltern_system::disk::SystemDisk;
 use saltern_wire::crypto::Signed;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::excerpt::Excerpt;

@@ -11,7 +11,7 @@
 
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;

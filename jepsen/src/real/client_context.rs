@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use saltern_client::server::Server;
 use saltern_client::{Client, ClientError};
 use saltern_history::{History, NEVER, Op, Operation, nanos};
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::RequestId;
 use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::cast;

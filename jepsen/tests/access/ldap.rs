@@ -7,7 +7,7 @@ use saltern_identity::{Ldap, LoginError};
 use saltern_jepsen::real::eventually;
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_lab::fleet::binaries::Binaries;
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::Value;
 use serde_json::json;
 use std::io::{Read, Write};

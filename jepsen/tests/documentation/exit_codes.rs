@@ -3,7 +3,7 @@
 
 use crate::markdown::{begin_page, sentence, table};
 use crate::page;
-use saltern_wire::exit_code::ExitCodes;
+use saltern_system::exit_code::ExitCodes;
 
 const INTRODUCTION: &str = r#"
 This page lists the exit codes of every Saltern program. Codes from 64 to 78 follow the conventions

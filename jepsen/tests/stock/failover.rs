@@ -9,7 +9,7 @@ use saltern_jepsen::real::faults::{FaultControl, count_fired};
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::process::Process;
 use saltern_lab::stock::{Daemon, Release};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::Presence;
 use saltern_wire::api::gateway::GatewayView;
 use saltern_wire::io::Clock;

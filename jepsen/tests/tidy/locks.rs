@@ -1,4 +1,4 @@
-//! Checks that the master's shared state is behind the locks of `saltern_wire::lock`, which stop
+//! Checks that the master's shared state is behind the locks of `saltern_system::lock`, which stop
 //! the master if a session or request panics while it changes that state.
 
 use super::source::{File, contains_word, repository, strip_comments_and_literals};
@@ -45,7 +45,7 @@ fn foreign_locks(files: &[File]) -> Vec<String> {
                 || imports_lock("std::sync")
                 || (imports_lock("tokio::sync") && !may_use_tokio)
             {
-                complaints.push(format!("{}: use the locks of saltern_wire::lock", file.path));
+                complaints.push(format!("{}: use the locks of saltern_system::lock", file.path));
             }
         }
     }
@@ -63,6 +63,6 @@ fn the_master_uses_only_locks_that_notice_a_panic() {
         "struct Roster { table: std::sync::Mutex<u8> }",
     ] {
         let file = File::fake("cluster/delivery/src/a.rs", code);
-        assert_one_complaint(&foreign_locks(&[file]), &["a.rs", "saltern_wire::lock"]);
+        assert_one_complaint(&foreign_locks(&[file]), &["a.rs", "saltern_system::lock"]);
     }
 }

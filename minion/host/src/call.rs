@@ -86,8 +86,8 @@ impl From<ArgumentError> for FunctionError {
     }
 }
 
-impl From<saltern_wire::curl::InvalidOption> for FunctionError {
-    fn from(error: saltern_wire::curl::InvalidOption) -> Self {
+impl From<saltern_system::curl::InvalidOption> for FunctionError {
+    fn from(error: saltern_system::curl::InvalidOption) -> Self {
         Self::Arguments(ArgumentError(error.to_string()))
     }
 }

@@ -3,7 +3,7 @@
 use crate::driver::NewMachine;
 use crate::settings::Settings;
 use saltern_modules::{Context, HostMut, NoTree};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::cloud::{MachineId, Tag};
 use saltern_wire::{ClusterId, MinionId, Value};
 use std::path::Path;

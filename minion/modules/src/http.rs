@@ -11,8 +11,9 @@ use crate::{
     Access, Args, ArgumentError, Function, FunctionError, FunctionResult, Host, Program,
     ProgramOutput,
 };
+use saltern_system::curl;
 use saltern_wire::value::from_yaml;
-use saltern_wire::{Decoder, Map, Value, curl};
+use saltern_wire::{Decoder, Map, Value};
 use serde_json::json;
 use std::fs::File;
 use std::io::Read;

@@ -551,8 +551,8 @@ async fn edit_grains(loop_handle: &LoopHandle, function: &str, args: &Args) -> F
 mod tests {
     use super::*;
     use crate::executor::InProcess;
-    use saltern_pubsub::clock::SystemClock;
-    use saltern_pubsub::disk::SystemDisk;
+    use saltern_system::clock::SystemClock;
+    use saltern_system::disk::SystemDisk;
 
     #[tokio::test]
     async fn the_agent_implements_exactly_the_functions_that_the_catalog_assigns_to_it() {

@@ -264,7 +264,7 @@ fn timed_out(function: &str) -> FunctionError {
 mod tests {
     use super::*;
     use crate::executor::InProcess;
-    use saltern_pubsub::disk::SystemDisk;
+    use saltern_system::disk::SystemDisk;
     use std::sync::Arc;
 
     #[tokio::test]

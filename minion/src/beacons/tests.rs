@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::modules::dir::{MinionDataDir, RUN_LOCK_FILE};
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
-use saltern_pubsub::disk::SystemDisk;
 use saltern_states::KnownSecrets;
+use saltern_system::clock::{SystemClock, SystemEntropy};
+use saltern_system::disk::SystemDisk;
 use serde_json::json;
 use std::fs::File;
 use std::io::Write;

@@ -4,8 +4,8 @@
 use super::MinionCliError;
 use crate::config::salt_import;
 use clap::Args;
-use saltern_pubsub::stdio;
 use saltern_salt_config::{DIR_DEFAULT, Import, ImportOptions, OUTPUT_DIR_DEFAULT, Role};
+use saltern_system::stdio;
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;

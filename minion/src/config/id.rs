@@ -8,7 +8,7 @@ use super::Config;
 use super::keys::MinionKeys;
 use crate::dir::MinionDataDir;
 use crate::grains;
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::{Map, MinionId, Value};
 use std::net::Ipv4Addr;
 use std::sync::Arc;

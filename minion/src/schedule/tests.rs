@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testing::MemoryDisk;
-use saltern_pubsub::clock::SystemEntropy;
+use saltern_system::clock::SystemEntropy;
 use saltern_wire::job::ScheduledRun;
 use saltern_wire::{Map, Value};
 use serde_json::json;

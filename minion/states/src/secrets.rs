@@ -11,9 +11,9 @@
 //! Root on this host can read the minion's identity, and can therefore decrypt the file.
 
 use saltern_modules::dir::MinionDataDir;
-use saltern_pubsub::clock::SystemEntropy;
-use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::secrets::Secrets;
+use saltern_system::clock::SystemEntropy;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::Decoder;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::draw;

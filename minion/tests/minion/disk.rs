@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use saltern_minion::dir::MinionDataDir;
 use saltern_minion::supervisor::SupervisedExecutor;
 use saltern_minion::{Agent, AgentHandle, Executor};
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::session::KeyStatus;

@@ -4,9 +4,9 @@
 use crate::common::FakeCluster;
 use parking_lot::Mutex;
 use saltern_minion::modules::{Context, Invocation};
-use saltern_pubsub::clock::SystemClock;
 use saltern_states::masters::{Masters, Pending, Request, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
+use saltern_system::clock::SystemClock;
 use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::{MinionId, Value};

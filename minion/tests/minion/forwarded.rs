@@ -5,7 +5,7 @@ use crate::common::{FakeCluster, Master};
 use parking_lot::Mutex;
 use saltern_minion::config::publish_port::PublishPort;
 use saltern_minion::{Agent, AgentHandle, InProcess, Status};
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::MasterId;
 use saltern_wire::io::{
     Address, Capability, Fanout, Io, Link, LinkReceiver, Listener, Transport, TransportError,

@@ -5,7 +5,7 @@ use crate::common::FakeCluster;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
 use saltern_minion::dir::MinionDataDir;
 use saltern_minion::executor::JobSpec;
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::{JobId, decode};

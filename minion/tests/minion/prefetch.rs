@@ -3,10 +3,10 @@
 
 use crate::files::{FakeFileMaster, NO_FAULT, large_content};
 use saltern_minion::modules::{Context, Invocation};
-use saltern_pubsub::clock::SystemClock;
 use saltern_sls::data::{from_json, pack};
 use saltern_states::masters::{Masters, Pending, Request, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
+use saltern_system::clock::SystemClock;
 use saltern_wire::fetch::ObjectName;
 use saltern_wire::pillar::{Pillar, PillarPart};
 use saltern_wire::session::{Call, CallResponse};

@@ -2,9 +2,9 @@
 
 use parking_lot::Mutex;
 use saltern_minion::modules::{Context, Invocation};
-use saltern_pubsub::clock::SystemClock;
 use saltern_states::masters::{Masters, Pending, Request, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
+use saltern_system::clock::SystemClock;
 use saltern_wire::peer::{PeerRequest, PeerResponse, PeerReturn};
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{MinionId, Ordinal, Value};

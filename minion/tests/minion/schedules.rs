@@ -2,7 +2,7 @@
 
 use crate::common::{FakeCluster, PausedClock, START_MS};
 use saltern_minion::{Agent, AgentHandle, Config, Executor, InProcess};
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::io::Io;
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::run_report::RunReport;

@@ -6,7 +6,7 @@ use saltern_minion::executor::JobSpec;
 use saltern_minion::modules::Context;
 use saltern_minion::statistics::{Sample, Sampler};
 use saltern_minion::{Agent, AgentHandle, Executor, InProcess};
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::io::{Clock, Io};
 use saltern_wire::session::CallError;
 use saltern_wire::statistics::{CollectorProblem, Series, SeriesKind};

@@ -7,7 +7,7 @@ use saltern_minion::dir::MinionDataDir;
 use saltern_minion::executor::JobSpec;
 use saltern_minion::supervisor::SupervisedExecutor;
 use saltern_minion::{Agent, AgentHandle, Config, Executor};
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use saltern_wire::job::{Job, OutcomeKind};
 use saltern_wire::session::KeyStatus;

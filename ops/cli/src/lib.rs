@@ -22,7 +22,7 @@
 //! This crate does not deal with Raft, RocksDB or ZeroMQ. It talks to masters only through
 //! [`saltern_wire::api`].
 
-// These macros panic if the reader has closed the pipe. Use `saltern_pubsub::stdio` instead.
+// These macros panic if the reader has closed the pipe. Use `saltern_system::stdio` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod cli;

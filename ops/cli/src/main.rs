@@ -4,8 +4,8 @@
 use clap::Parser;
 use saltern_cli::cli::{Cli, EXIT_USAGE};
 use saltern_cli::compat::{self, SaltCommand};
-use saltern_pubsub::clock::SystemEntropy;
-use saltern_pubsub::stdio;
+use saltern_system::clock::SystemEntropy;
+use saltern_system::stdio;
 use std::process::ExitCode;
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use crate::probe::ProbeContext;
 use saltern_client::Client;
 use saltern_client::server::Server;
 use saltern_lab::fleet::{Fleet, FleetPlan, process};
-use saltern_pubsub::clock::SystemEntropy;
+use saltern_system::clock::SystemEntropy;
 use saltern_wire::api::{ClusterStatus, JobPage, KeyView};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;

@@ -123,7 +123,7 @@ impl saltern_sls::Host for TemplateHost {
 
     fn log(&self, level: &str, message: &str) {
         if !matches!(level, "debug" | "trace" | "info") {
-            saltern_pubsub::stdio::print_error(format_args!("{}: {level}: {message}", self.noun));
+            saltern_system::stdio::print_error(format_args!("{}: {level}: {message}", self.noun));
         }
     }
 }

@@ -88,7 +88,7 @@ async fn collect_burst(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
     use saltern_wire::io::Clock;
 
     #[tokio::test(start_paused = true)]

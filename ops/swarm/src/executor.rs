@@ -268,7 +268,7 @@ impl Executor for HarmlessExecutor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
     use saltern_wire::LogicalTime;
     use serde_json::json;
 

@@ -31,7 +31,7 @@
 //! connections from it (`connections_per_address_max`). Workers take processor time from masters on
 //! the same machine, so results measured that way are a lower bound of what masters can do.
 
-// These macros panic if the reader has closed the pipe. Use `saltern_pubsub::stdio` instead.
+// These macros panic if the reader has closed the pipe. Use `saltern_system::stdio` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod call_scheduler;

@@ -191,7 +191,7 @@ pub async fn track_status(
 mod tests {
     use super::*;
     use saltern_minion::agent::Attached;
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
     use saltern_wire::MasterId;
     use saltern_wire::crypto::Identity;
     use saltern_wire::id::Ordinal;

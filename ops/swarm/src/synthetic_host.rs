@@ -356,7 +356,7 @@ fn round_to(value: f64, step: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
     use saltern_wire::statistics::Schema;
 
     const NOW: f64 = 1_798_000_000.0;

@@ -18,10 +18,10 @@
 
 use super::limits::ConnectionLimits;
 use super::violation::{ViolationLog, increment};
-use crate::clock::SystemClock;
+use saltern_system::clock::SystemClock;
+use saltern_system::lock::Mutex;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
-use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;

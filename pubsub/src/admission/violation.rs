@@ -6,9 +6,9 @@
 //! so the worst offenders stay. Violations that lose their row are still counted, in a common
 //! total.
 
-use crate::clock::SystemClock;
+use saltern_system::clock::SystemClock;
+use saltern_system::lock::Mutex;
 use saltern_wire::io::Clock;
-use saltern_wire::lock::Mutex;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

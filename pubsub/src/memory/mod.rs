@@ -20,8 +20,8 @@ mod transport;
 pub use transport::MemoryTransport;
 
 use pipe::Pipe;
+use saltern_system::lock::Mutex;
 use saltern_wire::io::{Address, Capability, Link};
-use saltern_wire::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, mpsc};

@@ -3,7 +3,7 @@
 
 use super::SharedNetwork;
 use bytes::Bytes;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Notify;

@@ -6,9 +6,8 @@
 
 use super::connection::{Connection, PANICKED};
 use super::{QuicStream, config};
-use crate::clock;
-use crate::panic;
 use quinn_proto::{ConnectionHandle, DatagramEvent, Endpoint};
+use saltern_system::{clock, panic};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

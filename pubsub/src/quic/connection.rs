@@ -5,14 +5,13 @@
 //! lock, so there are no queues between them.
 
 use super::config;
-use crate::clock;
-use crate::panic;
 use bytes::{Bytes, BytesMut};
 use quinn_proto::{
     ConnectionError, ConnectionEvent, Dir, EndpointEvent, Event, FrameStats, ReadError, Side,
     StreamEvent, StreamId, Transmit, VarInt, WriteError,
 };
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
+use saltern_system::{clock, panic};
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -18,7 +18,7 @@ use super::stream::{FrameReader, write_all};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared as Awaited};
-use saltern_wire::lock::{Mutex, MutexGuard};
+use saltern_system::lock::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::io::Error;
 use std::sync::Arc;

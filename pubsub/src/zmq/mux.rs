@@ -20,8 +20,8 @@
 use super::frame::{FrameError, connection_id_frame};
 use super::stream::{FrameReader, StreamError, write_some};
 use bytes::{Bytes, BytesMut};
+use saltern_system::lock::Mutex;
 use saltern_wire::limits::NOISE_MESSAGE_BYTES_MAX;
-use saltern_wire::lock::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::net::UnixStream;

@@ -296,7 +296,7 @@ async fn a_subscriber_without_a_valid_capability_is_disconnected() {
 #[tokio::test]
 async fn a_capability_of_another_master_is_refused_and_its_sender_is_not_named_as_an_offender() {
     let mut master = TestMaster::start(lenient_limits()).await;
-    let capability = Capability::issue(&saltern_pubsub::clock::SystemEntropy);
+    let capability = Capability::issue(&saltern_system::clock::SystemEntropy);
 
     let subscribed = within_timeout(
         "the refusal",

@@ -4,10 +4,10 @@ use crate::support::{any_port, connect_pair, drain_until_error, transports, with
 use bytes::Bytes;
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::channel::SessionError;
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{MasterCredentials, ServedSession, UnauthenticatedPeer};
 use saltern_pubsub::subscriber::Subscriber;
+use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::{Broadcast, Keepalive};
 use saltern_wire::handshake::slot::{Slot, Ticket};

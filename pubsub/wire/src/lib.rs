@@ -11,7 +11,6 @@
 //!   agent               the status of a running minion, and clone detection
 //!   config              the syntax of lists in configuration files
 //!   duration            the syntax of durations, such as `5m`
-//!   curl                the syntax in which HTTP requests are passed to `curl`
 //!   trace               W3C trace context
 //!   files               revisions of files and pillar, as git objects
 //!   catalog             the execution functions, with their parameters and flags
@@ -83,7 +82,6 @@ pub mod codec;
 pub mod config;
 mod credentials;
 pub mod crypto;
-pub mod curl;
 pub mod decoder;
 pub mod duration;
 pub mod enrolment;
@@ -91,7 +89,6 @@ pub mod environment;
 pub mod event;
 pub mod event_types;
 pub mod excerpt;
-pub mod exit_code;
 pub mod failure;
 pub mod fanout;
 pub mod feature_level;
@@ -110,7 +107,6 @@ pub mod key;
 mod library_tests;
 pub mod limits;
 pub mod live;
-pub mod lock;
 pub mod lowstate;
 pub mod master;
 mod message;

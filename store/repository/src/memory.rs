@@ -3,8 +3,8 @@
 
 use crate::engine::{ObjectInfo, Repository, RepositoryError};
 use crate::stream::{check_readable, copy_hashed, malformed, read_header, write_object};
+use saltern_system::lock::{Mutex, MutexGuard};
 use saltern_wire::files::{Commit, EntryKind, Object, ObjectId, ObjectKind, Tree};
-use saltern_wire::lock::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufReader, Read, Write};
 

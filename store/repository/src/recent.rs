@@ -1,8 +1,8 @@
 //! A cache by object id with a bound on its total weight. It evicts the least recently used value.
 
 use lru::LruCache;
+use saltern_system::lock::Mutex;
 use saltern_wire::files::ObjectId;
-use saltern_wire::lock::Mutex;
 
 /// A thread-safe LRU cache, keyed by git object id and bounded by the total weight of its values.
 pub struct ObjectCache<V> {

@@ -3,10 +3,10 @@
 use crate::budget::{self, Budget, read_as};
 use crate::engine::{Repository, RepositoryError};
 use crate::recent::ObjectCache;
+use saltern_system::lock::PrivateMutex;
 use saltern_wire::files::{
     Commit, Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, split_path,
 };
-use saltern_wire::lock::PrivateMutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

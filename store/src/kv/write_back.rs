@@ -16,7 +16,7 @@ use super::{Batch, Direction, Key, KeyRange, Kv, Op, RowVisitor, Table, WritePre
 use crate::error::StoreError;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
-use saltern_wire::lock::{RwLock, RwLockReadGuard};
+use saltern_system::lock::{RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -14,8 +14,8 @@
 use lru::LruCache;
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::Bucket;
+use saltern_system::lock::Mutex;
 use saltern_wire::io::Clock;
-use saltern_wire::lock::Mutex;
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;

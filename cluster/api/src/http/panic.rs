@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use saltern_pubsub::panic::{Scope, isolate};
+use saltern_system::panic::{Scope, isolate};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::text::truncate;
 

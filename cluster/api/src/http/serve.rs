@@ -23,12 +23,12 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::FairBudget;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_pubsub::congestion::Congestion;
-use saltern_pubsub::panic::{Scope, isolate};
 use saltern_pubsub::zmq::{HttpConnection, source_network};
+use saltern_system::lock::PrivateMutex;
+use saltern_system::panic::{Scope, isolate};
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
-use saltern_wire::lock::PrivateMutex;
 use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
@@ -422,7 +422,7 @@ pub async fn no_such_method(request: Request) -> HttpError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
 
     #[test]
     fn a_host_with_a_whole_ipv6_network_leaves_half_of_the_connections_to_others() {

@@ -7,7 +7,7 @@
 use axum::body::{Body, Bytes, HttpBody};
 use http_body_util::BodyExt;
 use hyper::body::{Frame, Incoming, SizeHint};
-use saltern_wire::lock::PrivateMutex;
+use saltern_system::lock::PrivateMutex;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};

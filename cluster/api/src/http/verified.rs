@@ -6,10 +6,10 @@
 //! are kept, so the cache holds no secret, and a stranger cannot fill it.
 
 use lru::LruCache;
+use saltern_system::lock::Mutex;
 use saltern_wire::access::ApiToken;
 use saltern_wire::access::proof::{ChannelBinding, TokenProof};
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::lock::Mutex;
 use std::num::NonZeroUsize;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;

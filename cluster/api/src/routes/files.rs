@@ -11,10 +11,10 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
-use saltern_pubsub::panic;
 use saltern_sources::browse::Browser;
 use saltern_sources::upload::{self, Upload};
 use saltern_sources::{Pusher, Sources};
+use saltern_system::panic;
 use saltern_wire::access::{Grant, Role};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::files::{

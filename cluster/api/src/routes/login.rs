@@ -24,13 +24,13 @@ use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
 use saltern_identity::{LoginError, Providers};
 use saltern_node::Node;
 use saltern_store::command::{AccessCommand, LoginKey, LoginOwner};
+use saltern_system::lock::Mutex;
 use saltern_wire::access::{ApiToken, Identity, Provider, Role, TokenId};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::login::{
     EndedLogin, LoginMethods, LoginRequest, NewLogin, PasswordProvider,
 };
 use saltern_wire::io::draw;
-use saltern_wire::lock::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 

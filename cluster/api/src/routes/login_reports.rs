@@ -11,12 +11,12 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::handle::Consensus;
 use saltern_identity::LoginError;
+use saltern_system::lock::Mutex;
 use saltern_wire::access::{Actor, Identity, Provider, Role};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::login::PasswordProvider;
 use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::io::Clock;
-use saltern_wire::lock::Mutex;
 use std::sync::Arc;
 
 /// The number of failed sign-ins that are logged each second after a burst.

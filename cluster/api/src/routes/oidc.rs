@@ -16,9 +16,9 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::Buckets;
 use saltern_identity::oidc::DeviceStatus;
 use saltern_identity::{LoginError, Oidc};
+use saltern_system::lock::Mutex;
 use saltern_wire::access::Provider;
 use saltern_wire::api::{ApiErrorCode, DeviceLogin, DevicePoll, DevicePollRequest};
-use saltern_wire::lock::Mutex;
 use std::sync::Arc;
 
 /// The number of requests per second that one client is allowed. A device flow polls every five

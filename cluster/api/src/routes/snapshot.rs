@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
 use saltern_members::backup::archive::{ArchiveWriteError, write};
-use saltern_pubsub::panic;
+use saltern_system::panic;
 use saltern_wire::api::ApiErrorCode;
 use std::io;
 use std::ops::ControlFlow;

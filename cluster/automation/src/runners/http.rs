@@ -7,9 +7,10 @@
 use super::arguments::Arguments;
 use super::invalid;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use saltern_system::curl;
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::runner::{is_http_url, is_sendable_header};
-use saltern_wire::{Decoder, JobId, Map, Value, curl};
+use saltern_wire::{Decoder, JobId, Map, Value};
 use std::time::Duration;
 
 /// The bytes that are percent-encoded in a query parameter.

@@ -10,10 +10,10 @@
 use super::{Runners, invalid};
 use saltern_bridge::{Bridge, Peer, Request, Settings};
 use saltern_config::pillar::PillarConfig;
-use saltern_pubsub::panic;
 use saltern_repository::View;
 use saltern_sls::data::{from_json, map_of};
 use saltern_sls::{BASE, Minion, Tree};
+use saltern_system::panic;
 use saltern_wire::access::Grant;
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::catalog::{REFUSED, RUNNERS};

@@ -4,10 +4,10 @@ use super::{Driver, World, pass};
 use crate::returners::{Batch, Destination, Record, Setup, WriteError};
 use saltern_consensus::handle::ProposeError;
 use saltern_store::command::Command;
+use saltern_system::lock::Mutex;
 use saltern_wire::api::automation::ReturnerStatus;
 use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::event::Cursor;
-use saltern_wire::lock::Mutex;
 use serde_json::json;
 use std::sync::Arc;
 

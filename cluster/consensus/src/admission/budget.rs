@@ -7,7 +7,7 @@
 //!
 //! Usage never exceeds the budget. A reservation is released when it is dropped.
 
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@
 //! There is a limit on the total and a limit for each IP address. A [`PreAuthSlot`] frees its slot
 //! when it is dropped, whether the connection authenticated, failed or was evicted.
 
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 
 use saltern_store::Tables;
 use saltern_store::quota::{Account, Allowance, OverQuota};
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -16,9 +16,9 @@
 //! [`REPORTS_PER_SECOND`]. At most [`OFFENDERS_MAX`] offenders are tracked.
 
 use crate::admission::rate::Bucket;
+use saltern_system::lock::Mutex;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
-use saltern_wire::lock::Mutex;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;

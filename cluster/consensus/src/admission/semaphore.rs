@@ -4,7 +4,7 @@
 //! client with a thousand requests therefore delays mostly itself, and delays each other client by
 //! only one permit. A waiter holds no permit, and a cancelled waiter leaves its queue.
 
-use saltern_wire::lock::{Mutex, MutexGuard};
+use saltern_system::lock::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::oneshot;

@@ -4,7 +4,7 @@
 //! caller that sets short deadlines cannot run more computations than there are permits.
 
 use super::semaphore::{FairSemaphore, QueueFull};
-use saltern_pubsub::panic;
+use saltern_system::panic;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use tokio::runtime::Handle;
 

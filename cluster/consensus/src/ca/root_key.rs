@@ -215,7 +215,7 @@ fn derive_encryption_key(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::clock::SystemEntropy;
+    use saltern_system::clock::SystemEntropy;
 
     const PASSPHRASE: &str = "correct horse battery";
 

@@ -9,8 +9,8 @@ use super::{Consensus, LEADER_POLL, ProposeError};
 use crate::mesh::message::{Channel, Request, Response};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use saltern_system::lock::Mutex;
 use saltern_wire::LogIndex;
-use saltern_wire::lock::Mutex;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 

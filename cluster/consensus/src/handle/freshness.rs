@@ -15,7 +15,7 @@
 //! applied.
 
 use super::{Consensus, LEADER_POLL};
-use saltern_wire::lock::MutexGuard;
+use saltern_system::lock::MutexGuard;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 

@@ -14,7 +14,7 @@
 use super::{Consensus, Lane};
 use crate::admission::rejections::{Queue, Reason};
 use crate::mesh::message::ProposeRefusal;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 

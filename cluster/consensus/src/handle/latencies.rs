@@ -2,7 +2,7 @@
 
 use super::Consensus;
 use crate::mesh::latency::Latencies;
-use saltern_wire::lock::MutexGuard;
+use saltern_system::lock::MutexGuard;
 use saltern_wire::profile::{Profile, Timing};
 
 impl Consensus {

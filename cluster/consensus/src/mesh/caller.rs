@@ -5,11 +5,11 @@
 use crate::mesh::message::{Channel, Numbered, Request, Response};
 use crate::mesh::{DIAL_TIMEOUT, Mesh, MeshError};
 use bytes::Bytes;
+use saltern_system::lock::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::cast;
 use saltern_wire::io::{Link, LinkReceiver, LinkSender};
 use saltern_wire::limits::PEER_MESSAGE_BYTES_MAX;
-use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -314,7 +314,7 @@ mod tests {
     #[tokio::test]
     async fn a_session_that_panics_while_it_waits_for_a_dead_master_does_not_stop_this_one() {
         static WOULD_STOP: AtomicBool = AtomicBool::new(false);
-        saltern_wire::lock::set_panic_handler(|| WOULD_STOP.store(true, Ordering::Relaxed));
+        saltern_system::lock::set_panic_handler(|| WOULD_STOP.store(true, Ordering::Relaxed));
         let mesh = Mesh::new(Arc::new(SilentNetwork));
         mesh.add_member_address(MasterId(2), Address::new("m2", 4510));
         let caller = Caller::new(MasterId(2), Channel::Control);

@@ -33,9 +33,9 @@ pub mod tls;
 
 use crate::mesh::caller::Caller;
 use crate::mesh::message::{Channel, Request, Response};
+use saltern_system::lock::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Address, Link, TransportError};
-use saltern_wire::lock::Mutex;
 use saltern_wire::master::MasterList;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

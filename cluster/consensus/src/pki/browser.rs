@@ -92,7 +92,7 @@ impl ResolvesServerCert for CertificateResolver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::disk::SystemDisk;
+    use saltern_system::disk::SystemDisk;
 
     /// Checks that the web UI's certificate is generated only if its file is missing. An invalid
     /// file is reported, and never replaced.

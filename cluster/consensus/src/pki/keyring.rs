@@ -27,12 +27,12 @@
 //! collect a majority.
 
 use saltern_store::view::CertificateAuthority;
+use saltern_system::lock::Mutex;
 use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::io::{Disk, Entropy, draw};
-use saltern_wire::lock::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -394,7 +394,7 @@ mod tests {
 
     /// Returns a CA record whose check value was made for the state secret `[byte; 32]`.
     fn ca_with_secret(byte: u8) -> CertificateAuthority {
-        let secret_check = make_secret_check(&[byte; 32], &saltern_pubsub::clock::SystemEntropy);
+        let secret_check = make_secret_check(&[byte; 32], &saltern_system::clock::SystemEntropy);
         let public_key = Identity::from_seed([9; 32]).public_key();
         CertificateAuthority { public_key, secret_check, certificate_pem: String::new() }
     }
@@ -402,7 +402,7 @@ mod tests {
     #[test]
     fn old_shares_are_erased_from_the_disk_too() {
         let dir = tempfile::tempdir().expect("a directory");
-        let disk: Arc<dyn Disk> = Arc::new(saltern_pubsub::disk::SystemDisk);
+        let disk: Arc<dyn Disk> = Arc::new(saltern_system::disk::SystemDisk);
         let first = Share::from_seed(&secret(1));
         let second = Share::from_seed(&secret(2));
         let ring = Keyring::of_shares(Some((1, &first)));
@@ -461,7 +461,7 @@ mod tests {
     #[test]
     fn a_master_killed_at_any_step_finds_every_secret_again() {
         let dir = tempfile::tempdir().expect("a directory");
-        let disk: Arc<dyn Disk> = Arc::new(saltern_pubsub::disk::SystemDisk);
+        let disk: Arc<dyn Disk> = Arc::new(saltern_system::disk::SystemDisk);
         disk.replace(
             &dir.path().join(SECRET_FILE),
             format!("{}\n", hex::encode([1; 32])).as_bytes(),
@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn a_file_that_is_not_utf8_is_corrupt_instead_of_empty() {
         let dir = tempfile::tempdir().expect("a directory");
-        let disk = saltern_pubsub::disk::SystemDisk;
+        let disk = saltern_system::disk::SystemDisk;
         for file in [RING_FILE, SHARES_FILE] {
             std::fs::write(dir.path().join(file), b"1 \xff\n").expect("written");
         }

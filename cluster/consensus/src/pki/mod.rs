@@ -34,10 +34,10 @@ use rcgen::{
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use saltern_system::lock::Mutex;
 use saltern_wire::crypto::identity::Statement;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, PublicKey, Signature, Signed};
-use saltern_wire::lock::Mutex;
 use saltern_wire::master::{Certificate, Endpoints, MasterList};
 use saltern_wire::{ClusterId, MasterId};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};

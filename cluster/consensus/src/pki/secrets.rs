@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_data_key_that_no_secret_uses_outlives_a_rotation_and_a_restore() {
-        let entropy = &saltern_pubsub::clock::SystemEntropy;
+        let entropy = &saltern_system::clock::SystemEntropy;
         let root_key = Share::from_seed(&Zeroizing::new([9; 32]));
         let data_key = |secret: &[u8; 32]| {
             let pair = data_key_pair(secret);

@@ -4,11 +4,11 @@
 use super::CertificateSubject;
 use super::keyring::Keyring;
 use saltern_store::{StoreError, Tables};
+use saltern_system::lock::{Mutex, MutexGuard};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::{Commitment, Nonces, Share, ThresholdError};
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::freshness::FreshnessStatement;
-use saltern_wire::lock::{Mutex, MutexGuard};
 use saltern_wire::master::{Certificate, MasterList};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -14,9 +14,9 @@
 //! a gap in contact, because messages that are read after a gap may be old. Dropping a note is
 //! safe, as it can only make the copy look older.
 
+use saltern_system::lock::Mutex;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
-use saltern_wire::lock::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -200,7 +200,7 @@ impl CommitNotes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
 
     const MIN_SPACING: Duration = Duration::from_millis(20);
 

@@ -12,11 +12,11 @@ use openraft::storage::{
     ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot,
 };
 use openraft::{EntryPayload, OptionalSend};
-use saltern_pubsub::panic;
 use saltern_store::command::{Command, Effect, JobCommand, Proposal, Reply};
 use saltern_store::{
     AppliedEntry, CommittedEntry, Payload, Snapshot as Files, Snapshots, StoreError, Tables,
 };
+use saltern_system::panic;
 use saltern_wire::LogIndex;
 use std::io;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! interval is effectively lost. A master's other work, such as building, sending, receiving or
 //! installing a snapshot, must therefore not show up in the heartbeat times.
 
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 

@@ -22,9 +22,9 @@ use openraft::raft::{
 };
 use openraft::{AnyError, OptionalSend};
 use saltern_store::Snapshot as Files;
+use saltern_system::lock::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Clock, Link};
-use saltern_wire::lock::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::future::Future;

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
     use crate::raft::types::{Entry, Vote};
     use openraft::EntryPayload;
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
 
     /// Simulates twenty writes with `pause` before each, and returns one letter per append that is
     /// sent. `E` is entries with a commit index, `e` is entries without, and `c` is a commit index

@@ -18,9 +18,9 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use saltern_store::{IncomingSnapshot, Manifest, Snapshots, StoreError};
+use saltern_system::lock::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Link, LinkReceiver};
-use saltern_wire::lock::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, VecDeque};

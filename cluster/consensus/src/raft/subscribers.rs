@@ -6,7 +6,7 @@
 
 use saltern_store::AppliedEntry;
 use saltern_store::command::Effect;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 

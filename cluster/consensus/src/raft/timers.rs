@@ -114,7 +114,7 @@ async fn idle_pause(interval: Duration, answered: impl Future<Output = ()>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::clock::SystemClock;
+    use saltern_system::clock::SystemClock;
 
     #[tokio::test(start_paused = true)]
     async fn heartbeats_are_left_out_only_after_one_that_was_answered_in_time() {

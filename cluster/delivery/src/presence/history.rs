@@ -6,7 +6,7 @@
 
 use super::{Presence, PresenceChange, PresenceTransition};
 use saltern_consensus::replica::Replica;
-use saltern_wire::lock::{Mutex, MutexGuard};
+use saltern_system::lock::{Mutex, MutexGuard};
 use saltern_wire::{LogicalTime, MinionId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -27,9 +27,9 @@ use saltern_consensus::mesh::presence::{
     AttachCapacity, AttachedMinion, PresenceAck, PresenceUpdate,
 };
 use saltern_consensus::replica::Replica;
+use saltern_system::lock::Mutex;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::io::{Io, draw};
-use saltern_wire::lock::Mutex;
 use saltern_wire::master::MasterState;
 use saltern_wire::stock::StockReport;
 use saltern_wire::{LogicalTime, MasterId, MinionId};

@@ -11,7 +11,7 @@ use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_store::command::{EventCopy, MinionEvents, ProposedEvent};
 use saltern_store::quota::Allowance;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use saltern_wire::minion_event::{
     CALL_BYTES_MAX, CALL_EVENTS_MAX, MinionEvent, NumberedEvent, check_tag_owner,
 };

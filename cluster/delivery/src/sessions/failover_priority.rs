@@ -11,7 +11,7 @@
 //! [`COOLDOWN`]. A flapping link or a repeatedly suspected master therefore holds returns back for
 //! at most a twentieth of the time.
 
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 

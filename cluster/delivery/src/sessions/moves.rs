@@ -1,7 +1,7 @@
 //! Counters of minions that change masters.
 
 use prometheus_client::metrics::histogram::Histogram;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use saltern_wire::session::MoveReason;
 use std::collections::BTreeMap;
 use std::time::Duration;

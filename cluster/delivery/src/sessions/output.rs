@@ -9,9 +9,9 @@
 
 use super::Sessions;
 use super::roster::SessionId;
+use saltern_system::lock::Mutex;
 use saltern_wire::Ordinal;
 use saltern_wire::live::{OutputPage, OutputRequest};
-use saltern_wire::lock::Mutex;
 use saltern_wire::session::ToMinion;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -17,6 +17,7 @@ use saltern_render::ReadingRunners;
 use saltern_store::Tables;
 use saltern_store::command::{AuditCommand, Command, Reply};
 use saltern_store::view::SelectError;
+use saltern_system::lock::Mutex;
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::audit::truncate_audit_text;
@@ -24,7 +25,6 @@ use saltern_wire::automation::peers::is_runner_for_peers;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::OutcomeKind;
-use saltern_wire::lock::Mutex;
 use saltern_wire::peer::{
     PeerCallId, PeerRequest, PeerResponse, PeerReturn, RESPONSE_BYTES_MAX, TIMEOUT_MS_MAX,
     user_name,

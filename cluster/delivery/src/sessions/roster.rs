@@ -13,13 +13,13 @@
 use crate::sessions::outbound::Outbound;
 use crate::sessions::standby::Standby;
 use roaring::RoaringBitmap;
+use saltern_system::lock::Mutex;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::fault_point;
 use saltern_wire::io::Capability;
 use saltern_wire::io::TransportStatus;
-use saltern_wire::lock::Mutex;
 use saltern_wire::session::ToMinion;
 use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

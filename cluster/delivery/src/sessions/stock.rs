@@ -14,11 +14,11 @@ use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::Command;
 use saltern_store::gateway::GatewayCommand;
+use saltern_system::lock::Mutex;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::enrolment::EnrolmentProof;
 use saltern_wire::feature_level::LEVEL;
-use saltern_wire::lock::Mutex;
 use saltern_wire::session::{
     Attach, Call, CallError, CallResponse, KeyStatus, SessionRole, ToMinion,
 };

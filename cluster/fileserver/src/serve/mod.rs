@@ -14,10 +14,10 @@ mod received;
 
 use crate::handle::{Files, RevisionUnavailable};
 use large::LargeFiles;
-use saltern_pubsub::panic;
 use saltern_repository::{
     ObjectCache, Repository, RepositoryError, ResponseRanges, ServedRevision, TreeCache,
 };
+use saltern_system::panic;
 use saltern_wire::MinionId;
 use saltern_wire::fetch::{
     FileRequest, FileResponse, FileUploadPart, ObjectName, ObjectPart, ObjectReadRequest,

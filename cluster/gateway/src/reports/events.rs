@@ -11,7 +11,7 @@ use super::{Reports, Sender, hash, invalid};
 use crate::context::{Context, Minion};
 use lru::LruCache;
 use saltern_store::command::EventCopy;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use saltern_wire::minion_event::{
     CALL_BYTES_MAX, CALL_EVENTS_MAX, ENVELOPE_FIELDS, MinionEvent, omit_details, shorten_tag,
     start_tag,

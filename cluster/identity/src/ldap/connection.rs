@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use saltern_config::auth::{LdapConfig, LdapUrl};
-use saltern_pubsub::panic;
+use saltern_system::panic;
 use saltern_wire::io::Disk;
 use std::io;
 use std::path::Path;

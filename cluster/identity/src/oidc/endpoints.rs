@@ -6,10 +6,10 @@
 use crate::LoginError;
 use openidconnect::url::{Url, form_urlencoded};
 use saltern_config::oidc::OidcConfig;
-use saltern_pubsub::panic;
+use saltern_system::lock::Mutex;
+use saltern_system::panic;
 use saltern_wire::Decoder;
 use saltern_wire::io::{Io, read_secret};
-use saltern_wire::lock::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;

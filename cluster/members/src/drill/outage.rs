@@ -15,7 +15,7 @@
 //! `kill -9` and `kill -STOP`.
 
 use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
-use saltern_pubsub::signals::exec_unless_stopping;
+use saltern_system::signals::exec_unless_stopping;
 use saltern_wire::cast;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
@@ -78,7 +78,7 @@ pub async fn wait_out_simulated_crash() {
     };
 
     let mut remaining = Duration::from_millis(down_ms.min(saltern_wire::api::drill::DOWN_MS_MAX));
-    saltern_pubsub::stdio::print_warning(format_args!(
+    saltern_system::stdio::print_warning(format_args!(
         "saltern-master: a drill is simulating a crash; this master will start in {}",
         saltern_wire::time::human(remaining)
     ));

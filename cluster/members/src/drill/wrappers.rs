@@ -6,11 +6,11 @@
 
 use super::Drill;
 use bytes::Bytes;
+use saltern_system::lock::Mutex;
 use saltern_wire::io::{
     Address, Capability, Clock, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport,
     TransportError,
 };
-use saltern_wire::lock::Mutex;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

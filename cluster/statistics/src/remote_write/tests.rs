@@ -5,7 +5,7 @@ use super::*;
 use crate::database::{Added, Arrival, NewRow};
 use crate::row::StoredRow;
 use prost::Message;
-use saltern_wire::lock::Mutex;
+use saltern_system::lock::Mutex;
 use saltern_wire::statistics::{Schema, Series, SeriesKind};
 use saltern_wire::{MinionId, Ordinal};
 

@@ -14,8 +14,8 @@ use crate::status::Refusal;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
+use saltern_system::lock::Mutex;
 use saltern_wire::io::Clock;
-use saltern_wire::lock::Mutex;
 use saltern_wire::statistics::{
     CollectorProblem, Row, Schema, Series, SeriesKind, StatisticsReport, StatisticsVerdict,
 };

@@ -9,7 +9,7 @@ use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
 use saltern_lab::fleet::Environment;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::cast;
 use saltern_wire::io::Clock as _;

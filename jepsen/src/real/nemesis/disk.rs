@@ -11,7 +11,7 @@ use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
 use rustix::fs::{FallocateFlags, fallocate, major, minor, stat, statvfs};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::io::Clock as _;
 use std::fs::{self, File};

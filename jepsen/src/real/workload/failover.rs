@@ -5,7 +5,7 @@ use super::WorkloadContext;
 use crate::real::testbed::leader_of;
 use saltern_history::Op;
 use saltern_lab::fleet::swarm::Swarm;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::time::Duration;

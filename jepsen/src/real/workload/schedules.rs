@@ -11,7 +11,7 @@ use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::reactor::REACTIONS_PAGE_MAX;
 use saltern_wire::api::{JobState, JobView, SubmittedJob};
 use saltern_wire::automation::reaction::ReactionRecord;

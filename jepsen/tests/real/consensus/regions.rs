@@ -9,7 +9,7 @@ use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
 use saltern_lab::probe::{WriteProbe, write};
 use saltern_lab::relay::Distances;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::api::{Answer, ClusterStatus, KeyView, MinionList};
 use saltern_wire::io::Clock;

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use saltern_client::{Client, Server};
 use saltern_jepsen::real::{RealCluster, describe_output};
 use saltern_lab::fleet::jobs;
-use saltern_pubsub::clock::SystemEntropy;
+use saltern_system::clock::SystemEntropy;
 use saltern_wire::crypto::Identity;
 use saltern_wire::{RequestId, Value};
 use serde_json::json;

@@ -6,7 +6,7 @@ use anyhow::Context;
 use rand_chacha::ChaCha8Rng;
 use saltern_jepsen::real::client_context::{ClientContext, WriteOutcome};
 use saltern_lab::fleet::jobs;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobState, JobView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::io::Clock;

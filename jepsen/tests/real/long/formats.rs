@@ -8,8 +8,8 @@ use anyhow::ensure;
 use saltern_config::{Config, Flags};
 use saltern_jepsen::real::describe_output;
 use saltern_members::bootstrap;
-use saltern_pubsub::clock::SystemClock;
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::clock::SystemClock;
+use saltern_system::disk::SystemDisk;
 use std::os::unix::fs::DirBuilderExt;
 use std::process::Command;
 

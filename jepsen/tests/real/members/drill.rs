@@ -13,7 +13,7 @@ use saltern_drill::probe::execution_log_path;
 use saltern_drill::scenario::{SHIPPED, Scenario, parse};
 use saltern_drill::undo;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
-use saltern_pubsub::clock::SystemEntropy;
+use saltern_system::clock::SystemEntropy;
 use saltern_wire::Value;
 use saltern_wire::api::drill::{DrillRequest, DrillView, UndoList, UndoStep};
 use saltern_wire::api::files::EnvironmentView;

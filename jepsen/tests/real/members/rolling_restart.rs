@@ -12,7 +12,7 @@ use saltern_jepsen::real::{
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, MinionList, Presence, SubmittedJob};
 use saltern_wire::io::Clock;
 use std::path::PathBuf;

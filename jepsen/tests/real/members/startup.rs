@@ -4,7 +4,7 @@
 use saltern_consensus::pki::Credentials;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
 use saltern_lab::fleet::binaries::Binaries;
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::master::MasterState;
 use std::net::TcpListener;

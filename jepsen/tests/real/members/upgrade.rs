@@ -14,7 +14,7 @@ use saltern_jepsen::real::{
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::process::Process;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::feature_level::LEVEL;

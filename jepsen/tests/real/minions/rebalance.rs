@@ -11,7 +11,7 @@ use saltern_jepsen::real::{
 };
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 

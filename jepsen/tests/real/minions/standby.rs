@@ -9,7 +9,7 @@ use saltern_jepsen::real::{
 };
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, MinionList, Presence};
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;

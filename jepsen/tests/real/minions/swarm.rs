@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::JobView;
 use saltern_wire::io::Clock;
 use std::time::Duration;

@@ -9,10 +9,10 @@ use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::keyring::{Keyring, SHARES_FILE};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
-use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{
     Applied, Command, MasterCommand, Proposal, SecretCommand, SettingsCommand,
 };
+use saltern_system::disk::SystemDisk;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::AuditPage;
 use saltern_wire::crypto::threshold::Share;

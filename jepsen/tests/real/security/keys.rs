@@ -262,7 +262,7 @@ async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> a
     let request = saltern_wire::RequestId::from_bytes([7; 16]);
     let client_with_same_id = || {
         let server = saltern_client::server::Server::Unix(socket.clone());
-        let entropy = std::sync::Arc::new(saltern_pubsub::clock::SystemEntropy);
+        let entropy = std::sync::Arc::new(saltern_system::clock::SystemEntropy);
         saltern_client::Client::new(vec![server], entropy, Some(request))
     };
     let first = client_with_same_id()

@@ -15,8 +15,8 @@ use saltern_jepsen::real::{
 };
 use saltern_lab::fleet::jobs;
 use saltern_pubsub::call::{MinionCredentials, Session, SessionSender};
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
+use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::api::{JobEvent, SubmitJobRequest};
 use saltern_wire::crypto::Identity;
 use saltern_wire::feature_level::LEVEL;

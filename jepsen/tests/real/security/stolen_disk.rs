@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use saltern_jepsen::attack::thief::Thief;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::io::{Address, Clock};
 use std::path::{Path, PathBuf};

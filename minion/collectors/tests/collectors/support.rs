@@ -1,7 +1,7 @@
 //! A directory of plugins and text files, and lookups in a sample.
 
 use saltern_collectors::{CollectorConfig, Collectors, MuninConfig, Sample};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::statistics::Selector;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

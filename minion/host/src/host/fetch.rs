@@ -8,7 +8,7 @@ use super::{Host, cannot, read};
 use crate::paths::{LastLink, Resolver};
 use crate::process::{self, Program};
 use crate::{ArgumentError, FunctionError};
-use saltern_wire::curl;
+use saltern_system::curl;
 use saltern_wire::files::SaltUrl;
 use std::fs::File;
 use std::path::{Path, PathBuf};

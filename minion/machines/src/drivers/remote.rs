@@ -7,8 +7,9 @@ use crate::settings::{ConfigError, Settings};
 use parking_lot::Mutex;
 use saltern_modules::http::{self, Response};
 use saltern_modules::{FunctionError, Host, python};
+use saltern_system::curl;
 use saltern_wire::cloud::{Instance, Tag};
-use saltern_wire::{ClusterId, Map, Value, curl};
+use saltern_wire::{ClusterId, Map, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@
 use saltern_host::host::cannot;
 use saltern_host::validate::checked_word;
 use saltern_host::{Args, ArgumentError, FunctionError, Host, HostMut, Program, python};
-use saltern_wire::curl;
+use saltern_system::curl;
 use serde_json::Value;
 use std::time::Duration;
 

@@ -16,8 +16,8 @@ use crate::config::{Config, roster};
 use crate::dir::{DataDirError, DataDirLock, MinionDataDir, ReportedFacts, claim_private, lock};
 use crate::disk_reserve::Reserve;
 use crate::modules::Reference;
-use saltern_pubsub::clock::SystemEntropy;
-use saltern_pubsub::signals::StopSignals;
+use saltern_system::clock::SystemEntropy;
+use saltern_system::signals::StopSignals;
 use saltern_tunnel::attach::{
     AgentStatus, AttachStart, CallerMessage, HostMessage, MESSAGE_BYTES_MAX,
 };
@@ -246,7 +246,7 @@ async fn send(stream: &mut Stream, message: HostMessage) -> Result<(), MinionCli
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::disk::SystemDisk;
+    use saltern_system::disk::SystemDisk;
     use saltern_wire::io::Address;
     use saltern_wire::{Map, Value};
     use serde_json::json;

@@ -9,7 +9,7 @@
 use crate::secrets::KnownSecrets;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_modules::dir::MinionDataDir;
-use saltern_pubsub::clock::SystemEntropy;
+use saltern_system::clock::SystemEntropy;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::pillar::PillarDefinitions;

@@ -7,7 +7,7 @@ use super::window::Window;
 use crate::masters::Masters;
 use parking_lot::Mutex;
 use saltern_modules::TreeEntry;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::fetch::ObjectName;
 use saltern_wire::files::{
     Commit, Entry, EntryKind, FormatError, Modes, ObjectId, ObjectKind, Root, Tree, entries_below,

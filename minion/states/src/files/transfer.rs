@@ -8,7 +8,7 @@ use super::cache::{ObjectCache, hash_object_file};
 use super::window::Window;
 use crate::masters::{Masters, Pending, READS_MAX};
 use parking_lot::Mutex;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::cast;
 use saltern_wire::fetch::{
     FileRequest, FileResponse, FileUploadPart, ObjectName, ObjectPart, ObjectReadRequest,

@@ -23,10 +23,10 @@ use saltern_modules::{
     self as modules, Context, FunctionError, FunctionResult, HostMut, Invocation, Template,
     TreeEntry,
 };
-use saltern_pubsub::clock::SystemEntropy;
 use saltern_sls::compile::State;
 use saltern_sls::data::{self, from_json, is_binary, pairs, to_json};
 use saltern_sls::{BASE, Minion, Renderer, pillar};
+use saltern_system::clock::SystemEntropy;
 use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::hold::RunSource;

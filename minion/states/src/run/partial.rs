@@ -10,8 +10,8 @@
 
 use crate::secrets::KnownSecrets;
 use saltern_modules::dir::MinionDataDir;
-use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::run::FinishedState;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::io::Disk as _;
 use saltern_wire::job::Outcome;
 use saltern_wire::limits::RETURN_BYTES_MAX;

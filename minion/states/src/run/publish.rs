@@ -7,7 +7,7 @@
 use super::engine::{HOST, RunContext, failed};
 use crate::masters::Masters;
 use saltern_modules::{Args, ArgumentError, FunctionError, FunctionResult, Host};
-use saltern_pubsub::clock::SystemEntropy;
+use saltern_system::clock::SystemEntropy;
 use saltern_wire::function::Invocation;
 use saltern_wire::io::draw;
 use saltern_wire::peer::{

@@ -9,7 +9,7 @@ use crate::files;
 use saltern_modules::dir::MinionDataDir;
 use saltern_modules::host::CACHE_DIR;
 use saltern_modules::{Args, FunctionError, FunctionResult, HostMut};
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::{Map, Value, catalog};
 use serde_json::json;
 use std::path::Path;

@@ -4,7 +4,7 @@ use super::{Attempt, InstalledProgram, Replacement};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use saltern_modules::source::Algorithm;
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::Decoder;
 use saltern_wire::io::Disk;
 use serde::Serialize;

@@ -1,6 +1,6 @@
 //! A clock for tests whose runtime is paused.
 
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use std::time::Duration;

@@ -5,12 +5,12 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saltern_minion::grains;
 use saltern_minion::modules::{Context, Invocation};
-use saltern_pubsub::clock::SystemClock;
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, ValueKind, YamlStyle, from_json, pairs, to_json};
 use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{BASE, Error};
 use saltern_states::{Engine, EnvironmentRoots, StateSettings};
+use saltern_system::clock::SystemClock;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::fs;

@@ -8,7 +8,7 @@ use crate::output::Screen;
 use crate::output::style::sanitize;
 use saltern_client::server::Token;
 use saltern_client::{Client, ClientError};
-use saltern_pubsub::terminal::prompt_secret;
+use saltern_system::terminal::prompt_secret;
 use saltern_wire::api::login::{
     EndedLogin, LoginMethods, LoginRequest, NewLogin, Password, PasswordProvider,
 };

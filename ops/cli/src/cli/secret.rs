@@ -6,7 +6,7 @@ use super::minion::label::parse_label;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
-use saltern_pubsub::terminal::prompt_secret;
+use saltern_system::terminal::prompt_secret;
 use saltern_wire::Value;
 use saltern_wire::limits::SECRET_BYTES_MAX;
 use saltern_wire::pillar::{SecretName, SecretReaders, SecretRecord, SetSecret, check_secret};

@@ -9,7 +9,7 @@ use crate::cli::ssh::settings::SaltSettings;
 use crate::cli::ssh::trees::CallOptions;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::{Map, MinionId, Value};
 use std::ffi::OsString;
 

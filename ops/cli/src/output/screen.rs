@@ -2,7 +2,7 @@
 
 use super::table::Table;
 use super::{ColorWhen, Format, Printable, style};
-use saltern_pubsub::stdio;
+use saltern_system::stdio;
 use saltern_wire::Value;
 use std::io::{self, Write};
 

@@ -14,7 +14,7 @@ use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{FleetPlan, process};
 use saltern_lab::measure::percentile;
 use saltern_lab::stock::{Daemon, Release, Salt};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpListener};

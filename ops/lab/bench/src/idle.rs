@@ -7,7 +7,7 @@ use super::{MINIONS, Output};
 use anyhow::Context;
 use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 

@@ -37,7 +37,7 @@ pub mod work;
 use figure::Figure;
 use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 
 /// The command-line arguments of `saltern-bench`.

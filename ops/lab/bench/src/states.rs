@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{FleetPlan, jobs};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;

@@ -7,7 +7,7 @@
 use crate::fleet::{Fleet, FleetError, FleetPlan};
 use saltern_client::Client;
 use saltern_client::server::Server;
-use saltern_pubsub::clock::SystemEntropy;
+use saltern_system::clock::SystemEntropy;
 use saltern_wire::api::{
     ClusterStatus, JoinTokenRequest, JoinTokenView, KeyChanges, KeyDecision, KeySelection, KeyView,
     MinionList, Presence,

@@ -18,7 +18,7 @@ use super::impairments::{Impairments, LinkConditions, PacketCounts};
 use super::{Host, NetError, tun};
 use crate::namespaces::tool;
 use parking_lot::Mutex;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};

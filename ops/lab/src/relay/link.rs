@@ -4,7 +4,7 @@
 use super::delay_line::DelayLine;
 use super::{Counters, Distances, IN_FLIGHT_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use std::net::SocketAddr;

@@ -31,7 +31,7 @@ pub use distances::{Distances, DistancesError};
 
 use delay_line::DelayLine;
 use link::Link;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;

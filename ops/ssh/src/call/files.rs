@@ -5,12 +5,12 @@
 //! between commands, so an unchanged tree costs one `stat` for each file. Every function here may
 //! block.
 
-use saltern_pubsub::clock::SystemClock;
 use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::{Directory, Hashed, KnownIds};
 use saltern_repository::{
     MemoryRepository, Repository, RepositoryError, ResponseRanges, ServedRevision, layer, overlay,
 };
+use saltern_system::clock::SystemClock;
 use saltern_wire::fetch::{ObjectPart, ObjectReadRequest, Revisions};
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::io::Clock;

@@ -1,7 +1,7 @@
 //! Tests of reading rosters and selecting hosts.
 
 use super::*;
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use saltern_system::clock::{SystemClock, SystemEntropy};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;

@@ -21,9 +21,9 @@ use crate::data::{MARKS_KEY, Value, ValueKind, items, join_overlapping, load, pa
 use aho_corasick::AhoCorasick;
 use digits::DigitEncoding;
 use escapes::EscapeNotation;
+use saltern_system::lock::{Mutex, MutexGuard};
 use saltern_wire::Value as Json;
 use saltern_wire::limits::SECRET_CHARS_MIN;
-use saltern_wire::lock::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;

@@ -95,7 +95,7 @@ fn download(first_link: Link, link: Link, controller: Controller) -> (f64, u64) 
     let mut settings = ServerSettings::generate().unwrap();
     Arc::make_mut(&mut settings.0).transport_config(Arc::new(transport));
 
-    let start = crate::clock::instant();
+    let start = saltern_system::clock::instant();
     let mut master = Host::new(config::endpoint(Some(&settings)), start);
     let mut minion = Host::new(config::endpoint(None), start);
     let dialled = minion.endpoint.connect(start, config::client().unwrap(), ADDRESS, "saltern");

@@ -1,6 +1,5 @@
 //! Attacks a master's session port over UDP, while an honest minion stays connected to it.
 
-use crate::clock;
 use crate::quic::connection::PATH_CHANGES_MAX;
 use crate::quic::server::UNPROVEN_PER_SECOND;
 use crate::quic::{config, connect};
@@ -9,6 +8,7 @@ use bytes::Bytes;
 use quinn_proto::crypto::{self, Session};
 use quinn_proto::transport_parameters::TransportParameters;
 use quinn_proto::{ClientConfig, Connection, DatagramEvent, Dir, Endpoint, Side};
+use saltern_system::clock;
 use saltern_wire::io::{Address, Entropy, Link, Listener, Transport, TransportKind};
 use std::io::IoSlice;
 use std::net::{SocketAddr, UdpSocket};

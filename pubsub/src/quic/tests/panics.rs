@@ -5,12 +5,12 @@ use super::hostile::wait_until;
 use crate::admission::limiter::ConnectionLimiter;
 use crate::admission::limits::ConnectionLimits;
 use crate::admission::violation::{ProxyCounters, ViolationLog};
-use crate::panic::is_panic_caught;
 use crate::quic::config::{self, MASTER_WINDOW_BYTES, ServerSettings};
 use crate::quic::congestion::Factory;
 use crate::quic::{QuicStream, connect, serve};
 use bytes::BytesMut;
 use quinn_proto::congestion::{Controller, ControllerFactory};
+use saltern_system::panic::is_panic_caught;
 use std::io::IoSlice;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -94,7 +94,7 @@ async fn a_panic_in_one_connection_ends_only_that_connection() {
     let (minion, master) = port.connect().await;
 
     port.trap.is_armed.store(true, Relaxed);
-    master.0.change(|quic, _| quic.path_changed(crate::clock::instant()));
+    master.0.change(|quic, _| quic.path_changed(saltern_system::clock::instant()));
 
     assert!(master.readable().await.is_err() && minion.readable().await.is_err());
     wait_until(|| port.counters.quic_panics.load(Relaxed) == 1).await;

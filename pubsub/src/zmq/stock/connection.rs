@@ -7,14 +7,14 @@
 
 use super::IsCut;
 use crate::admission::limiter::{ConnectionLimiter, Permit};
-use crate::clock::SystemClock;
 use crate::zmq::disconnect::DisconnectReason;
 use crate::zmq::frame::{Frame, READY_BYTES_MAX, check_socket_type, heartbeat_reply};
 use crate::zmq::proxy::set_socket_options;
 use crate::zmq::stream::{FrameReader, StreamError, exchange_greetings, write_some};
 use bytes::Bytes;
+use saltern_system::clock::SystemClock;
+use saltern_system::lock::Mutex;
 use saltern_wire::io::Clock;
-use saltern_wire::lock::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;

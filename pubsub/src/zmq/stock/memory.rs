@@ -11,8 +11,8 @@
 //! Requests of a few KiB need no reservation. The number of connections bounds their memory.
 
 use crate::admission::limiter::source_network;
+use saltern_system::lock::Mutex;
 use saltern_wire::limits::RETURN_BYTES_MAX;
-use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};

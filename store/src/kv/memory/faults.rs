@@ -3,7 +3,7 @@
 
 use super::{Disk, File, Instance, MemoryEngine};
 use crate::kv::Table;
-use saltern_wire::lock::{Condvar, Mutex};
+use saltern_system::lock::{Condvar, Mutex};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

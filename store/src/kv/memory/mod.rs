@@ -25,8 +25,8 @@ use super::{
     Batch, Direction, Engine, FixedFile, InstanceKind, KeyRange, Kv, Op, RowVisitor, Table,
 };
 use crate::error::StoreError;
+use saltern_system::lock::Mutex;
 use saltern_wire::cast;
-use saltern_wire::lock::Mutex;
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

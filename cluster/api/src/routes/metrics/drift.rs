@@ -5,10 +5,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use saltern_delivery::watch::changes::DriftTally;
 use saltern_store::{StoreError, Tables};
+use saltern_system::lock::Mutex;
 use saltern_wire::api::automation::{AutomationStatus, ScheduleStatus};
 use saltern_wire::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_wire::cast;
-use saltern_wire::lock::Mutex;
 use saltern_wire::plan::PLAN;
 use std::collections::BTreeMap;
 

@@ -2,9 +2,9 @@
 //! if it responds first.
 
 use super::*;
-use saltern_pubsub::clock::SystemEntropy;
+use saltern_system::clock::SystemEntropy;
+use saltern_system::lock::Mutex;
 use saltern_wire::crypto::threshold::{Nonces, Share, Sharing};
-use saltern_wire::lock::Mutex;
 use serde_json::json;
 use zeroize::Zeroizing;
 

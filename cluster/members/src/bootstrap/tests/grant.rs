@@ -17,11 +17,12 @@ use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest, Quorum}
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::pki::{Authority, Credentials, tls};
 use saltern_consensus::replica::Replica;
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
-use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{AppliedEntry, CommittedEntry, Payload, StoreHealth, Tables};
+use saltern_system::clock::{SystemClock, SystemEntropy};
+use saltern_system::disk::SystemDisk;
+use saltern_system::lock::Mutex;
 use saltern_wire::api::{
     Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret,
     JoinTokenRequest, Joiner, REQUEST_HEADER,
@@ -29,7 +30,6 @@ use saltern_wire::api::{
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, Signature};
 use saltern_wire::io::Address;
-use saltern_wire::lock::Mutex;
 use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::{LogIndex, LogicalTime, MasterId, RequestId};
 use std::path::Path;

@@ -4,9 +4,9 @@
 use super::*;
 use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
-use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Command, MasterCommand};
+use saltern_system::clock::{SystemClock, SystemEntropy};
+use saltern_system::disk::SystemDisk;
 use saltern_wire::api::{JoinSecret, JoinToken};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::crypto::threshold::Share;

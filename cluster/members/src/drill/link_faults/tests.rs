@@ -3,7 +3,7 @@
 use super::super::Drill;
 use super::wrap_link;
 use bytes::Bytes;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::MasterId;
 use saltern_wire::api::drill::{Direction, Fault};
 use saltern_wire::io::{Link, LinkReceiver, LinkSender, TransportError};

@@ -35,9 +35,9 @@ use host::StateHost;
 use saltern_sls::data::{from_json, unpack};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Error, ErrorKind, Minion, TemplateCache, Tree, check_syntax};
+use saltern_system::lock::Mutex;
 use saltern_wire::Value;
 use saltern_wire::api::preview::PreviewChange;
-use saltern_wire::lock::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 
 use super::{Cloud, Provider, check_failures};
 use anyhow::Context;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;

@@ -20,7 +20,7 @@ use listeners::{ListenerBehavior, MuteListener};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact};
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, MinionList, Presence};
 use saltern_wire::io::Clock;
 use saltern_wire::key::KeyState;

@@ -5,7 +5,7 @@ use anyhow::{Context, ensure};
 use saltern_client::Client;
 use saltern_client::server::Server;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::JobId;
 use saltern_wire::api::{Answer, JobPage, KeyView};
 use saltern_wire::io::Clock;

@@ -9,7 +9,7 @@ use saltern_modules::{
     FunctionError, FunctionResult, HostMut, Invocation, NoTree, StateResult, Template, Tree,
     TreeEntry, find_state,
 };
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};

@@ -6,7 +6,7 @@
 use crate::config::DATA_DIR_DEFAULT;
 use crate::config::source::Configured;
 use crate::dir::{MinionDataDir, RUN_LOCK_FILE};
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};

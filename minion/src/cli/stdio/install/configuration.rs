@@ -10,7 +10,7 @@ use crate::config::source::Configured;
 use crate::config::{Config, roster, salt_import};
 use crate::dir::MinionDataDir;
 use saltern_config_loader::Schema;
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_tunnel::install::InstallStart;
 use saltern_wire::{Map, MinionId};
 use serde_json::json;

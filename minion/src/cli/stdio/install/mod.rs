@@ -24,9 +24,9 @@ use crate::dir::MinionDataDir;
 use configuration::Configuration;
 use error::InstallError;
 use layout::Layout;
-use saltern_pubsub::clock::SystemEntropy;
-use saltern_pubsub::disk::SystemDisk;
 use saltern_states::upgrade::OWN_PROGRAM;
+use saltern_system::clock::SystemEntropy;
+use saltern_system::disk::SystemDisk;
 use saltern_tunnel::install::{
     Change, InstallReply, InstallRequest, InstallStart, MESSAGE_BYTES_MAX,
 };

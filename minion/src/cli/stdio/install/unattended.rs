@@ -12,7 +12,7 @@ use super::{Prepared, exclusion, files, inittab, prepare, require_root};
 use crate::cli::{MinionCliError, check_id, require_valid, run_once};
 use crate::config::{Config, DATA_DIR_DEFAULT};
 use crate::grains;
-use saltern_pubsub::stdio::print_error;
+use saltern_system::stdio::print_error;
 use saltern_tunnel::install::InstallStart;
 use saltern_wire::cloud::bootstrap::InstallInput;
 use saltern_wire::{Decoder, MinionId};

@@ -5,7 +5,7 @@
 
 use saltern_modules::Context;
 use saltern_modules::dir::MinionDataDir;
-use saltern_pubsub::disk::SystemDisk;
+use saltern_system::disk::SystemDisk;
 use saltern_wire::{Decoder, JobId};
 use serde::{Deserialize, Serialize};
 use std::io;

@@ -19,7 +19,7 @@ use crate::output::table::Table;
 use crate::output::{Printable, Screen, document, json as json_format, nested};
 use redact::{redact_text, redact_value};
 use saltern_client::Client;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::api::reactor::{AutomationList, AutomationView, kind_word};
 use saltern_wire::api::{ClusterStatus, JobPage, MinionList, Presence};

@@ -5,7 +5,7 @@
 
 use saltern_drill::note::{Note, Phase};
 use saltern_drill::runner::DrillObserver;
-use saltern_pubsub::stdio;
+use saltern_system::stdio;
 use saltern_wire::text::plural;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -5,10 +5,10 @@
 
 use super::settings::{DEFAULT_KEYS, SaltSettings};
 use crate::cli::{CliError, target};
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
-use saltern_pubsub::terminal::prompt_secret;
 use saltern_pubsub::zmq::raise_descriptor_limit;
 use saltern_ssh::roster::{Defaults, Host, HostKeys, Password, Roster, Setting};
+use saltern_system::clock::{SystemClock, SystemEntropy};
+use saltern_system::terminal::prompt_secret;
 use saltern_wire::Value;
 use saltern_wire::target::{Target, TargetKind};
 use std::num::NonZeroUsize;

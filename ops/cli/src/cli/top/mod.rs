@@ -14,7 +14,7 @@ mod terminal;
 use super::{CliError, Session};
 use crate::termination::termination_signal;
 use frame::{JobRate, TopView};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, JobPage};
 use saltern_wire::io::Clock;
 use std::io::IsTerminal;

@@ -6,7 +6,7 @@ use crate::fleet::testbed::FLEET_TIMEOUT;
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::postgres::Postgres;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;

@@ -8,7 +8,7 @@ use crate::threads::ThreadCounters;
 use anyhow::Context;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::measure::percentile;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use saltern_wire::{Map, Value};
 use serde_json::json;

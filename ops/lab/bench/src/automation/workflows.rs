@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use saltern_client::sse::Events;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::measure::percentile;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::{SubmitJobRequest, SubmittedJob};
 use saltern_wire::automation::rollout::{RolloutRequest, RolloutView};
 use saltern_wire::batch::BatchSize;

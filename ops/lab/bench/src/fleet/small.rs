@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{FleetPlan, jobs};
 use saltern_lab::measure::percentile;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::{MinionList, Presence};
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ use saltern_lab::fleet::process::Process;
 use saltern_lab::fleet::{FleetPlan, ports};
 use saltern_lab::probe::leader_of;
 use saltern_lab::stock::{Daemon, Release, Salt};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::{KeyView, MinionList};
 use saltern_wire::io::Clock;
 use serde_json::json;

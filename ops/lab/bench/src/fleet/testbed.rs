@@ -8,7 +8,7 @@ use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_lab::fleet::{DEFAULT_REGION, FleetPlan};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::io::Clock;
 use saltern_wire::testing::swarm::SwarmStats;

@@ -11,7 +11,7 @@ use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::jobs;
 use saltern_lab::measure::percentile;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobState, SubmitJobRequest};
 use saltern_wire::io::Clock;

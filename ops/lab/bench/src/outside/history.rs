@@ -15,7 +15,7 @@ use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::web_session::WebSession;
 use saltern_lab::measure::percentile;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::api::{JobPage, SubmitJobRequest};
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;

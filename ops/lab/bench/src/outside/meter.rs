@@ -11,7 +11,7 @@ use crate::threads::ThreadCounters;
 use anyhow::anyhow;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::process;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -29,7 +29,7 @@ use gaps::LeaderChange;
 use group::{MEMBERS, REQUEST_TIMEOUT, RaftGroup};
 use member::MemberResponse;
 use saltern_lab::relay::Distances;
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;

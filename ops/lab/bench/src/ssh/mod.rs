@@ -11,7 +11,7 @@ use super::Output;
 use super::figure::{Figure, Goal, LimitKind};
 use meter::Meter;
 use saltern_lab::ssh::{SshHost, System};
-use saltern_pubsub::clock::SystemClock;
+use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use workloads::{Product, Workload};
 

@@ -461,8 +461,8 @@ fn pause_after(failure: &Failure, earlier: u32, random: u8) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_pubsub::clock::SystemEntropy;
     use saltern_pubsub::memory::MemoryNetwork;
+    use saltern_system::clock::SystemEntropy;
     use saltern_tunnel::End;
     use std::sync::Arc;
     use tokio::sync::{Semaphore, mpsc, watch};

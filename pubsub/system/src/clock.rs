@@ -30,7 +30,7 @@ impl SystemClock {
     clippy::disallowed_methods,
     reason = "this is the one place that reads the machine's clock"
 )]
-pub(crate) fn instant() -> std::time::Instant {
+pub fn instant() -> std::time::Instant {
     Instant::now().into_std()
 }
 

@@ -7,7 +7,7 @@
 //!
 //! Isolation ends where shared state begins. A task that isolated work spawns is not isolated,
 //! unless it is wrapped with [`inherit`]. A panic under a lock for writing still aborts the master
-//! ([`saltern_wire::lock`]).
+//! ([`crate::lock`]).
 //!
 //! Only a process that has called [`enable_isolation`] isolates anything. Tests, fuzzers and the
 //! simulation therefore see every panic.
@@ -178,7 +178,7 @@ pub async fn catch_async<F: Future>(future: F) -> Option<F::Output> {
 }
 
 /// Returns the result of a `call` of a library, or `None` if it has panicked.
-pub(crate) fn catch<T>(call: impl FnOnce() -> T) -> Option<T> {
+pub fn catch<T>(call: impl FnOnce() -> T) -> Option<T> {
     let was_catching = IS_CATCHING.replace(true);
     let result = catch_unwind(AssertUnwindSafe(call));
     IS_CATCHING.set(was_catching);
