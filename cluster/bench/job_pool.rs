@@ -1,9 +1,9 @@
 //! Opens jobs in advance, so that the benchmark has a supply of outstanding returns to send.
 
 use anyhow::Context;
+use saltern_api_types::SubmitJobRequest;
 use saltern_delivery::submit::Jobs;
 use saltern_system::lock::Mutex;
-use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::target::{Target, TargetKind};

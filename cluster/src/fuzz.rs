@@ -8,6 +8,11 @@ use axum::http::Uri;
 use saltern_api::routes::extract::FreshnessQuery;
 use saltern_api::routes::key::{Decision, select};
 use saltern_api::routes::{job, mine};
+use saltern_api_types::moves::MoveRequest;
+use saltern_api_types::{
+    JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, Joiner, KeyDecision, KeySelection,
+    SubmitJobRequest, TokenRequest,
+};
 use saltern_config::Config;
 use saltern_config_loader::parse_file;
 use saltern_consensus::mesh::message::{Channel, Numbered, Proposed, RaftCall, Request, Response};
@@ -15,20 +20,15 @@ use saltern_consensus::mesh::presence::{AttachedMinion, DispatchOutcome, Presenc
 use saltern_delivery::submit;
 use saltern_delivery::watch::Cursor;
 use saltern_members::bootstrap::{grant, token};
+use saltern_model::key::{KeyRecord, KeyState};
+use saltern_model::settings::Settings;
 use saltern_store::command::{Command, KeyCommand, Proposal, Reply};
 use saltern_wire::access::{ApiToken, Role, check_name};
-use saltern_wire::api::moves::MoveRequest;
-use saltern_wire::api::{
-    JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, Joiner, KeyDecision, KeySelection,
-    SubmitJobRequest, TokenRequest,
-};
 use saltern_wire::codec::decode_bounded;
 use saltern_wire::crypto::{Identity, PublicKey};
 use saltern_wire::io::Address;
-use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::{API_BODY_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use saltern_wire::master::Endpoints;
-use saltern_wire::settings::Settings;
 use saltern_wire::target::{Budget, Target};
 use saltern_wire::testing::fuzz::Limits;
 use saltern_wire::trace::TraceParent;
@@ -448,7 +448,7 @@ fn fuzz_api_header() {
 fn fuzz_state_return() {
     saltern_wire::fuzz!("state_return", |bytes: &[u8]| {
         let value = serde_json::from_slice(bytes).unwrap_or_default();
-        let Some(states) = saltern_wire::api::grouping::parse_state_results(&value) else {
+        let Some(states) = saltern_api_types::grouping::parse_state_results(&value) else {
             return false;
         };
         assert!(states.iter().all(|state| state.details(3).len() <= 3));

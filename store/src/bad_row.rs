@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The name of one row of the replicated state, such as `keys/web-1` or `events/0x00000000000004d2`.
+/// The name of one row of the replicated state, such as `keys/web-1` or
+/// `events/0x00000000000004d2`.
 ///
 /// The key is written as text if it looks like a name, and in hexadecimal otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -12,18 +12,20 @@ use crate::grains::OpaqueGrains;
 use crate::repair::{EntryId, RepairCommand};
 use crate::returns::{OpaqueReturn, ProposedReturn};
 use roaring::RoaringBitmap;
+use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
+use saltern_model::automation::rollout::record::Wave;
+use saltern_model::automation::rollout::{RolloutControl, RolloutSpec};
+use saltern_model::automation::runner::RunnerAction;
+use saltern_model::automation::step::Action;
+use saltern_model::automation::{AutomationId, Definition, Step};
+pub use saltern_model::environment::FilesCommand;
+pub use saltern_model::refusal::{CommandError, RefusalKind};
+use saltern_model::settings::{ChangedSettings, Settings};
 use saltern_wire::access::{AccessRules, Actor, Grant, Identity, TokenId, TokenRecord};
-use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
-use saltern_wire::automation::rollout::record::Wave;
-use saltern_wire::automation::rollout::{RolloutControl, RolloutSpec};
-use saltern_wire::automation::runner::RunnerAction;
-use saltern_wire::automation::step::Action;
-use saltern_wire::automation::{AutomationId, Definition, Step};
 use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders};
 use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
-pub use saltern_wire::environment::FilesCommand;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::freeze::{Freeze, FreezeChange};
 use saltern_wire::job::Job;
@@ -31,8 +33,6 @@ use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::minion_event::NumberedEvent;
 use saltern_wire::opaque::Opaque;
-pub use saltern_wire::refusal::{CommandError, RefusalKind};
-use saltern_wire::settings::{ChangedSettings, Settings};
 use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, Ordinal, RequestId, Value};
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +68,8 @@ impl Encoded for Proposal {
 impl Proposal {
     /// Returns the proposal that replaces the log entry `index`, whose encoded proposal is `bytes`.
     ///
-    /// The result depends on nothing but the arguments, so every master writes the same replacement.
+    /// The result depends on nothing but the arguments, so every master writes the same
+    /// replacement.
     pub fn replacement(index: u64, bytes: &[u8]) -> Self {
         let unknown =
             Envelope { request: None, by: MasterId(0), stamp: LogicalTime::ZERO, actor: None };
@@ -158,7 +159,7 @@ pub enum SavedCommandChange {
     /// Saves a command. Refused if its name is taken, unless the request replaces that command.
     Save {
         /// The command's name, description and job.
-        request: Box<saltern_wire::saved_command::SaveCommandRequest>,
+        request: Box<saltern_model::saved_command::SaveCommandRequest>,
     },
     /// Deletes a saved command.
     Delete {
@@ -575,7 +576,7 @@ pub enum AutomationCommand {
     MoveCursors(Vec<(AutomationId, u64, saltern_wire::event::Cursor)>),
     /// Runs the schedule that the decision's cause names, outside of its times and under its own
     /// permissions. The run is recorded under this log entry's index.
-    RunSchedule(Box<saltern_wire::automation::step::Decision>),
+    RunSchedule(Box<saltern_model::automation::step::Decision>),
     /// Makes the named schedule continue from the current time, whatever its next due time was.
     ResetSchedule(AutomationId),
     /// Starts a rollout under the operator's permissions, and replies with [`Reply::Runner`], which
@@ -850,7 +851,7 @@ pub enum Reply {
     Done,
     /// The records of the minion keys that changed. For deleted keys, these are the records before
     /// deletion.
-    Keys(Vec<saltern_wire::key::KeyRecord>),
+    Keys(Vec<saltern_model::key::KeyRecord>),
     /// Whether each claim has won, in the order of the command. If the list is shorter, the other
     /// claims are undecided and have to be proposed again.
     Claimed(Vec<bool>),
@@ -948,7 +949,7 @@ pub enum Effect {
     /// A minion key was submitted, changed its status or was deleted.
     Key {
         /// The key's current record, or its last record if it was deleted.
-        record: Box<saltern_wire::key::KeyRecord>,
+        record: Box<saltern_model::key::KeyRecord>,
         /// Whether the key was deleted.
         deleted: bool,
     },
@@ -1050,7 +1051,7 @@ pub enum Effect {
         by: Option<String>,
     },
     /// An event was sent. The state machine stores it with the other events of the log entry.
-    Event(Box<saltern_wire::event::SentEvent>),
+    Event(Box<saltern_model::event::SentEvent>),
     /// An automation was defined, edited, paused, resumed or deleted, or it took a step.
     Automation {
         /// The name of the automation.

@@ -4,7 +4,7 @@
 //! same on every replica.
 
 use crate::bad_row::BadRow;
-use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_model::api_error::{ApiError, ApiErrorCode};
 use saltern_wire::codec::CodecError;
 use saltern_wire::feature_level::NewerVersionError;
 use std::io;

@@ -1,9 +1,9 @@
 //! The commands and records with which the cluster serves stock minions (ADR 95).
 
 use crate::pillar::{SealedSecret, SealedValue};
+use saltern_model::key::KeyState;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::key::KeyState;
 use saltern_wire::stock::{MinionKind, StockKey};
 use saltern_wire::{JobId, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};

@@ -14,7 +14,7 @@ use crate::kv::{Batch, Op, Table};
 use crate::table::job::{self, JobEndRow, JobRow};
 use crate::table::{self, overlay::Read};
 use roaring::RoaringBitmap;
-use saltern_wire::api::JobOutcome;
+use saltern_model::job::JobOutcome;
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, LogicalTime};
 use std::collections::{BTreeMap, VecDeque};

@@ -8,10 +8,11 @@ use crate::command::{
     AccessCommand, AutomationCommand, Command, FilesCommand, JobCommand, Proposal,
 };
 use crate::webhook::WebhookCommand;
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_wire::Ordinal;
 use saltern_wire::access::{Role, TokenId};
-use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerWork};
 use saltern_wire::limits::RETURN_BYTES_MAX;
+use saltern_wire::runner::KeyChange;
 use std::fmt;
 
 /// The share of the masters' spare disk space that one account may use, as a divisor. A stored byte

@@ -6,14 +6,14 @@
 //!
 //! ```text
 //!   one part       Whole(part, summary)
-//!   several parts  Part, Part, Part ─▶ a master finds all parts in its tables ─▶ Assembled(summary)
+//!   several parts  Part, Part, Part ─▶ a master finds all parts in its tables ─▶
+//!   Assembled(summary)
 //! ```
 //!
 //! The parts of one return may pass through different masters. The master that has written the last
 //! one proposes the summary before it acknowledges that part. If it fails in between, the minion
 //! sends the part again, and the next master proposes the summary.
 
-use saltern_wire::api::changes::StateStatus;
 use saltern_wire::cloud::driver::{ChangeReply, InspectReply};
 use saltern_wire::codec::encode_as;
 use saltern_wire::job::{
@@ -21,7 +21,7 @@ use saltern_wire::job::{
 };
 use saltern_wire::limits::{PEER_MESSAGE_BYTES_MAX, RETURN_DEPTH_MAX, RETURN_PART_BYTES_MAX};
 use saltern_wire::opaque::Opaque;
-use saltern_wire::state_run::{StateOutline, fingerprint};
+use saltern_wire::state_run::{StateOutline, StateStatus, fingerprint};
 use saltern_wire::value::check_return_depth;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Value, cast, failure};
 use serde::{Deserialize, Serialize};
@@ -99,7 +99,8 @@ pub struct ReturnSummary {
 /// the fingerprints of their tags.
 ///
 /// The summary *covers* the states that count as failed or drifted on the host, which are few. If
-/// the return of an earlier run may still be on its way, those are not known yet, and it covers all.
+/// the return of an earlier run may still be on its way, those are not known yet, and it covers
+/// all.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RunSummary {

@@ -7,7 +7,7 @@
 //! Reports are not replicated, so a master that missed one does not have it. The authoritative
 //! record of a drill is its entry in the audit log.
 
-use saltern_wire::api::drill_reports::{REPORT_BYTES_MAX, ReportName, ReportSummary};
+use saltern_api_types::drill_reports::{REPORT_BYTES_MAX, ReportName, ReportSummary};
 use saltern_wire::io::Disk;
 use saltern_wire::{Decoder, Value};
 use std::path::{Path, PathBuf};

@@ -4,12 +4,12 @@ use crate::context::Context;
 use crate::driver::{Supervisor, Waiting};
 use crate::senders::OpenInput;
 use crate::{explain, retry, status, trial};
+use saltern_api_types::automation::{AutomationStatus, Explanation, Trial};
+use saltern_api_types::{ApiError, ApiErrorCode, ClusterWarning};
+use saltern_model::automation::reaction::ReactionRecord;
+use saltern_model::automation::rollout::{RolloutPreview, RolloutRequest};
+use saltern_model::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::access::Actor;
-use saltern_wire::api::automation::{AutomationStatus, Explanation, Trial};
-use saltern_wire::api::{ApiError, ApiErrorCode, ClusterWarning};
-use saltern_wire::automation::reaction::ReactionRecord;
-use saltern_wire::automation::rollout::{RolloutPreview, RolloutRequest};
-use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
 use saltern_wire::{JobId, LogIndex, RequestId};
 use std::sync::Arc;
@@ -108,7 +108,7 @@ impl Automations {
     /// the same `request` id, at any master.
     pub async fn start_orchestration(
         &self,
-        call: saltern_wire::automation::runner::RunnerCall,
+        call: saltern_wire::runner::RunnerCall,
         actor: Actor,
         request: RequestId,
     ) -> Result<JobId, ApiError> {
@@ -123,7 +123,7 @@ impl Automations {
     pub async fn start_machine_operation(
         &self,
         actor: Actor,
-        request: saltern_wire::cloud::MachineRequest,
+        request: saltern_model::cloud::MachineRequest,
         id: RequestId,
     ) -> Result<JobId, ApiError> {
         crate::workflows::start_machine_operation(&self.context, actor, request, id).await
@@ -135,10 +135,10 @@ impl Automations {
     /// Fails if the function is refused, its arguments are wrong, or its map file does not render.
     pub async fn plan_runner(
         &self,
-        mut call: saltern_wire::automation::runner::RunnerCall,
+        mut call: saltern_wire::runner::RunnerCall,
         caller: &str,
         grant: &saltern_wire::access::Grant,
-    ) -> Result<saltern_wire::automation::runner::RunnerAction, ApiError> {
+    ) -> Result<saltern_model::automation::runner::RunnerAction, ApiError> {
         saltern_wire::sealed_call::refuse_runner_masks(&mut call)?;
 
         let source = crate::runners::CallSource::new(caller.into(), grant);
@@ -152,7 +152,7 @@ impl Automations {
     /// Fails with `Busy` if this master cannot render the files at the moment.
     pub async fn show_orchestration(
         &self,
-        call: &saltern_wire::automation::runner::RunnerCall,
+        call: &saltern_wire::runner::RunnerCall,
         grant: &saltern_wire::access::Grant,
     ) -> Result<Result<saltern_wire::Value, String>, ApiError> {
         Ok(crate::workflows::show(&self.context, call, grant, None).await?)
@@ -170,7 +170,7 @@ impl Automations {
         actor: Actor,
         request: RequestId,
         timeout: std::time::Duration,
-    ) -> Result<saltern_wire::api::KillResult, ApiError> {
+    ) -> Result<saltern_api_types::KillResult, ApiError> {
         crate::workflows::kill(&self.context, jid, actor, request, timeout).await
     }
 

@@ -2,22 +2,23 @@
 
 use crate::returners::Returners;
 use crate::runners::{CallSource, MapFileCall, Runners, plan_call};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::submit::Jobs;
+use saltern_model::automation::Definition;
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::event::Event;
 use saltern_render::orchestrations::{CompileRequest, Rendered};
 use saltern_render::reactions::Reactions;
 use saltern_sls::compile::Low;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::Definition;
-use saltern_wire::automation::reaction::RenderedFile;
-use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::event::Event;
 use saltern_wire::io::{Entropy, Io};
+use saltern_wire::reaction::RenderedFile;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::sealed_call::seal_runner_call;
 use saltern_wire::sensitive::{self, SensitiveError};
 use saltern_wire::{Map, Value};
@@ -178,7 +179,8 @@ impl Sealing for Keyring {
 /// The template engine. In a master, it runs in worker processes ([`Reactions`]).
 #[async_trait::async_trait]
 pub trait Renderer: Send + Sync + 'static {
-    /// Renders `files` of `rule` for each of `events`, and returns one list of files for each event.
+    /// Renders `files` of `rule` for each of `events`, and returns one list of files for each
+    /// event.
     ///
     /// Fails if rendering is not possible at the moment. A broken file is an error in its result.
     async fn render(

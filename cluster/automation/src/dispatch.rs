@@ -9,8 +9,8 @@
 
 use crate::filter::TagPattern;
 use crate::kinds::read_page;
+use saltern_model::automation::AutomationId;
 use saltern_store::Tables;
-use saltern_wire::automation::AutomationId;
 use saltern_wire::event::Cursor;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

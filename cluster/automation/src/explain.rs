@@ -6,13 +6,14 @@
 use crate::filter::{CHAIN_MAX, TagPattern, sender_name};
 use crate::kinds::phases::{Exits, Position, due_tag};
 use crate::status::closed_window;
+use saltern_api_types::automation::{Explanation, Verdict};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::automation::definition::{PhasedRule, Trigger};
+use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord, SkipReason};
+use saltern_model::automation::{Automation, DefinitionKind};
+use saltern_model::event::Event;
 use saltern_store::Tables;
-use saltern_wire::api::automation::{Explanation, Verdict};
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::definition::{PhasedRule, Trigger};
-use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord, SkipReason};
-use saltern_wire::automation::{Automation, DefinitionKind};
-use saltern_wire::event::{Cursor, Event};
+use saltern_wire::event::Cursor;
 
 /// Returns the event `id`, or a `NotFound` error.
 pub(crate) fn find_event(tables: &Tables, id: Cursor) -> Result<Event, ApiError> {
@@ -75,7 +76,7 @@ fn describe_skip(reason: SkipReason, event: &Event) -> String {
             "the sender behind the event had used up its quota; see `saltern doctor`".into()
         }
         SkipReason::Missed | SkipReason::MaxRunning | SkipReason::WindowClosed => {
-            saltern_wire::api::reactor::skip_text(reason).into()
+            saltern_api_types::reactor::skip_text(reason).into()
         }
     }
 }

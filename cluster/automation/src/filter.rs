@@ -2,13 +2,14 @@
 
 use crate::context::Blocked;
 use saltern_consensus::replica::Replica;
+use saltern_model::automation::AutomationId;
+use saltern_model::automation::definition::Rule;
+use saltern_model::automation::reaction::SkipReason;
+use saltern_model::automation::senders::{is_every_sender, is_no_minion};
+use saltern_model::event::Event;
 use saltern_store::Tables;
 use saltern_store::quota::Allowance;
-use saltern_wire::automation::AutomationId;
-use saltern_wire::automation::definition::Rule;
-use saltern_wire::automation::reaction::SkipReason;
-use saltern_wire::automation::senders::{is_every_sender, is_no_minion};
-use saltern_wire::event::{Cause, Event, Origin};
+use saltern_wire::event::{Cause, Origin};
 use saltern_wire::pillar::set_labels;
 use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::target::{Budget, Glob, Matcher, Target, TargetError};

@@ -3,7 +3,7 @@
 //! An automation is a row in the replicated state: a reactor rule, a rule with phases, presence
 //! events, a runner call in progress, or an orchestration. The leader computes each row's next
 //! step, and the state machine applies a step only if the row is unchanged
-//! ([`saltern_wire::automation`]).
+//! ([`saltern_model::automation`]).
 //!
 //! ```text
 //!   dispatch                      which rules a new event may concern

@@ -3,13 +3,13 @@
 //! A weekly schedule would show such a mistake only days after the push. The push is not refused,
 //! because a file may keep a schedule that has ended, and a minion may have its own functions.
 
+use saltern_api_types::SubmitJobRequest;
+use saltern_model::automation::schedule::Schedule;
+use saltern_model::automation::{Definition, DefinitionKind};
 use saltern_wire::access::{Denied, Grant};
-use saltern_wire::api::SubmitJobRequest;
-use saltern_wire::automation::reaction::Request;
-use saltern_wire::automation::schedule::Schedule;
-use saltern_wire::automation::{Definition, DefinitionKind};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
+use saltern_wire::reaction::Request;
 use saltern_wire::schedule::{Calendar, TimeZone};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{LogicalTime, catalog};

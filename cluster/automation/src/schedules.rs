@@ -3,17 +3,18 @@
 use crate::context::Context;
 use crate::kinds::schedule::{now_ms, plan_run};
 use crate::runners::{MapFileCall, plan_call};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_delivery::submit;
+use saltern_model::automation::reaction::ReactionRecord;
+use saltern_model::automation::schedule::{RUNNER_HINT, SCHEDULE_USER};
+use saltern_model::automation::{AutomationId, Definition, DefinitionKind};
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::reaction::{ReactionRecord, Request};
-use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::automation::schedule::{RUNNER_HINT, SCHEDULE_USER};
-use saltern_wire::automation::{AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
+use saltern_wire::reaction::Request;
+use saltern_wire::runner::RunnerCall;
 
 /// Checks the job or the runner call of `definition`, if it is a schedule.
 pub(crate) fn check(context: &Context, definition: &Definition) -> Result<(), ApiError> {

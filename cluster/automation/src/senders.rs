@@ -9,13 +9,13 @@
 
 use crate::context::Blocked;
 use crate::filter::{EventFilter, is_about_key, triggering_minion};
+use saltern_api_types::ClusterWarning;
+use saltern_model::automation::definition::{PhasedRule, Trigger};
+use saltern_model::automation::senders::{NAME_THE_SENDERS, minions_can_trigger};
+use saltern_model::automation::{Definition, DefinitionKind};
+use saltern_model::event::Event;
 use saltern_store::Tables;
 use saltern_wire::MinionId;
-use saltern_wire::api::ClusterWarning;
-use saltern_wire::automation::definition::{PhasedRule, Trigger};
-use saltern_wire::automation::senders::{NAME_THE_SENDERS, minions_can_trigger};
-use saltern_wire::automation::{Definition, DefinitionKind};
-use saltern_wire::event::Event;
 use saltern_wire::job::Job;
 use saltern_wire::target::Target;
 use std::fmt;

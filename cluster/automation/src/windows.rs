@@ -1,8 +1,8 @@
 //! Checks before a push that no rule loses events while it waits for its maintenance window.
 
 use crate::context::Context;
-use saltern_wire::api::reactor::is_rule;
-use saltern_wire::automation::{Definition, DefinitionKind};
+use saltern_api_types::reactor::is_rule;
+use saltern_model::automation::{Definition, DefinitionKind};
 use saltern_wire::time::human;
 
 /// Returns one message for each window that a rule in `definitions` uses, and that stays closed for

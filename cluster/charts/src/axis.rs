@@ -4,7 +4,7 @@ use crate::units::Multiple;
 use chrono::{DateTime, NaiveTime, TimeDelta, Utc};
 use plotters::coord::ranged1d::Ranged;
 use plotters::coord::types::{RangedCoordf64, RangedDateTime};
-use saltern_wire::api::statistics::Unit;
+use saltern_api_types::statistics::Unit;
 use saltern_wire::{LogicalTime, cast};
 
 /// The shortest period that a time axis covers. Its labels show no seconds.

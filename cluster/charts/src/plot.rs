@@ -1,8 +1,8 @@
 //! Lays a graph out on a grid of points, whose origin is the top left corner.
 
 use crate::axis::{Tick, TimeAxis, ValueAxis};
+use saltern_api_types::statistics::{Graph, Mark};
 use saltern_wire::LogicalTime;
-use saltern_wire::api::statistics::{Graph, Mark};
 use std::time::Duration;
 
 /// The grid on which a graph is laid out.
@@ -136,7 +136,7 @@ fn segments(spans: &[Option<Span>], point: impl Fn(usize, Span) -> Point) -> Vec
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use saltern_wire::api::statistics::{Line, MarkKind, Unit};
+    use saltern_api_types::statistics::{Line, MarkKind, Unit};
 
     const GRID: Grid = Grid { width: 5, height: 101, time_ticks_max: 6, value_ticks_max: 5 };
 

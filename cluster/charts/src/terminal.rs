@@ -4,7 +4,7 @@ use crate::axis::{Tick, format_time};
 use crate::plot::{Grid, Plot, PlottedMark, Point};
 use crate::units::format_value;
 use anstyle::{AnsiColor, Style};
-use saltern_wire::api::statistics::{Graph, Line, Mark, MarkKind, Unit};
+use saltern_api_types::statistics::{Graph, Line, Mark, MarkKind, Unit};
 use saltern_wire::value::is_hidden;
 
 /// The number of columns that the labels of the value axis take, as in `1000 KiB/s`.

@@ -1,6 +1,6 @@
 //! Formats values with their units, such as `1.5 GiB` or `12 %`.
 
-use saltern_wire::api::statistics::Unit;
+use saltern_api_types::statistics::Unit;
 
 /// The prefixes of sizes, for the powers of 1024.
 const BINARY_PREFIXES: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];

@@ -22,15 +22,15 @@ mod values;
 pub use error::ConfigError;
 pub use flags::Flags;
 pub use keys::MasterKeys;
-pub use saltern_wire::profile::{Profile, Timing};
+pub use saltern_model::profile::{Profile, Timing};
 pub use values::{Host, HostAndPort, Interface, LogFormat, LogLevel, Name, Port};
 
 use crate::sources::SourcesConfig;
 use saltern_config_loader::{Schema, read_flags};
+use saltern_model::settings::{ConfiguredSettings, Settings};
 use saltern_pubsub::congestion::Congestion;
 use saltern_wire::io::Address;
 use saltern_wire::master::Endpoints;
-use saltern_wire::settings::{ConfiguredSettings, Settings};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;

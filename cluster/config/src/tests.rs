@@ -3,7 +3,7 @@
 
 use super::{BackupPlan, Config, ConfigError, Flags, LogFormat, MasterKeys, Timing};
 use saltern_config_loader::{KeySet, parse_file};
-use saltern_wire::settings::Settings;
+use saltern_model::settings::Settings;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -8,12 +8,12 @@
 
 use crate::handle::{Consensus, ProposeRequest, RaftMember};
 use crate::mesh::message::{Channel, Request, Response};
+use saltern_api_types::member::{LevelChange, LevelRequest};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::refusal::MasterRefusal;
 use saltern_store::command::{Command, CommandError};
 use saltern_wire::access::Actor;
-use saltern_wire::api::member::{LevelChange, LevelRequest};
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::master::master_name;
-use saltern_wire::refusal::MasterRefusal;
 use std::time::Duration;
 
 /// The maximum time to wait for a master's level. A follower waits longer than this for the leader,

@@ -1,10 +1,10 @@
 //! Explains to an operator why a target failed, or why it did not match some of the ids that it
 //! lists.
 
+use saltern_api_types::{ApiError, ApiErrorCode, MissingMinion};
 use saltern_store::Tables;
 use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
-use saltern_wire::api::{ApiError, ApiErrorCode, MissingMinion};
 
 /// Returns, for each minion id that a target lists but did not match, an explanation based on the
 /// status of that minion's key.

@@ -6,8 +6,8 @@
 
 use crate::handle::Files;
 use crate::local::{Repositories, spool};
+use saltern_model::archive::SECTION_BYTES;
 use saltern_repository::RepositoryError;
-use saltern_wire::archive::SECTION_BYTES;
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Seek, Write};

@@ -4,15 +4,15 @@ use crate::local::{LocalTree, Repositories, RepositoryStats};
 use crate::packs::Packs;
 use crate::survey::Survey;
 use crate::{advance, fetch, upkeep};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest};
+use saltern_model::environment::{Advance, FilesCommand};
+use saltern_model::refusal::FilesRefusal;
 use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::access::Actor;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{Advance, FilesCommand, SourceKind};
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::refusal::FilesRefusal;
+use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use saltern_wire::{LogIndex, MasterId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -380,9 +380,9 @@ impl Files {
 mod tests {
     use super::*;
     use crate::testing::TestCluster;
+    use saltern_model::environment::REVISIONS_KEPT;
     use saltern_repository::MemoryRepository;
     use saltern_wire::MinionId;
-    use saltern_wire::environment::REVISIONS_KEPT;
     use saltern_wire::files::ObjectKind;
 
     const TREE: TreeKind = TreeKind::Files;

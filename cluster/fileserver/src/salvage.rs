@@ -6,10 +6,10 @@
 //! The rest are removed from the replicated state, so that every usable revision is complete again.
 
 use crate::local::{Repositories, spool};
+use saltern_model::environment::EnvironmentRecord;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
 use saltern_store::Tables;
 use saltern_store::command::{Command, FilesCommand, Proposal};
-use saltern_wire::environment::EnvironmentRecord;
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::BTreeSet;
 use std::fmt;

@@ -5,8 +5,8 @@
 use crate::local::LocalTree;
 use crate::peers;
 use futures::future::join_all;
+use saltern_model::environment::FilesStatus;
 use saltern_wire::MasterId;
-use saltern_wire::environment::FilesStatus;
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -14,10 +14,10 @@ use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::sessions::limits::network_of;
 use saltern_delivery::sessions::stock::StockCaller;
+use saltern_model::key::KeyState;
 use saltern_salt_protocol::{MinionKey, Nonce, ProtocolError};
 use saltern_system::lock::Mutex;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::key::KeyState;
 use saltern_wire::session::CallError;
 use saltern_wire::{MinionId, Ordinal};
 use serde_json::json;
@@ -176,8 +176,9 @@ impl Services {
         })
     }
 
-    /// Returns the serial number for the next publication. It follows the cluster's time, so it also
-    /// increases across restarts, and for a minion that a load balancer moves to another master.
+    /// Returns the serial number for the next publication. It follows the cluster's time, so it
+    /// also increases across restarts, and for a minion that a load balancer moves to another
+    /// master.
     pub(crate) fn next_serial(&self) -> u64 {
         let now = self.context.consensus.now().unix_micros();
         let mut last = self.last_serial.lock();

@@ -6,7 +6,7 @@
 //! combines these with the other parts of a master.
 //!
 //! This crate does not run without a cluster's credentials. It does not serve HTTP either, but
-//! reports errors as [`saltern_wire::api::ApiError`].
+//! reports errors as [`saltern_api_types::ApiError`].
 
 pub mod backup;
 pub mod bootstrap;

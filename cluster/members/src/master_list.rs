@@ -6,6 +6,7 @@
 //! **Invariants.** A planned list is always completed, either by the master that proposed it or, if
 //! that master dies, by the leader's next periodic sweep. No other list can be planned until then.
 
+use saltern_api_types::ApiError;
 use saltern_consensus::ca::CaSigningError;
 use saltern_consensus::handle::{ProposeError, ProposeRequest};
 use saltern_consensus::pki::signer::Signable;
@@ -14,7 +15,6 @@ use saltern_store::StoreError;
 use saltern_store::command::{Command, CommandError, MasterCommand, RefusalKind};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
-use saltern_wire::api::ApiError;
 use saltern_wire::master::MasterList;
 
 /// The reason why a new master list was not installed.

@@ -16,13 +16,13 @@
 //! Backups that are configured on a single master therefore continue across elections.
 
 use crate::node::Node;
+use saltern_api_types::BackupStatus;
 use saltern_config::BackupPlan;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::explain_write_error;
 use saltern_fileserver::Files;
 use saltern_members::backup::archive::{ArchiveSummary, ArchiveWriteError, write};
 use saltern_system::lock::Mutex;
-use saltern_wire::api::BackupStatus;
 use saltern_wire::io::Clock;
 use saltern_wire::{ClusterId, LogIndex};
 use std::fs::{File, OpenOptions};

@@ -12,6 +12,7 @@ use crate::background;
 use crate::error::{NodeError, StartError};
 use crate::raft_watch::watch_core;
 use crate::service::MasterService;
+use saltern_api_types::member::{MemberRequest, MemberResponse, TransferRequest, TransferResponse};
 use saltern_automation::Automations;
 use saltern_automation::runners::{Runners, Services};
 use saltern_config::pillar::PillarConfig;
@@ -37,6 +38,7 @@ use saltern_members::membership::change::MemberAdmin;
 use saltern_members::membership::drain;
 use saltern_members::new_cluster;
 use saltern_members::settings::Applier;
+use saltern_model::settings::ConfiguredSettings;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::MasterCredentials;
 use saltern_render::Pillars;
@@ -46,11 +48,9 @@ use saltern_store::command::{Effect, Proposal};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, StoreError, StoreHealth, Stores};
 use saltern_wire::RequestId;
-use saltern_wire::api::member::{MemberRequest, MemberResponse, TransferRequest, TransferResponse};
 use saltern_wire::crypto::Signed;
 use saltern_wire::io::{Address, Disk, Io};
 use saltern_wire::master::{Endpoints, MasterList};
-use saltern_wire::settings::ConfiguredSettings;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -485,7 +485,7 @@ impl Node {
         &self,
         request: &MemberRequest,
         request_id: RequestId,
-    ) -> Result<MemberResponse, saltern_wire::api::ApiError> {
+    ) -> Result<MemberResponse, saltern_api_types::ApiError> {
         MemberAdmin {
             consensus: &self.consensus,
             files: &self.files,
@@ -500,7 +500,7 @@ impl Node {
     /// target.
     ///
     /// Fails if there is no quorum, no voter is suitable, or no new leader appears in time.
-    pub async fn hand_over(&self) -> Result<TransferResponse, saltern_wire::api::ApiError> {
+    pub async fn hand_over(&self) -> Result<TransferResponse, saltern_api_types::ApiError> {
         MemberAdmin {
             consensus: &self.consensus,
             files: &self.files,

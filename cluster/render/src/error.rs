@@ -1,12 +1,12 @@
 //! The errors of pillar rendering, and how much of an error each kind of reader may see.
 
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::pki::secrets::SecretError;
 use saltern_fileserver::RevisionUnavailable;
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{ErrorKind, Feature};
 use saltern_store::StoreError;
 use saltern_wire::MinionId;
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::sensitive::SensitiveError;
 use serde::{Deserialize, Serialize};
 

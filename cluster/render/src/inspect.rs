@@ -12,13 +12,13 @@ use crate::render::{PillarBuilder, RenderRequest, Rendering, has_reported_grains
 use crate::snapshot::Revisions;
 use futures::{StreamExt, stream};
 use roaring::RoaringBitmap;
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_sls::data::{lookup_path, to_json, unpack, unpack_to_json};
 use saltern_sls::{BASE, Tree};
 use saltern_wire::access::ReadScope;
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::master_options::top_file_path;
 use saltern_wire::pillar::{Pillar, PillarReport, PillarView};

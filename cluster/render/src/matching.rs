@@ -1,8 +1,8 @@
 //! Matches one target against the pillars of many minions, within a shared budget and without
 //! blocking the async runtime.
 
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::admission::workers::FairWorkers;
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::target::{Budget, Matcher, OverBudget, TargetError};
 use saltern_wire::{Map, MinionId, Value};
 use std::sync::Arc;

@@ -3,11 +3,11 @@
 //! A template may be rendered more than once, so it can call only functions that read.
 
 use futures::future::BoxFuture;
+use saltern_api_types::ApiError;
 use saltern_sls::pillar::RUNNER_FUNCTIONS;
 use saltern_wire::access::Grant;
-use saltern_wire::api::ApiError;
-use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::function::Invocation;
+use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use crate::reply::{Failure, JSON, YAML};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::StatusCode;
-use saltern_wire::api::web_request::FORM;
+use saltern_api_types::web_request::FORM;
 use saltern_wire::{Decoder, Map, Value};
 use std::time::Duration;
 

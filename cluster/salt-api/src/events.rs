@@ -8,9 +8,9 @@ use axum::extract::Path;
 use axum::http::{Request, Uri, header};
 use axum::response::IntoResponse;
 use futures::{StreamExt, stream};
-use saltern_wire::api::event::SendEventRequest;
-use saltern_wire::api::web_request::event_data;
-use saltern_wire::event::{Event, STAMP_FIELD};
+use saltern_api_types::event::SendEventRequest;
+use saltern_api_types::web_request::event_data;
+use saltern_model::event::{Event, STAMP_FIELD};
 use saltern_wire::{Decoder, Value};
 use serde_json::json;
 

@@ -8,12 +8,12 @@ use crate::native::{Native, QUORUM_TIMEOUT, RETRY_PAUSE, internal};
 use crate::reply::{Failure, check_result_size};
 use axum::http::StatusCode;
 use futures::StreamExt;
-use saltern_config::salt_api::SaltClient;
-use saltern_salt_cli::waiting::{POLL_INTERVAL, Wait, missing_text};
-use saltern_wire::api::{
+use saltern_api_types::waiting::{POLL_INTERVAL, Wait, missing_text};
+use saltern_api_types::{
     ApiError, ApiErrorCode, JobEvent, JobView, MissingMinion, ReturnView, SubmitJobRequest,
     SubmittedJob,
 };
+use saltern_config::salt_api::SaltClient;
 use saltern_wire::{Decoder, JobId, Map, MinionId, Value, catalog, state_run};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -2,9 +2,9 @@
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use saltern_api_types::web_request::media_type;
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_wire::Value;
-use saltern_wire::api::web_request::media_type;
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::lowstate::LowstateError;
 use serde_json::json;
 

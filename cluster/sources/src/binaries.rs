@@ -5,20 +5,21 @@
 
 use crate::publish::{Pusher, Sources, blocking};
 use crate::spool::SpaceAllowance;
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::audit::truncate_audit_text;
+use saltern_model::binary::BinaryRecord;
+use saltern_model::binary::source_of;
+use saltern_model::environment::Advance;
+use saltern_model::refusal::FilesRefusal;
 use saltern_repository::{Repository, RepositoryError, layer};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::binary::{
-    Architecture, BINARY_BYTES_MAX, BinaryError, BinaryId, BinaryRecord, ELF_HEADER_BYTES,
-    FILE_NAME,
+    Architecture, BINARY_BYTES_MAX, BinaryError, BinaryId, ELF_HEADER_BYTES, FILE_NAME,
 };
-use saltern_wire::environment::Advance;
 use saltern_wire::files::{
     Entry, EntryKind, ObjectHasher, ObjectId, ObjectKind, Root, Tree, TreeKind,
 };
-use saltern_wire::refusal::FilesRefusal;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -73,7 +74,7 @@ pub async fn receive(
         previous: sources.current(TREE, &environment).map(|current| current.version),
         environment,
         commit,
-        sources: vec![architecture.source(commit)],
+        sources: vec![source_of(architecture, commit)],
         subject: truncate_audit_text(description),
         forced: false,
         hidden: Vec::new(),

@@ -9,13 +9,13 @@ use crate::publish::{Pusher, Sources, blocking, invalid, no_environment};
 use crate::slots::WorkSlot;
 use crate::upload::OBJECTS_MAX;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use saltern_render::preview::Branch;
-use saltern_repository::{Repository, RepositoryError, ScratchRepository, View, layer};
-use saltern_wire::api::branch::{
+use saltern_api_types::branch::{
     BranchContent, BranchTree, BranchUpload, ReplacedRevision, replaced_source,
 };
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{FileRevision, Source};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::environment::{FileRevision, Source};
+use saltern_render::preview::Branch;
+use saltern_repository::{Repository, RepositoryError, ScratchRepository, View, layer};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
 use std::sync::Arc;
 
@@ -232,7 +232,7 @@ fn take_layers(
 mod tests {
     use super::*;
     use saltern_wire::LogicalTime;
-    use saltern_wire::environment::{SourceKind, TopFileRule};
+    use saltern_wire::files::{SourceKind, TopFileRule};
 
     /// Merges a branch into an environment. Both are given as the ranks of their remotes. Returns
     /// for each source 0 if it is kept, 1 for a layer of the branch, and 2 for all of its files.

@@ -4,13 +4,13 @@
 //! the client has read it.
 
 use crate::publish::{Pusher, Sources, invalid, no_environment};
+use saltern_api_types::files::{FileChange, FileView};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::environment::FileRevision;
+use saltern_model::rollback::History;
 use saltern_repository::layer::{self, Checked};
 use saltern_repository::{Repository, RepositoryError, View};
-use saltern_wire::api::files::{FileChange, FileView};
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::FileRevision;
 use saltern_wire::files::{Environment, Modes, ObjectId, TreeKind, split_path};
-use saltern_wire::rollback::History;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;

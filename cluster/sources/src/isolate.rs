@@ -5,8 +5,8 @@
 //! files, because an incomplete environment could do more harm than an old one.
 
 use crate::publish::{SourceChange, Sources};
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::Source;
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::environment::Source;
 use saltern_wire::files::ObjectId;
 
 /// The result of reading one directory or remote for one environment.

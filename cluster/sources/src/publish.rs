@@ -4,21 +4,20 @@
 use crate::accounts::Accounts;
 use crate::check::{Candidate, FINDINGS_MAX};
 use crate::slots::{WorkSlot, WorkSlots};
+use saltern_api_types::files::{PushResult, RemoveSources};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::sources::SourcesConfig;
 use saltern_consensus::handle::Consensus;
 use saltern_fileserver::Files;
+use saltern_model::environment::{
+    Advance, ENVIRONMENTS_MAX, EnvironmentRecord, FileRevision, HiddenFile, REVISIONS_KEPT, Source,
+};
+use saltern_model::refusal::{CommandError, FilesRefusal};
 use saltern_render::Pillars;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
 use saltern_system::panic;
 use saltern_wire::access::{Actor, Grant, Role};
-use saltern_wire::api::files::{PushResult, RemoveSources};
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{
-    Advance, ENVIRONMENTS_MAX, EnvironmentRecord, FileRevision, HiddenFile, REVISIONS_KEPT, Source,
-    SourceKind,
-};
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::refusal::{CommandError, FilesRefusal};
+use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use saltern_wire::{LogIndex, RequestId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -6,13 +6,13 @@
 
 use crate::check::hidden_files;
 use crate::publish::{Pusher, Sources, concurrent_change_error, invalid, no_environment};
+use saltern_api_types::files::{PushResult, RollbackRequest};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::environment::{Advance, FileRevision};
+use saltern_model::rollback::{History, hold_notice};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
-use saltern_wire::api::files::{PushResult, RollbackRequest};
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{Advance, FileRevision};
 use saltern_wire::files::{Environment, TreeKind};
-use saltern_wire::rollback::{History, hold_notice};
 
 impl Sources {
     /// Makes an earlier revision of an environment current again, and holds the environment there.

@@ -9,13 +9,13 @@
 use crate::isolate::{LayerUpdate, PartialOutcome};
 use crate::publish::{SourceChange, Sources, blocking, invalid, repository_error_to_api};
 use crate::spool::SpaceAllowance;
+use saltern_api_types::ApiError;
 use saltern_consensus::handle::Consensus;
+use saltern_model::environment::Source;
 use saltern_repository::dir::{Directory, Hashed, Scan};
 use saltern_repository::{MemoryRepository, layer};
 use saltern_wire::MasterId;
-use saltern_wire::api::ApiError;
-use saltern_wire::environment::{Source, SourceKind};
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use std::sync::Arc;
 use std::time::Duration;
 

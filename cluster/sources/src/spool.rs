@@ -7,8 +7,8 @@
 //! collection (ADR 50).
 
 use crate::publish::{Sources, as_git_repository, invalid, repository_error_to_api};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::files::TreeKind;
 use std::fs::File;
 use std::sync::Arc;
@@ -222,7 +222,7 @@ async fn measure_token_usage(
     tree: TreeKind,
     name: &str,
 ) -> Result<u64, ApiError> {
-    let name = saltern_wire::audit::truncate_audit_text(name);
+    let name = saltern_model::audit::truncate_audit_text(name);
     let mut own = Vec::new();
     let mut others = Vec::new();
     for record in

@@ -5,9 +5,9 @@
 
 use crate::isolate::SourceFailure;
 use crate::publish::Sources;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{SOURCE_NAME_BYTES_MAX, SOURCES_MAX, SourceKind};
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::environment::{SOURCE_NAME_BYTES_MAX, SOURCES_MAX};
+use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use saltern_wire::stale::REASON_CHARS_MAX;
 use std::collections::BTreeMap;
 

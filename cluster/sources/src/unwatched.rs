@@ -4,8 +4,7 @@
 use crate::roots::{configuration_key, member_id, removal_command};
 use saltern_consensus::handle::Consensus;
 use saltern_wire::MasterId;
-use saltern_wire::environment::SourceKind;
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use std::collections::BTreeSet;
 use std::fmt;
 

@@ -5,11 +5,11 @@ use crate::publish::{
     Pusher, SourceChange, Sources, as_git_repository, invalid, repository_error_to_api,
 };
 use crate::spool::SpaceAllowance;
+use saltern_api_types::ApiError;
+use saltern_api_types::files::{PushNeeds, PushOffer, PushResult};
+use saltern_model::environment::Source;
 use saltern_repository::{RepositoryError, layer};
-use saltern_wire::api::ApiError;
-use saltern_wire::api::files::{PushNeeds, PushOffer, PushResult};
-use saltern_wire::environment::{Source, SourceKind};
-use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Root, SourceKind, TreeKind};
 use saltern_wire::limits::TREE_FILES_MAX;
 use tokio::io::AsyncRead;
 
@@ -133,7 +133,7 @@ pub async fn receive(
         kind,
         expected: Vec::from_iter(replaces.map(source)),
         sources: vec![source(layer)],
-        subject: saltern_wire::audit::truncate_audit_text(&subject),
+        subject: saltern_model::audit::truncate_audit_text(&subject),
         forced,
         actor: Some(pusher.actor.clone()),
         notes: Vec::new(),

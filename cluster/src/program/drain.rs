@@ -2,12 +2,12 @@
 //! machine, through its Unix socket.
 
 use super::MasterCliError;
+use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse};
+use saltern_api_types::{Answer, ApiError, ApiErrorBody};
 use saltern_config::Config;
 use saltern_members::http::post_json;
 use saltern_system::stdio;
 use saltern_wire::Decoder;
-use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
-use saltern_wire::api::{Answer, ApiError, ApiErrorBody};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};

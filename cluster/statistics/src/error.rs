@@ -1,7 +1,7 @@
 //! The errors of storing and reading statistics. None of them stops the master.
 
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_store::StoreError;
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::statistics::InvalidStatistics;
 
 /// The reason why statistics cannot be stored or read.

@@ -14,12 +14,12 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, automation};
-use saltern_wire::LogicalTime;
-use saltern_wire::api::reactor::AutomationView;
-use saltern_wire::api::wording::{
+use saltern_api_types::reactor::AutomationView;
+use saltern_api_types::wording::{
     PeerPermissionView, due_text, run_outcome_text, selection_text, target_text,
 };
-use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_wire::LogicalTime;
 use saltern_wire::freeze::name_some;
 use std::sync::Arc;
 

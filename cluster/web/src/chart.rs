@@ -6,9 +6,9 @@
 
 use crate::html::Path;
 use maud::{Markup, html};
+use saltern_api_types::statistics::{Graph, Line, Mark, MarkKind, Unit};
 use saltern_charts::{Grid, Plot, PlottedMark, Point, Segment, format_time, format_value};
 use saltern_wire::LogicalTime;
-use saltern_wire::api::statistics::{Graph, Line, Mark, MarkKind, Unit};
 use std::time::Duration;
 
 /// The grid of a graph. Its positions run from 0 to 1000, and are thus tenths of a percent.

@@ -10,8 +10,8 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, cluster, forecast};
+use saltern_api_types::{ClusterStatus, Forecast, MemberStatus, Presence};
 use saltern_wire::access::{ReadScope, Role};
-use saltern_wire::api::{ClusterStatus, Forecast, MemberStatus, Presence};
 use saltern_wire::master::MasterState;
 use saltern_wire::text::plural;
 use saltern_wire::time::{human, human_millis};
@@ -373,7 +373,7 @@ fn gateway_section(members: &[MemberStatus]) -> Markup {
             tr {
                 th scope="row" { (member.name) }
                 @if let Some(ports) = &member.gateway {
-                    @let is_open = ports.state == saltern_wire::api::GatewayState::Listening;
+                    @let is_open = ports.state == saltern_api_types::GatewayState::Listening;
                     td {
                         (badge(if is_open { Tone::Good } else { Tone::Warn }, ports.state))
                         @if let Some(error) = &ports.error { " " (error) }

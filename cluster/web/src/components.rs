@@ -3,11 +3,11 @@
 use crate::html::Path;
 use crate::session::{FORM_KEY, Viewer};
 use maud::{Markup, Render, html};
-use saltern_wire::api::Coverage;
-use saltern_wire::api::reactor::{AutomationView, is_failing};
-use saltern_wire::api::wording::millis_text;
-use saltern_wire::automation::AutomationId;
-use saltern_wire::automation::workflow::WorkflowKind;
+use saltern_api_types::Coverage;
+use saltern_api_types::reactor::{AutomationView, is_failing};
+use saltern_api_types::wording::millis_text;
+use saltern_model::automation::AutomationId;
+use saltern_model::automation::workflow::WorkflowKind;
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::text::plural;

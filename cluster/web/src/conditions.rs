@@ -4,9 +4,10 @@
 use crate::components::{Tone, badge, code, minion_path};
 use crate::text::NO_VALUE;
 use maud::{Markup, html};
-use saltern_wire::api::Presence;
-use saltern_wire::api::host::{Condition, HostView, StateRun};
-use saltern_wire::api::statistics::{CheckStatus, DISK_WARNING_PERCENT, FailingCheck};
+use saltern_api_types::Presence;
+use saltern_api_types::host::{Condition, HostView};
+use saltern_api_types::statistics::{CheckStatus, DISK_WARNING_PERCENT, FailingCheck};
+use saltern_model::host::StateRun;
 use saltern_wire::pillar::Labels;
 use saltern_wire::text::{plural, truncate};
 use saltern_wire::time::human;

@@ -15,7 +15,7 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, PathPart};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, drill_reports};
-use saltern_wire::api::drill_reports::ReportSummary;
+use saltern_api_types::drill_reports::ReportSummary;
 use saltern_wire::{Map, Value};
 use std::sync::Arc;
 

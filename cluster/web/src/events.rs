@@ -15,7 +15,7 @@ use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::event_history::{self, HistoryQuery};
 use saltern_api::routes::extract::Fresh;
-use saltern_wire::api::event::EventHistory;
+use saltern_api_types::event::EventHistory;
 use saltern_wire::event::Cursor;
 use saltern_wire::text::truncate;
 use serde::Deserialize;
@@ -135,7 +135,7 @@ fn live_events() -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::event::Event;
+    use saltern_model::event::Event;
     use saltern_wire::{LogIndex, LogicalTime};
     use serde_json::json;
 

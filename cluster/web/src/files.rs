@@ -11,13 +11,13 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::extract::Fresh;
+use saltern_api_types::ApiErrorCode;
 use saltern_fileserver::Survey;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::binary::BinaryRecord;
-use saltern_wire::environment::{EnvironmentRecord, FileRevision, Source};
+use saltern_model::binary::BinaryRecord;
+use saltern_model::environment::{EnvironmentRecord, FileRevision, Source};
+use saltern_model::rollback::hold_notice;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::master::MasterRecord;
-use saltern_wire::rollback::hold_notice;
 use saltern_wire::text::plural;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -252,7 +252,7 @@ mod tests {
             subject: format!("build {version}"),
             forced: false,
             restores: None,
-            sources: vec![Architecture::Aarch64.source(commit)],
+            sources: vec![saltern_model::binary::source_of(Architecture::Aarch64, commit)],
         };
 
         EnvironmentRecord {

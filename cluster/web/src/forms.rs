@@ -10,7 +10,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::Api;
-use saltern_wire::api::ApiErrorCode;
+use saltern_api_types::ApiErrorCode;
 use saltern_wire::batch::Batch;
 use saltern_wire::io::draw;
 use saltern_wire::target::{Target, TargetKind};

@@ -16,8 +16,8 @@ use saltern_api::http::{HttpError, JsonBody, Operator, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::freeze::MayFreeze;
 use saltern_api::routes::{Api, freeze};
+use saltern_api_types::ApiErrorCode;
 use saltern_wire::access::Role;
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::freeze::{
     FreezeRequest, FreezeView, REASON_BYTES_MAX, UnfreezeRequest, name_some,
 };

@@ -13,16 +13,15 @@ use crate::statistics::{self, Group};
 use crate::tests::{cluster_status, job_id, job_summary, minion, minion_view, viewer};
 use crate::work::Work;
 use maud::{Markup, html};
-use saltern_wire::access::Role;
-use saltern_wire::api::host::{
-    Condition, GrainChange, HostCounts, HostDrift, HostPage, HostView, StateRun,
-};
-use saltern_wire::api::statistics::{
+use saltern_api_types::host::{Condition, HostCounts, HostPage, HostView};
+use saltern_api_types::statistics::{
     CheckStatus, FailingCheck, FilesystemUsage, Graph, GroupStatistics, HostStatistics,
     HostSummary, Line, Mark, MarkKind, RankBy, RankedHost, Ranking, Sparklines, Unit,
 };
-use saltern_wire::api::{ApiError, ApiErrorCode, Coverage, JobState, JobSummary, Presence};
-use saltern_wire::event::Event;
+use saltern_api_types::{ApiError, ApiErrorCode, Coverage, JobState, JobSummary, Presence};
+use saltern_model::event::Event;
+use saltern_model::host::{GrainChange, HostDrift, StateRun};
+use saltern_wire::access::Role;
 use saltern_wire::job::{Progress, ScheduledRun};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::statistics::CollectorProblem;

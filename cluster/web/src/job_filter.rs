@@ -5,7 +5,7 @@ use crate::html::Path;
 use maud::{Markup, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::job::JobListQuery;
-use saltern_wire::api::{ApiErrorCode, JobOutcome};
+use saltern_api_types::{ApiErrorCode, JobOutcome};
 use saltern_wire::{JobId, LogicalTime};
 use serde::Deserialize;
 

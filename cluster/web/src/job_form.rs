@@ -11,8 +11,8 @@ use crate::forms::{
 use crate::html::Path;
 use maud::{Markup, html};
 use saltern_api::http::HttpError;
+use saltern_api_types::{JobSummary, SubmitJobRequest};
 use saltern_delivery::submit::invocation;
-use saltern_wire::api::{JobSummary, SubmitJobRequest};
 use saltern_wire::batch::Batch;
 use saltern_wire::config::list_items;
 use saltern_wire::function::Invocation;

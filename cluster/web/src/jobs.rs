@@ -17,14 +17,14 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, changes, history, job, job_control};
-use saltern_delivery::watch::Returns;
-use saltern_wire::access::Role;
-use saltern_wire::api::changes::JobChanges;
-use saltern_wire::api::wording::millis_text;
-use saltern_wire::api::{
+use saltern_api_types::changes::JobChanges;
+use saltern_api_types::wording::millis_text;
+use saltern_api_types::{
     ApiErrorCode, HistoryStepKind, JobHistory, JobOutcome, JobPage, JobState, JobSummary, JobView,
     MissingMinion, ReturnView,
 };
+use saltern_delivery::watch::Returns;
+use saltern_wire::access::Role;
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
 use saltern_wire::text::{plural, truncate};

@@ -15,8 +15,8 @@ use maud::{DOCTYPE, Markup, html};
 use saltern_api::http::HttpError;
 use saltern_api::http::json::Json;
 use saltern_api::routes::Api;
+use saltern_api_types::{Answer, ApiErrorCode};
 use saltern_wire::LogicalTime;
-use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::io::Address;
 use saltern_wire::time::human_millis;
 

@@ -79,9 +79,9 @@ use saltern_api::http::request_context::enforce_deadline;
 use saltern_api::http::{DeadlineState, HttpError};
 use saltern_api::routes::erased::{get, post};
 use saltern_api::routes::{Api, Pages, event, job, output};
+use saltern_api_types::{ApiError, ApiErrorBody, ApiErrorCode};
 use saltern_wire::Decoder;
 use saltern_wire::access::Role;
-use saltern_wire::api::{ApiError, ApiErrorBody, ApiErrorCode};
 use session::Viewer;
 use std::sync::Arc;
 

@@ -17,13 +17,13 @@ use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::orchestration::{OrchestrationListQuery, OrchestrationQuery};
 use saltern_api::routes::{Api, orchestration};
-use saltern_wire::access::Role;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::orchestration::OrchestrationPage;
-use saltern_wire::automation::orchestration::{
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_model::automation::orchestration::{
     OrchestrationStatus, OrchestrationStep, OrchestrationSummary, OrchestrationView, StepStatus,
 };
-use saltern_wire::automation::workflow::WorkflowKind;
+use saltern_model::automation::workflow::WorkflowKind;
+use saltern_wire::access::Role;
 use saltern_wire::io::draw;
 use saltern_wire::text::plural;
 use saltern_wire::time::human;

@@ -4,8 +4,8 @@ use crate::components::{Tone, badge, code, minion_link, table};
 use crate::conditions::{gauge, percent_gauge};
 use crate::text::NO_VALUE;
 use maud::{Markup, html};
+use saltern_api_types::statistics::{FilesystemUsage, HostSummary, RankBy, Ranking, Unit};
 use saltern_charts::format_value;
-use saltern_wire::api::statistics::{FilesystemUsage, HostSummary, RankBy, Ranking, Unit};
 use saltern_wire::text::plural;
 
 /// The number of hosts in each ranking.

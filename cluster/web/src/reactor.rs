@@ -17,15 +17,15 @@ use saltern_api::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use saltern_api::routes::automation::HistoryQuery;
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, automation};
-use saltern_wire::access::Role;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::automation::{Explanation, PhaseStatus, Verdict};
-use saltern_wire::api::reactor::{
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::automation::{Explanation, PhaseStatus, Verdict};
+use saltern_api_types::reactor::{
     AutomationView, EventReport, RetryReactionRequest, kind_word, outcome_text, skip_text,
     source_text,
 };
-use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
-use saltern_wire::automation::{AutomationId, DefinitionKind, to_config};
+use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_model::automation::{AutomationId, DefinitionKind, to_config};
+use saltern_wire::access::Role;
 use saltern_wire::event::Cursor;
 use saltern_wire::io::draw;
 use saltern_wire::{LogicalTime, RequestId};

@@ -16,13 +16,13 @@ use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::rollout::{self, MayRollOut, RolloutListQuery, RolloutQuery};
-use saltern_wire::access::Role;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::automation::rollout::{
+use saltern_api_types::ApiErrorCode;
+use saltern_model::automation::rollout::{
     MinionState, RolloutControl, RolloutMinion, RolloutStatus, RolloutSummary, RolloutView,
     WaveStatus, WaveView,
 };
-use saltern_wire::automation::workflow::WorkflowKind;
+use saltern_model::automation::workflow::WorkflowKind;
+use saltern_wire::access::Role;
 use saltern_wire::freeze::name_some;
 use saltern_wire::io::draw;
 use saltern_wire::text::{plural, truncate};

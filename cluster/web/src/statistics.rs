@@ -16,7 +16,7 @@ use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::statistics::{self, GraphRequest, Period};
-use saltern_wire::api::statistics::{GroupStatistics, RankBy, Ranking};
+use saltern_api_types::statistics::{GroupStatistics, RankBy, Ranking};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;

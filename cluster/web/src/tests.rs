@@ -10,23 +10,23 @@ use crate::*;
 use proptest::prelude::*;
 use saltern_api::http::HttpError;
 use saltern_api::routes::key::Decision;
-use saltern_wire::access::Role;
-use saltern_wire::api::drill_reports::ReportSummary;
-use saltern_wire::api::login::{LoginMethods, PasswordProvider};
-use saltern_wire::api::orchestration::OrchestrationPage;
-use saltern_wire::api::reactor::{AutomationView, EventReport};
-use saltern_wire::api::{
+use saltern_api_types::drill_reports::ReportSummary;
+use saltern_api_types::login::{LoginMethods, PasswordProvider};
+use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_api_types::reactor::{AutomationView, EventReport};
+use saltern_api_types::{
     ClusterStatus, Coverage, HistoryStep, HistoryStepKind, JobHistory, JobPage, JobState,
     JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionView, MissingMinion, Presence,
     ReturnView,
 };
-use saltern_wire::automation::orchestration::OrchestrationView;
-use saltern_wire::automation::reaction::ReactionRecord;
-use saltern_wire::automation::rollout::RolloutView;
+use saltern_model::automation::orchestration::OrchestrationView;
+use saltern_model::automation::reaction::ReactionRecord;
+use saltern_model::automation::rollout::RolloutView;
+use saltern_model::key::KeyState;
+use saltern_wire::access::Role;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
 use saltern_wire::job::Progress;
-use saltern_wire::key::KeyState;
 use saltern_wire::master::{Endpoints, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::target::Target;
@@ -156,7 +156,7 @@ pub(super) fn cluster_status(text: &str) -> ClusterStatus {
         level: 1,
         backup: None,
         timing: None,
-        warnings: vec![saltern_wire::api::ClusterWarning {
+        warnings: vec![saltern_api_types::ClusterWarning {
             check: text.to_owned(),
             subject: text.to_owned(),
             text: text.to_owned(),
@@ -215,7 +215,7 @@ pub(super) fn job_summary(text: &str) -> JobSummary {
         user: text.to_owned(),
         opened: NOW,
         state: JobState::Open,
-        outcome: saltern_wire::api::JobOutcome::Failed,
+        outcome: saltern_api_types::JobOutcome::Failed,
         targeted: 2,
         returned: 1,
         failed: 1,
@@ -223,7 +223,7 @@ pub(super) fn job_summary(text: &str) -> JobSummary {
         scheduled: None,
         returners: vec![text.to_owned()],
         cause: Some(saltern_wire::event::Cause {
-            rule: saltern_wire::automation::AutomationId(text.to_owned()),
+            rule: saltern_model::automation::AutomationId(text.to_owned()),
             event: "7.0".parse().expect("an id"),
             tag: text.to_owned(),
             earlier_rules: Vec::new(),
@@ -331,7 +331,7 @@ fn reactor_views(text: &str) -> (AutomationView, ReactionRecord, EventReport) {
 fn other_automations(text: &str) -> [AutomationView; 3] {
     let request = serde_json::json!({"runner": {"client": "runner", "function": text}});
     let config = serde_json::json!({"schedule": {"a": {"function": "test.arg", "seconds": 1}}});
-    let definitions = saltern_wire::automation::parse(&config).expect("a schedule");
+    let definitions = saltern_model::automation::parse(&config).expect("a schedule");
     let mut schedule = serde_json::json!(definitions[0].kind);
     schedule["schedule"]["request"] = request;
 

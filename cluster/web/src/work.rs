@@ -14,11 +14,11 @@ use saltern_api::routes::job::JobListQuery;
 use saltern_api::routes::orchestration::OrchestrationListQuery;
 use saltern_api::routes::rollout::RolloutListQuery;
 use saltern_api::routes::{Api, job, orchestration, rollout};
+use saltern_api_types::{JobState, JobSummary};
+use saltern_model::automation::orchestration::OrchestrationSummary;
+use saltern_model::automation::rollout::{RolloutStatus, RolloutSummary};
+use saltern_model::automation::workflow::WorkflowKind;
 use saltern_wire::LogicalTime;
-use saltern_wire::api::{JobState, JobSummary};
-use saltern_wire::automation::orchestration::OrchestrationSummary;
-use saltern_wire::automation::rollout::{RolloutStatus, RolloutSummary};
-use saltern_wire::automation::workflow::WorkflowKind;
 use saltern_wire::text::{plural, truncate};
 use std::sync::Arc;
 

@@ -10,7 +10,7 @@ use crate::master::Master;
 use anyhow::{Context, bail, ensure};
 use axum::body::Body;
 use axum::http::{Request, header};
-use saltern_wire::archive::{ArchiveSection, Reader};
+use saltern_model::archive::{ArchiveSection, Reader};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;

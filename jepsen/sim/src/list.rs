@@ -1,12 +1,12 @@
 //! The master's side of a simulated push of files. Each push appends a number to a list. The list
 //! is stored twice in the tree, so a partly written revision shows as two copies that differ.
 
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_fileserver::Files;
+use saltern_model::environment::{Advance, Source};
 use saltern_repository::{Repository, RepositoryError, View, layer};
 use saltern_wire::LogIndex;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{Advance, Source, SourceKind};
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use std::sync::Arc;
 
 /// The paths of the two files in a pushed test tree that each hold the complete list of pushed

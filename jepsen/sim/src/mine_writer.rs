@@ -11,7 +11,7 @@ use crate::watch::{CommittedMineValue, MINE_FUNCTION};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
+use saltern_api_types::{ApiErrorCode, SubmitJobRequest};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, RequestId};

@@ -10,7 +10,7 @@ use crate::requests::{OperatorRequest, OperatorResponse, RequestQueue, Ticket};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
+use saltern_api_types::{ApiErrorCode, SubmitJobRequest};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::target::{Target, TargetKind};

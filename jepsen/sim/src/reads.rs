@@ -5,9 +5,9 @@ use crate::operator::TTL_MS;
 use saltern_store::view::JobSummary;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::Ordinal;
-use saltern_wire::automation::rollout::HEALTH_KEYWORD;
 use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::cloud::driver::CHANGE;
+use saltern_wire::health_check::HEALTH_KEYWORD;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -7,22 +7,22 @@
 //! ```
 
 use crate::reactor::rules;
+use saltern_api_types::member::MemberRequest;
+use saltern_api_types::{
+    ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, SubmitJobRequest,
+};
 use saltern_consensus::handle::{Consensus, PROPOSE_TIMEOUT, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_members::bootstrap::grant::{create_token, issue, validate_join, validate_rejoin};
 use saltern_members::bootstrap::token;
+use saltern_model::automation::rollout::RolloutRequest;
+use saltern_model::automation::{self, AutomationId};
+use saltern_model::cloud::MachineRequest;
 use saltern_node::Node;
 use saltern_store::command::{AutomationCommand, Command, EventCommand, KeyCommand};
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::api::member::MemberRequest;
-use saltern_wire::api::{
-    ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, SubmitJobRequest,
-};
-use saltern_wire::automation::rollout::RolloutRequest;
-use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::automation::{self, AutomationId};
-use saltern_wire::cloud::MachineRequest;
 use saltern_wire::master::MasterRecord;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId, Value};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};

@@ -3,7 +3,7 @@
 use crate::check::occurrences_of;
 use crate::history::rollouts::{self, Ending};
 use crate::history::{Op, Operation, Trap, machines, orchestrations};
-use saltern_wire::cloud::OrphanKind;
+use saltern_model::cloud::OrphanKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;

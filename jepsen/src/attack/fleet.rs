@@ -2,9 +2,9 @@
 //! minions' sessions and the masters' memory use.
 
 use crate::real::RealCluster;
+use saltern_api_types::{JobView, MinionList, Presence, SubmitJobRequest};
 use saltern_client::{Client, ClientError};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{JobView, MinionList, Presence, SubmitJobRequest};
 use saltern_wire::cast;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{LogicalTime, Value};

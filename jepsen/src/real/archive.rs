@@ -4,9 +4,9 @@
 //! soak test copies jobs.
 
 use parking_lot::Mutex;
+use saltern_api_types::{JobSummary, JobView};
 use saltern_history::occurrences::Fact;
 use saltern_wire::JobId;
-use saltern_wire::api::{JobSummary, JobView};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The copies of one run.

@@ -4,12 +4,12 @@
 use super::archive::Archive;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use saltern_api_types::{Answer, ApiErrorCode};
 use saltern_client::server::Server;
 use saltern_client::{Client, ClientError};
 use saltern_history::{History, NEVER, Op, Operation, nanos};
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::RequestId;
-use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use serde::Serialize;

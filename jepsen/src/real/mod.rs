@@ -28,12 +28,12 @@ pub use saltern_lab::{namespaces, net};
 
 use anyhow::Context;
 use faults::FaultControl;
+use saltern_api_types::{ClusterStatus, MinionList, Presence};
 use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::{Burst, Tally};
 use saltern_lab::relay::Distances;
-use saltern_wire::api::{ClusterStatus, MinionList, Presence};
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;

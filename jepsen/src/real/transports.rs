@@ -1,7 +1,7 @@
 //! The transports of a run's minions, and the check that the minions really use them.
 
 use super::testbed::Testbed;
-use saltern_wire::api::{MinionList, MinionView};
+use saltern_api_types::{MinionList, MinionView};
 use saltern_wire::io::TransportKind;
 
 /// The transports for which the minions of a run are configured.

@@ -4,8 +4,8 @@
 use crate::fixture::{Fixture, Response, curl, curl_command};
 use anyhow::{Context, Result, ensure};
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
-use saltern_wire::automation::catalog::RUNNERS;
 use saltern_wire::catalog::{self, Parameter, ParameterKind};
+use saltern_wire::runner::catalog::RUNNERS;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::io::{BufRead, BufReader};

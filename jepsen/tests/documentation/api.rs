@@ -4,8 +4,8 @@
 use crate::markdown::{anchor, begin_page, code_list, inline, paragraphs, sentence, table};
 use crate::page;
 use saltern_api::routes::openapi_document;
+use saltern_api_types::ApiErrorCode;
 use saltern_wire::Value;
-use saltern_wire::api::ApiErrorCode;
 
 /// The beginning of the names of the schemas that wrap a response. They differ only in the type of
 /// their field `value`.
@@ -96,7 +96,8 @@ fn type_name(schema: &Value) -> String {
     alternatives.join(" or ")
 }
 
-/// Returns the name of the JSON type `kind`. For a collection, `schema` gives the type of the items.
+/// Returns the name of the JSON type `kind`. For a collection, `schema` gives the type of the
+/// items.
 fn plain_type_name(kind: &str, schema: &Value) -> String {
     let map_values = entries(&schema["patternProperties"]).next().map(|(_, values)| values);
     let map_values = map_values.unwrap_or(&schema["additionalProperties"]);

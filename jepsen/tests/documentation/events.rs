@@ -4,7 +4,7 @@
 use crate::markdown::{anchor, begin_page, sentence, table};
 use crate::page;
 use regex::Regex;
-use saltern_wire::event_types::{EVENT_TYPES, EventType, Source, tag_matches};
+use saltern_model::event_types::{EVENT_TYPES, EventType, Source, tag_matches};
 
 /// The source code that builds events.
 const EMITTERS: [&str; 13] = [
@@ -16,7 +16,7 @@ const EMITTERS: [&str; 13] = [
     include_str!("../../../minion/src/agent/definitions.rs"),
     include_str!("../../../minion/states/src/run/events.rs"),
     include_str!("../../../pubsub/wire/src/minion_event.rs"),
-    include_str!("../../../pubsub/wire/src/webhook.rs"),
+    include_str!("../../../store/model/src/webhook.rs"),
     include_str!("../../../store/src/machine/automation/rollout/mod.rs"),
     include_str!("../../../store/src/machine/automation/runner.rs"),
     include_str!("../../../store/src/machine/event.rs"),

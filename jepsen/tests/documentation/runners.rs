@@ -2,8 +2,8 @@
 
 use crate::markdown::{begin_page, sentence, table};
 use crate::page;
-use saltern_wire::automation::catalog::{Cloud, REFUSED, RUNNERS, Runner, Work};
 use saltern_wire::catalog::usage;
+use saltern_wire::runner::catalog::{Cloud, REFUSED, RUNNERS, Runner, Work};
 
 const INTRODUCTION: &str = "\
 Runners and wheel functions run on the masters. `salt-run`, `saltern runner`, `POST /v1/runners`,

@@ -4,8 +4,8 @@ use crate::markdown::{begin_page, code_list, paragraphs};
 use crate::page;
 use saltern_config::MasterKeys;
 use saltern_config_loader::{Change, KeySet};
+use saltern_model::settings::Settings;
 use saltern_wire::Value;
-use saltern_wire::settings::Settings;
 
 const INTRODUCTION: &str = "\
 Cluster settings are stored in the cluster, so they have the same value on every master. You change

@@ -2,9 +2,9 @@
 
 use crate::fleet::StockFleet;
 use anyhow::ensure;
+use saltern_api_types::gateway::IMPORT_KEYS_MAX;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_wire::Value;
-use saltern_wire::api::gateway::IMPORT_KEYS_MAX;
 use serde_json::json;
 
 /// The script that creates the directory of a Salt master with an encrypted key. As in a copy of

@@ -4,14 +4,14 @@
 use crate::fleet::{Masters, StockFleet, patiently, wait_for_return};
 use crate::held_job::HeldJob;
 use anyhow::{Context, ensure};
+use saltern_api_types::Presence;
+use saltern_api_types::gateway::GatewayView;
 use saltern_jepsen::real::SETTLE_TIMEOUT;
 use saltern_jepsen::real::faults::{FaultControl, count_fired};
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::process::Process;
 use saltern_lab::stock::{Daemon, Release};
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::Presence;
-use saltern_wire::api::gateway::GatewayView;
 use saltern_wire::io::Clock;
 
 /// The id of the minion.

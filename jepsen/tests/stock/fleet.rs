@@ -2,13 +2,13 @@
 
 use crate::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
+use saltern_api_types::{KeyView, MinionView, Presence, ReturnView};
 use saltern_client::Client;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS};
 use saltern_lab::fleet::process::Process;
 use saltern_lab::fleet::{Environment, jobs, ports};
 use saltern_lab::stock::{Daemon, Release, Salt};
-use saltern_wire::api::{KeyView, MinionView, Presence, ReturnView};
-use saltern_wire::key::KeyState;
+use saltern_model::key::KeyState;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use serde_json::json;
@@ -238,7 +238,8 @@ impl StockFleet {
         wait_for_return(&mut self.client(), jid).await
     }
 
-    /// Starts HAProxy in front of the gateway's ports unless it is running, and returns its address.
+    /// Starts HAProxy in front of the gateway's ports unless it is running, and returns its
+    /// address.
     pub fn start_balancer(&mut self) -> anyhow::Result<Ipv4Addr> {
         let fleet = &self.real.cluster.fleet;
         let address = ports::relay_address_of(fleet.masters[0].address);

@@ -3,10 +3,10 @@
 use crate::fleet::{StockFleet, salt_call};
 use crate::held_job::HeldJob;
 use anyhow::ensure;
+use saltern_api_types::Presence;
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
 use saltern_wire::Value;
-use saltern_wire::api::Presence;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

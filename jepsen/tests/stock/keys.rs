@@ -3,10 +3,10 @@
 use crate::fleet::{Masters, StockFleet};
 use crate::shell::check_command_output;
 use anyhow::{Context, ensure};
+use saltern_api_types::KeyView;
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
-use saltern_wire::api::KeyView;
-use saltern_wire::key::KeyState;
+use saltern_model::key::KeyState;
 use std::process::Command;
 
 /// A Python script that signs in once at each master with Salt's own code, and prints the answers.

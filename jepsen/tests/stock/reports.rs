@@ -4,10 +4,10 @@
 use crate::fleet::{StockFleet, patiently, salt_call};
 use crate::shell::check_command_output;
 use anyhow::ensure;
+use saltern_api_types::{JobPage, JobSummary, MinionView};
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
 use saltern_wire::Value;
-use saltern_wire::api::{JobPage, JobSummary, MinionView};
 use serde_json::json;
 
 /// The value of the secret `password`, which is in the pillar of `web`.

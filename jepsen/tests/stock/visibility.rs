@@ -2,11 +2,11 @@
 
 use crate::fleet::{Masters, StockFleet, patiently};
 use anyhow::{Context, ensure};
+use saltern_api_types::host::HostPage;
+use saltern_api_types::{ClusterStatus, Forecast, MinionView};
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::Release;
 use saltern_wire::Value;
-use saltern_wire::api::host::HostPage;
-use saltern_wire::api::{ClusterStatus, Forecast, MinionView};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,10 +5,10 @@
 use crate::import::ImportError;
 use crate::read::{SaltConfig, read};
 use crate::takeover::obstacles;
+use saltern_api_types::gateway::SaltMinionKey;
 use saltern_config_loader::salt::{self, Role};
+use saltern_model::key::KeyState;
 use saltern_wire::MinionId;
-use saltern_wire::api::gateway::SaltMinionKey;
-use saltern_wire::key::KeyState;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -422,7 +422,8 @@ impl AgentCore {
         Ok(())
     }
 
-    /// Checks that the results of the minion's own runs leave half of the outbox to operators' jobs.
+    /// Checks that the results of the minion's own runs leave half of the outbox to operators'
+    /// jobs.
     fn check_outbox_room(&self) -> Result<(), String> {
         let outbox_bytes = self.outbox.bytes();
         if outbox_bytes >= self.config.outbox_bytes_max / 2 {

@@ -5,7 +5,7 @@
 //!             │ requests
 //!             ▼
 //!    saltern_client    HTTP, JSON and server-sent events over a Unix socket or TLS, with failover
-//!             │ responses (saltern_wire::api)
+//!             │ responses (saltern_api_types)
 //!             ▼
 //!          output/*    one file per format: nested (Salt's), json, yaml, ndjson, table
 //! ```
@@ -20,7 +20,7 @@
 //! [`demo`] runs a guided tour on a local cluster from [`saltern_lab`].
 //!
 //! This crate does not deal with Raft, RocksDB or ZeroMQ. It talks to masters only through
-//! [`saltern_wire::api`].
+//! [`saltern_api_types`].
 
 // These macros panic if the reader has closed the pipe. Use `saltern_system::stdio` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]

@@ -35,7 +35,7 @@ use connect::{ApiRequest, Reply};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hyper::Method;
-use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode};
+use saltern_api_types::{Answer, ApiError, ApiErrorBody, ApiErrorCode};
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::{Decoder, LogIndex, RequestId};
 use serde::Serialize;

@@ -6,8 +6,8 @@
 use crate::connect::{self, ApiRequest};
 use crate::{AttemptError, Client, ClientError, decode_response, encode_body, summarize_errors};
 use hyper::Method;
-use saltern_wire::api::Answer;
-use saltern_wire::api::ApiErrorCode::{Denied, NoQuorum, Unavailable};
+use saltern_api_types::Answer;
+use saltern_api_types::ApiErrorCode::{Denied, NoQuorum, Unavailable};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

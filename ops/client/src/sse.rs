@@ -2,8 +2,8 @@
 
 use crate::AttemptError;
 use crate::connect::Reply;
-use saltern_wire::api::EVENTS_KEEPALIVE_MS;
-use saltern_wire::api::sse::{Decoder, Event, EventsError};
+use saltern_api_types::EVENTS_KEEPALIVE_MS;
+use saltern_api_types::sse::{Decoder, Event, EventsError};
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ use rustls::version::TLS13;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
-use saltern_wire::api::ALPN_CLUSTER_CA;
+use saltern_api_types::ALPN_CLUSTER_CA;
 use saltern_wire::crypto::{Fingerprint, PublicKey};
 use std::path::Path;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::Method;
 use hyper::body::Frame;
-use saltern_wire::api::{Answer, ApiError, ApiErrorCode};
+use saltern_api_types::{Answer, ApiError, ApiErrorCode};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::io::AsyncRead;

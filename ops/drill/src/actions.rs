@@ -14,18 +14,18 @@ use crate::scenario::ActionKind;
 use crate::undo::{self, PendingUndos};
 use crate::workload::Workload;
 use parking_lot::Mutex;
-use saltern_client::{ClientError, segment};
-use saltern_lab::fleet::jobs;
-use saltern_wire::Value;
-use saltern_wire::api::drill::{DrillRequest, Fault, UndoStep};
-use saltern_wire::api::member::{
+use saltern_api_types::drill::{DrillRequest, Fault, UndoStep};
+use saltern_api_types::member::{
     MemberChange, MemberRequest, MemberResponse, SecretsView, TransferRequest, TransferResponse,
 };
-use saltern_wire::api::{
+use saltern_api_types::{
     ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView, MinionView, Presence,
     SubmitJobRequest,
 };
-use saltern_wire::key::KeyState;
+use saltern_client::{ClientError, segment};
+use saltern_lab::fleet::jobs;
+use saltern_model::key::KeyState;
+use saltern_wire::Value;
 use saltern_wire::target::TargetKind;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! API clients for individual masters. A drill must address one particular master, whereas an
 //! ordinary client fails over to any master that responds.
 
+use saltern_api_types::drill::{DrillRequest, DrillView};
+use saltern_api_types::{ApiError, ApiErrorCode, ClusterStatus};
 use saltern_client::server::{Server, Token};
 use saltern_client::tls::{self, Trust};
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::drill::{DrillRequest, DrillView};
-use saltern_wire::api::{ApiError, ApiErrorCode, ClusterStatus};
 use saltern_wire::io::Entropy;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! masters respond and reach each other, all name the same leader, and none lags far behind.
 
 use crate::clients::{MasterClients, with_request_timeout};
-use saltern_wire::api::ClusterStatus;
+use saltern_api_types::ClusterStatus;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -10,13 +10,13 @@
 use crate::clients::{MasterClients, with_request_timeout};
 use crate::note::{JobKind, Note, ObservedMember, OperationOutcome};
 use crate::scenario::Probes;
-use saltern_client::ClientError;
-use saltern_lab::fleet::jobs;
-use saltern_wire::api::drill::{DrillRequest, DrillView};
-use saltern_wire::api::{
+use saltern_api_types::drill::{DrillRequest, DrillView};
+use saltern_api_types::{
     ApiErrorCode, ClusterStatus, JobState, JobView, MinionList, Presence, SubmitJobRequest,
     SubmittedJob,
 };
+use saltern_client::ClientError;
+use saltern_lab::fleet::jobs;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;

@@ -8,11 +8,11 @@
 use crate::clients::with_request_timeout;
 use crate::note::Note;
 use crate::probe::ProbeContext;
+use saltern_api_types::{ClusterStatus, JobPage, KeyView};
 use saltern_client::Client;
 use saltern_client::server::Server;
 use saltern_lab::fleet::{Fleet, FleetPlan, process};
 use saltern_system::clock::SystemEntropy;
-use saltern_wire::api::{ClusterStatus, JobPage, KeyView};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -6,9 +6,9 @@
 use crate::clients::{MasterClients, with_request_timeout};
 use crate::note::Note;
 use crate::probe::execution_log_path;
+use saltern_api_types::{ApiError, ApiErrorCode, JobView};
 use saltern_client::{Client, ClientError};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{ApiError, ApiErrorCode, JobView};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use std::collections::BTreeMap;

@@ -8,12 +8,12 @@
 
 use crate::clients::{MasterClients, REQUEST_TIMEOUT, with_request_timeout};
 use parking_lot::Mutex;
+use saltern_api_types::drill::{DrillRequest, DrillView, UndoList, UndoStep};
+use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse};
+use saltern_api_types::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::drill::{DrillRequest, DrillView, UndoList, UndoStep};
-use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
-use saltern_wire::api::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_model::key::KeyState;
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::key::KeyState;
 use std::sync::Arc;
 use std::time::Duration;
 

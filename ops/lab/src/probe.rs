@@ -4,10 +4,10 @@
 use crate::fleet::bring_up::Cluster;
 use crate::measure::longest_gap;
 use anyhow::Context;
+use saltern_api_types::{Answer, ClusterStatus, MinionList, Presence};
 use saltern_client::Client;
-use saltern_wire::api::{Answer, ClusterStatus, MinionList, Presence};
+use saltern_model::settings::Settings;
 use saltern_wire::io::Clock;
-use saltern_wire::settings::Settings;
 use saltern_wire::{MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -14,5 +14,4 @@ pub mod nested;
 pub mod options;
 pub mod salt_call;
 pub mod style;
-pub mod waiting;
 pub mod yaml;

@@ -1,7 +1,8 @@
 //! The output colours, which mean the same as in Salt, and the sanitizing of untrusted text.
 
 use anstyle::{AnsiColor, Style};
-use saltern_wire::value::is_hidden;
+
+pub use saltern_wire::value::sanitize;
 
 /// The style of minion ids and object keys.
 pub const KEY: Style = AnsiColor::Cyan.on_default();
@@ -25,14 +26,6 @@ pub const PLAIN: Style = Style::new();
 /// Wraps `text` in the ANSI codes that switch `style` on and off.
 pub fn paint(style: Style, text: &str) -> String {
     format!("{style}{text}{style:#}")
-}
-
-/// Replaces every invisible character in `text`, except tabs, with `?`. This keeps a minion's
-/// return from controlling the operator's terminal or disguising itself as other text.
-pub fn sanitize(text: &str) -> String {
-    text.chars()
-        .map(|character| if is_hidden(character) && character != '\t' { '?' } else { character })
-        .collect()
 }
 
 /// Returns `text` without ANSI colour codes.

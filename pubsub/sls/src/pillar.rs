@@ -18,7 +18,7 @@ use crate::jinja::{Document, Renderer, missing_sls};
 use crate::top::{self, SlsSelection};
 use crate::tree::resolve_include;
 use indexmap::IndexMap;
-use saltern_wire::automation::MASTER_ID;
+use saltern_wire::id::MASTER_ID;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 

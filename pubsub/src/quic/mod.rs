@@ -14,7 +14,8 @@
 //! session's own handshake authenticates and encrypts, exactly as it does over TCP.
 //!
 //! Only this directory uses quinn. It drives quinn's state machines itself, because a panic inside
-//! quinn's own tasks cannot be caught. Every call into the library goes through [`saltern_system::panic`].
+//! quinn's own tasks cannot be caught. Every call into the library goes through
+//! [`saltern_system::panic`].
 
 mod client;
 mod config;

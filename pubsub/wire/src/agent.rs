@@ -10,10 +10,10 @@
 //! arrives. So two agents that report each other's numbers ran at the same time. This proof needs
 //! no clock.
 
-use crate::JobId;
 use crate::io::TransportStatus;
 use crate::text::plural;
 use crate::value::is_hidden;
+use crate::{JobId, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -221,6 +221,19 @@ impl AgentReport {
             stock: None,
         }
     }
+}
+
+/// The status text that operators see for a cloned minion (two machines that use the same key).
+pub const CLONED: &str = "cloned: two machines have used its key, so its jobs are on hold";
+
+/// Returns instructions that tell an operator how to fix the cloned `minion` (two machines that use
+/// the same key).
+pub fn remedy_for_clone(minion: &MinionId) -> String {
+    format!(
+        "stop the minion on the duplicate machine and remove its data directory, then run \
+         `saltern key accept --fingerprint FINGERPRINT` with the fingerprint from `saltern key \
+         show {minion}`"
+    )
 }
 
 #[cfg(test)]

@@ -7,10 +7,9 @@
 //! A job of [`UPGRADE`] has the SHA-256 as its argument, and names the binary's revision. That
 //! keeps the binary on the masters while the job is open (ADR 92).
 
-use crate::environment::{EnvironmentRecord, Source, SourceKind};
-use crate::files::{Environment, ObjectId, TreeKind};
+use crate::Value;
+use crate::files::Environment;
 use crate::function::Invocation;
-use crate::{LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
@@ -46,32 +45,6 @@ pub enum Architecture {
     /// 64-bit Arm.
     #[serde(rename = "aarch64")]
     Aarch64,
-}
-
-/// A minion binary that the masters store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BinaryRecord {
-    /// The SHA-256 of the binary.
-    pub sha256: BinaryId,
-    /// The processor architecture that the binary was built for.
-    pub architecture: Architecture,
-    /// The description that was given with the upload, such as the version.
-    pub description: String,
-    /// The cluster time of the upload.
-    pub uploaded: LogicalTime,
-    /// The admin who uploaded the binary.
-    pub by: String,
-    /// The git commit that holds the binary on the masters.
-    pub commit: ObjectId,
-}
-
-/// A minion binary, with the masters that have it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BinaryView {
-    /// The binary.
-    pub binary: BinaryRecord,
-    /// The names of the reachable masters that have the binary on disk.
-    pub masters: Vec<String>,
 }
 
 /// The reason why a text does not name a minion binary, or a file cannot be one.
@@ -220,51 +193,11 @@ impl Architecture {
             Self::Aarch64 => "aarch64",
         }
     }
-
-    /// Returns the source of the revision `commit`, which holds a binary for this architecture.
-    pub fn source(self, commit: ObjectId) -> Source {
-        Source {
-            kind: SourceKind::Directory,
-            name: self.as_str().into(),
-            rank: 0,
-            layer: commit,
-            commit: None,
-            master: None,
-            top_file: None,
-        }
-    }
-
-    /// Returns the architecture of a revision with `sources`, or `None` if they are not those of a
-    /// binary.
-    pub fn of_sources(sources: &[Source]) -> Option<Self> {
-        let [source] = sources else { return None };
-        [Self::X86_64, Self::Aarch64].into_iter().find(|known| known.as_str() == source.name)
-    }
 }
 
 impl fmt::Display for Architecture {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.pad(self.as_str())
-    }
-}
-
-impl BinaryRecord {
-    /// Returns the binary that the environment `record` holds, or `None` if it is an environment of
-    /// another tree.
-    pub fn of(record: &EnvironmentRecord) -> Option<Self> {
-        if record.tree != TreeKind::Binaries {
-            return None;
-        }
-
-        let revision = &record.current;
-        Some(Self {
-            sha256: record.name.as_str().parse().ok()?,
-            architecture: Architecture::of_sources(&revision.sources)?,
-            description: revision.subject.clone(),
-            uploaded: revision.time,
-            by: revision.by.clone(),
-            commit: revision.commit,
-        })
     }
 }
 

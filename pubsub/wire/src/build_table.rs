@@ -44,7 +44,7 @@ pub struct LogOnly {
 
 impl<T> BuildTable<T> {
     /// Creates the table. `name` must be unique.
-    pub(crate) const fn new(name: &'static str, rows: &'static [T]) -> Self {
+    pub const fn new(name: &'static str, rows: &'static [T]) -> Self {
         Self { name, rows }
     }
 
@@ -113,40 +113,4 @@ pub(crate) fn assert_outside_state_machine(source: &str) {
         "the state machine has read {source}, which may differ between masters; look it up before \
          proposing, and put the result into the command (ADR 112)"
     );
-}
-
-#[cfg(debug_assertions)]
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::automation::catalog::Runner;
-    use crate::function::Invocation;
-    use crate::schedule::{Calendar, TimeZone, Timing};
-    use crate::settings::Settings;
-    use crate::{Map, automation, catalog, plan};
-
-    #[test]
-    fn what_may_differ_between_masters_can_be_read_only_outside_the_state_machine() {
-        let lookups: [(&str, fn()); 8] = [
-            ("a function", || _ = catalog::find("test.echo")),
-            ("nested calls", || _ = Invocation::default().nested()),
-            ("a killed job", || _ = Invocation::default().killed_job()),
-            ("a deployment", || _ = plan::deployment_scope(&Invocation::default())),
-            ("a runner", || _ = Runner::find("manage.up")),
-            ("an event type", || _ = automation::is_outside_log("salt/auth")),
-            ("a range", || _ = Settings::check_range("job_ttl_ms", &1000.into())),
-            ("a calendar", || {
-                let entry = Map::from_iter([("minutes".to_owned(), 5.into())]);
-                _ = Calendar::new(&Timing::parse(&entry).expect("a timing"), TimeZone::UTC);
-            }),
-        ];
-
-        for (subject, lookup) in lookups {
-            let guard = LogOnly::enter();
-            assert!(std::panic::catch_unwind(lookup).is_err(), "{subject}");
-
-            drop(guard);
-            lookup();
-        }
-    }
 }

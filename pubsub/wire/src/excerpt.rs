@@ -53,7 +53,7 @@ pub struct DescribedCall {
     /// The function's list from [`ParameterNames`].
     pub(crate) parameters: Vec<String>,
     /// The parts of the call that are not declared for limited callers on a native minion.
-    pub(crate) excesses: Vec<Excess>,
+    pub excesses: Vec<Excess>,
 }
 
 impl Excerpt {
@@ -112,7 +112,7 @@ impl ParameterNames {
 
     /// Adds these names and `excesses` to `call`, which should be one of the calls that were looked
     /// up.
-    pub(crate) fn describe(&self, call: Invocation, excesses: Vec<Excess>) -> DescribedCall {
+    pub fn describe(&self, call: Invocation, excesses: Vec<Excess>) -> DescribedCall {
         let parameters = self.of(&call.function).to_vec();
         DescribedCall { call, parameters, excesses }
     }

@@ -151,7 +151,7 @@ pub fn name_some(items: &[impl ToString]) -> String {
 }
 
 /// Formats a list of `count` items like [`name_some`], given only its `first` items.
-pub(crate) fn name_first(first: &[impl ToString], count: usize) -> String {
+pub fn name_first(first: &[impl ToString], count: usize) -> String {
     let named: Vec<String> = first.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     match count.saturating_sub(named.len()) {
         0 => named.join(", "),

@@ -19,6 +19,9 @@ use crate::crypto::{PublicKey, SignatureError, Signed};
 use crate::id::ClusterId;
 use serde::{Deserialize, Serialize};
 
+/// The default of the setting `auth_max_stale_seconds`, in seconds.
+pub const AGE_SECONDS_MAX_DEFAULT: u64 = 24 * 3600;
+
 /// Random bytes that a minion draws to request a [`FreshnessProof`]. Each nonce is used for one
 /// proof only.
 pub type Nonce = [u8; 32];
@@ -48,7 +51,7 @@ pub struct FreshnessStatement {
 }
 
 fn default_age_seconds_max() -> u64 {
-    crate::settings::Settings::default().auth_max_stale_seconds
+    AGE_SECONDS_MAX_DEFAULT
 }
 
 impl Encoded for FreshnessStatement {

@@ -471,6 +471,10 @@ number_id! {
     LogIndex, u64
 }
 
+/// The id that templates on a master see as `grains.id`, and whose pillar orchestrations get. It is
+/// the same on every master, and no minion can have it.
+pub const MASTER_ID: &str = "saltern_master";
+
 #[cfg(test)]
 mod tests {
     use super::*;

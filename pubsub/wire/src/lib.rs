@@ -1,9 +1,15 @@
-//! Every message, record and name that crosses a process boundary in Saltern.
+//! The messages and names that masters and minions exchange, and the rules that both must share.
+//! The records of the replicated state are in `saltern-model`, and the types of the HTTP API in
+//! `saltern-api-types`.
 //!
 //! ```text
 //!   id, time, limits    identifiers, cluster time and size limits
 //!   target, job         target expressions, jobs and their returns
-//!   key, mine, event    minion keys, the mine and events
+//!   mine, event         the mine, and the tags and causes of events
+//!   submission          the request for a job
+//!   runner              calls of runner and wheel functions, and their catalog
+//!   reaction            the calls that a reaction file asks for
+//!   master_options      the options of Salt's master that jobs carry
 //!   lowstate            the options of a command in a reaction file or in a request to salt-api
 //!   minion_event        the events that minions send, and the tags that they may use
 //!   minion_schedule     a schedule that a minion keeps itself
@@ -22,21 +28,15 @@
 //!   value               nesting limits for values, and escaping of hidden characters
 //!   sensitive           values that are only stored sealed, and only printed masked
 //!   sealed_call         the arguments of calls that are sensitive
-//!   audit               the hash-chained audit log
 //!   master, session     the master list, and messages between a master and one minion
 //!   fanout              messages that a master broadcasts to all of its minions
-//!   api                 requests and responses between an operator and a master
 //!   pillar              data that is private to one minion: pillar, labels and secrets
 //!   fetch               the revisions of a job, and requests for their files
 //!   template_answers    the answers of a host to its templates, for previews
-//!   binary              the minion binaries that admins upload for upgrades
-//!   cloud               the machines that the cluster creates at providers
+//!   binary              the names of minion binaries, for upgrades
+//!   cloud               the orders to cloud minions, and the user data of new machines
 //!   freeze              bans on state runs, for maintenance
-//!   saved_command       jobs that are stored under a name, to be run again
-//!   webhook             HTTP requests from other systems that become events
-//!   rollback            the selection of earlier revisions, and the hold after a rollback
 //!   state_result        the result of one state, in Salt's format
-//!   profile             timing profiles for the latency between masters
 //!   batch               jobs that run on a limited number of minions at a time
 //!   schedule            the due times of schedules
 //!   state_table         the packed results of a state run
@@ -48,7 +48,6 @@
 //!   freshness           the proof that a master list is the newest
 //!   crypto              signatures, encryption, and a key shared among several masters
 //!   handshake           authentication at the start of a session
-//!   archive             the backup format: all replicated state in one file
 //!   io                  traits for the clock, randomness, network and disk
 //!   feature_level       the features that every master of a cluster supports
 //!   testing             fault injection, deliberate bugs, fuzzing and simulated fleets
@@ -66,12 +65,8 @@
 pub mod access;
 pub mod adoption;
 pub mod agent;
-pub mod api;
-pub mod archive;
 pub mod args;
-pub mod audit;
 pub mod authoriser;
-pub mod automation;
 pub mod batch;
 pub mod binary;
 pub mod build_table;
@@ -85,9 +80,7 @@ pub mod crypto;
 pub mod decoder;
 pub mod duration;
 pub mod enrolment;
-pub mod environment;
 pub mod event;
-pub mod event_types;
 pub mod excerpt;
 pub mod failure;
 pub mod fanout;
@@ -98,18 +91,18 @@ pub mod freeze;
 pub mod freshness;
 pub mod function;
 pub mod handshake;
+pub mod health_check;
 pub mod hold;
 pub mod id;
 pub mod io;
 pub mod job;
-pub mod key;
 #[cfg(test)]
 mod library_tests;
 pub mod limits;
 pub mod live;
 pub mod lowstate;
 pub mod master;
-mod message;
+pub mod master_options;
 pub mod migration;
 pub mod mine;
 pub mod minion_event;
@@ -119,18 +112,16 @@ pub mod opaque;
 pub mod peer;
 pub mod pillar;
 pub mod plan;
-pub mod profile;
-pub mod reason;
-pub mod refusal;
-pub mod rollback;
+pub mod reaction;
+pub mod returner;
 pub mod run_report;
+pub mod runner;
+pub mod salt_states;
 pub mod sanitize;
-pub mod saved_command;
 pub mod schedule;
 pub mod sealed_call;
 pub mod sensitive;
 pub mod session;
-pub mod settings;
 pub mod shadow;
 pub mod stale;
 pub mod state_call;
@@ -139,7 +130,7 @@ pub mod state_run;
 pub mod state_table;
 pub mod statistics;
 pub mod stock;
-mod submission;
+pub mod submission;
 pub mod target;
 pub mod template_answers;
 pub mod test_states;
@@ -148,13 +139,11 @@ pub mod text;
 pub mod time;
 pub mod trace;
 pub mod value;
-pub mod webhook;
-mod word;
+pub mod word;
 
 pub use codec::{CodecError, decode, encode};
 pub use decoder::{DecodeError, Decoder};
 pub use id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal, RequestId};
-pub use settings::master_options;
 pub use state_result::{
     LEFT_OUT, OMITTED, StateResult, has_changed_state, has_no_failed_state, omitted_returns,
     shorten_details,

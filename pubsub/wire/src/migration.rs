@@ -2,7 +2,7 @@
 //! because it contains the state engine.
 
 use crate::Map;
-use crate::environment::TopFileRule;
+use crate::files::TopFileRule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -233,7 +233,7 @@ pub fn check_tag_owner(
 
 /// Returns the reason why `value` is not a valid value of the setting `minion_event_tags`, or
 /// `None` if it is valid.
-pub(crate) fn problem_with_patterns(value: &Value) -> Option<String> {
+pub fn problem_with_patterns(value: &Value) -> Option<String> {
     let is_pattern = |item: &Value| item.as_str().is_some_and(|text| check_tag(text).is_ok());
     let is_valid = value
         .as_array()

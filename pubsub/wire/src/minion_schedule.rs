@@ -1,8 +1,8 @@
 //! A schedule that a minion keeps itself, as written under the key `schedule` of its configuration
 //! or its pillar.
 
-use crate::automation::returner::parse_names;
 use crate::function::Invocation;
+use crate::returner::parse_names;
 use crate::schedule::Timing;
 use crate::value::{check_depth, is_hidden};
 use crate::{Map, Value};

@@ -10,9 +10,9 @@
 //! No message has a jid. A master finds the job through the caller's own [`PeerCallId`], so a
 //! minion has no way to name a job that it did not open.
 
-use crate::automation::runner::RunnerCall;
 use crate::function::{ArgumentParseError, Invocation};
 use crate::limits::{MINION_ID_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
+use crate::runner::RunnerCall;
 use crate::target::Target;
 use crate::{MinionId, Ordinal, Value, catalog};
 use serde::{Deserialize, Serialize};

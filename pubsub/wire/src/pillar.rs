@@ -7,7 +7,7 @@
 use crate::access::AccessError;
 use crate::codec::Encoded;
 use crate::files::Environment;
-pub use crate::word::{WordError, WordKind, check_word};
+use crate::word::{WordError, WordKind, check_word};
 
 use crate::limits::{LABELS_MAX, SECRET_BYTES_MAX, SECRET_CHARS_MIN};
 use crate::target::Glob;

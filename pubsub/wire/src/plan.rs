@@ -205,3 +205,40 @@ pub(crate) fn name_set(given: &Value) -> BTreeSet<String> {
     };
     items.iter().filter(|item| !item.is_null()).flat_map(split).collect()
 }
+
+/// A file, package or service that an earlier run managed, that is still on the host, and that the
+/// state tree no longer mentions.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct Leftover {
+    /// The kind of the resource.
+    pub kind: ResourceKind,
+    /// The path of the file, or the name of the package or service.
+    pub name: String,
+    /// The SLS that last managed the resource.
+    pub sls: String,
+}
+
+/// The kind of a resource that states manage.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum ResourceKind {
+    /// A file, directory or link.
+    File,
+    /// An installed package.
+    Package,
+    /// A service that is running or enabled.
+    Service,
+}
+
+impl ResourceKind {
+    /// Returns the word for this kind of resource.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::File => "file",
+            Self::Package => "package",
+            Self::Service => "service",
+        }
+    }
+}

@@ -15,14 +15,12 @@
 //! searches its output only for the values that [`credentials`] and [`hidden_in_return`] return.
 
 use crate::access::{Grant, masked_url, match_sealed};
-use crate::automation::catalog::Runner;
-use crate::automation::reaction::Request;
-use crate::automation::runner::RunnerCall;
-use crate::automation::{Definition, DefinitionKind};
 use crate::catalog::{self, Accepts, Entry, Parameter};
 use crate::credentials::{in_urls, redact};
 use crate::function::{Invocation, MINE_SEND, MINE_SEND_KEYWORDS};
 use crate::pillar::MARKS_KEY;
+use crate::runner::RunnerCall;
+use crate::runner::catalog::Runner;
 use crate::sensitive::{self, SealingKeys, Sensitive, SensitiveError};
 use crate::stock::MinionKind;
 use crate::value::{MASK, from_word};
@@ -190,38 +188,6 @@ pub fn seal_url(
 
     let sealed = Sensitive::seal(&url.into(), keys)?;
     Ok(Some(sealed.shown_as(shown.into()).matching(grant.url_prefixes_of(url))))
-}
-
-/// Seals the sensitive arguments of `definition`, if it is a schedule.
-///
-/// Fails if an argument is already sealed or masked, or if there is no key.
-pub fn seal_definition(
-    definition: &mut Definition,
-    keys: &dyn SealingKeys,
-) -> Result<(), SensitiveError> {
-    let DefinitionKind::Schedule(schedule) = &mut definition.kind else { return Ok(()) };
-
-    match &mut schedule.request {
-        Request::Runner(call) => {
-            refuse_runner_masks(call)?;
-            seal_runner_call(call, &definition.grant, keys)
-        }
-        Request::Job(job) => {
-            let mut call = Invocation {
-                function: job.function.clone(),
-                arguments: job.arguments.clone(),
-                keywords: job.keywords.clone(),
-            };
-
-            refuse_masks(&mut call)?;
-
-            // Each run seals the arguments again, and only then are patterns matched.
-            seal_job_call(&mut call, &[], keys)?;
-            job.arguments = call.arguments;
-            job.keywords = call.keywords;
-            Ok(())
-        }
-    }
 }
 
 /// Seals the sensitive arguments of `call`, which is to be saved as the command `name`. Their masks

@@ -4,7 +4,7 @@
 //! revisions, and a state run reports those of the environments that it used (ADR 66).
 
 use crate::LogicalTime;
-use crate::environment::StaleSource;
+use crate::files::SourceKind;
 use crate::files::{Environment, TreeKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -114,10 +114,22 @@ impl fmt::Display for Staleness {
     }
 }
 
+/// A source of an environment whose changes are not being published.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StaleSource {
+    /// The kind of the source.
+    pub kind: SourceKind,
+    /// The name of the directory or remote.
+    pub source: String,
+    /// The cluster time at which the source was first found to be stale.
+    pub since: LogicalTime,
+    /// The reason why the source is not updated, with a suggested fix.
+    pub reason: String,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::environment::SourceKind;
 
     /// Groups environments `e0`, `e1` and so on, each of which is stale for one of `reasons`.
     fn grouped(reasons: impl IntoIterator<Item = usize>) -> Vec<Staleness> {

@@ -3,11 +3,12 @@
 //! The health of hosts is derived with this module. A return comes from a minion and may have any
 //! shape.
 
-use crate::api::changes::StateStatus;
 use crate::freeze::Freeze;
 use crate::job::{Outcome, OutcomeKind, Unexpanded};
-use crate::plan::{APPLIED_BY_KEY, ChangeCause};
+use crate::plan::{APPLIED_BY_KEY, ChangeCause, REFUSED_KEY};
 use crate::{LEFT_OUT, MinionId, Value};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 pub use crate::state_call::fingerprint;
 
@@ -109,4 +110,58 @@ pub fn freeze_refusal(minion: &MinionId, consequence: &str, freezes: &[Freeze]) 
             freezes.join(" and ")
         )
     })
+}
+
+/// The outcome of one state in a state run or a plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum StateStatus {
+    /// The host already matches the state.
+    Unchanged,
+    /// The state made a change.
+    Changed,
+    /// The state would make a change.
+    WouldChange,
+    /// The state might run, depending on how earlier states affect its condition or trigger.
+    MayRun,
+    /// The state was not applied, because the plan does not cover it.
+    Refused,
+    /// The state failed, or would fail.
+    Failed,
+}
+
+impl StateStatus {
+    /// Returns the status of one `entry` of a state return, or `None` if the entry is malformed.
+    pub fn of(entry: &Value) -> Option<Self> {
+        let changes = entry.get("changes")?;
+        let has_changes = changes.as_object().is_none_or(|changes| !changes.is_empty());
+
+        // As in Salt, a `result` of null means that a dry run found something to change.
+        Some(match entry.get("result")?.as_bool() {
+            Some(false) if entry[REFUSED_KEY] == true => Self::Refused,
+            Some(false) => Self::Failed,
+            None => Self::WouldChange,
+            Some(true) if ChangeCause::of(entry).is_some() => Self::WouldChange,
+            Some(true) if has_changes => Self::Changed,
+            Some(true) if entry["__may_run__"] == true => Self::MayRun,
+            Some(true) => Self::Unchanged,
+        })
+    }
+
+    /// Returns a short description of the status for operators.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Unchanged => "unchanged",
+            Self::Changed => "changed",
+            Self::WouldChange => "would change",
+            Self::MayRun => "may run",
+            Self::Refused => "refused",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// Returns whether the state failed or was refused.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Refused | Self::Failed)
+    }
 }

@@ -1,8 +1,7 @@
 //! The request for a job, as operators and reaction files make it.
 
 use crate::batch::Batch;
-use crate::plan::{APPLY_PLAN, PLAN, PlanId};
-use crate::rollback::AT_KEYWORD;
+use crate::plan::{APPLY_PLAN, AT_KEYWORD, PLAN, PlanId};
 use crate::target::Target;
 use crate::{Map, Value};
 use schemars::JsonSchema;

@@ -8,7 +8,7 @@
 //! Masters apply these rules to revisions, and `saltern assess` applies them to directories.
 
 use crate::manifest::{Part, Role};
-use saltern_wire::environment::TopFileRule;
+use saltern_wire::files::TopFileRule;
 use serde::{Deserialize, Serialize};
 
 /// The environment whose top files apply if no other is selected.

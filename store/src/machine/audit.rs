@@ -5,7 +5,7 @@
 //!
 //! - An actor's command produces exactly one audit entry, when its log entry is applied. This
 //!   includes a rejected command, but not a retried request.
-//! - Audit entries are numbered without gaps and form a hash chain ([`saltern_wire::audit`]).
+//! - Audit entries are numbered without gaps and form a hash chain ([`saltern_model::audit`]).
 //! - Each entry is retained for `audit_keep_seconds`, however much is written after it, and is
 //!   deleted soon afterwards.
 
@@ -20,12 +20,12 @@ use crate::gateway::GatewayCommand;
 use crate::index::Index;
 use crate::table::{absent_if_bad, audit};
 use crate::webhook::WebhookCommand;
-use saltern_wire::MinionId;
-use saltern_wire::access::{Actor, Role};
-use saltern_wire::audit::{
+use saltern_model::audit::{
     AuditOutcome, AuditRecord, AuditTarget, GrantSummary, truncate_audit_text,
 };
-use saltern_wire::automation::AutomationId;
+use saltern_model::automation::AutomationId;
+use saltern_wire::MinionId;
+use saltern_wire::access::{Actor, Role};
 use saltern_wire::crypto::{Fingerprint, Signed};
 use saltern_wire::job::Job;
 use saltern_wire::master::MasterList;
@@ -222,7 +222,7 @@ pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError>
     Ok(())
 }
 
-fn set_head(tx: &mut Transaction<'_>, head: saltern_wire::audit::AuditHead) {
+fn set_head(tx: &mut Transaction<'_>, head: saltern_model::audit::AuditHead) {
     tx.index.audit = head;
     tx.audit_head_dirty = true;
 }

@@ -36,10 +36,10 @@ use crate::table::job::{self as table, ProgressRow};
 use crate::table::overlay::Overlay;
 use crate::table::timeline::{self, TimerKind};
 use roaring::RoaringBitmap;
+use saltern_model::refusal::JobRefusal;
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, EndReason, JobStatus, WAIT_MS_MAX};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::refusal::JobRefusal;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 

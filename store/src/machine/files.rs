@@ -20,17 +20,18 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::environment::{self, EnvironmentRow};
 use crate::table::master;
-use saltern_wire::access::{Actor, Denied, Grant, Role};
-use saltern_wire::audit::{AuditTarget, truncate_audit_text};
-use saltern_wire::binary::{Architecture, BINARIES_KEPT, BinaryId};
-use saltern_wire::environment::{
+use saltern_model::audit::{AuditTarget, truncate_audit_text};
+use saltern_model::binary::architecture_of;
+use saltern_model::environment::{
     Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
-    SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source, SourceKind, StaleSource,
+    SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source,
 };
+use saltern_model::refusal::FilesRefusal;
+use saltern_wire::access::{Actor, Denied, Grant, Role};
+use saltern_wire::binary::{BINARIES_KEPT, BinaryId};
 use saltern_wire::fetch::Revisions;
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::refusal::FilesRefusal;
-use saltern_wire::stale::{REASON_CHARS_MAX, Staleness};
+use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::stale::{REASON_CHARS_MAX, StaleSource, Staleness};
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -190,7 +191,7 @@ pub(crate) fn current_revisions(index: &Index) -> Revisions {
         binaries: BTreeMap::new(),
         stale: TreeKind::ALL.map(stale_of).concat(),
         nodegroups: index.settings.nodegroups.clone(),
-        options: saltern_wire::master_options::of(&index.settings),
+        options: index.settings.master_options(),
         chosen: None,
     }
 }
@@ -434,7 +435,7 @@ fn check_binary(advance: &Advance) -> Result<(), CommandError> {
 
     let is_upload = advance.restores.is_none()
         && advance.environment.as_str().parse::<BinaryId>().is_ok()
-        && Architecture::of_sources(&advance.sources).is_some();
+        && architecture_of(&advance.sources).is_some();
     if is_upload {
         return Ok(());
     }

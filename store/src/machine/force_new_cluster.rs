@@ -13,10 +13,10 @@ use crate::error::StoreError;
 use crate::table::master::{self, MasterRow};
 use crate::table::meta::{self, CaRow};
 use crate::table::usable::UsableRows;
+use saltern_model::refusal::MasterRefusal;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Progress;
 use saltern_wire::master::MasterList;
-use saltern_wire::refusal::MasterRefusal;
 use saltern_wire::{ClusterId, JobId, MasterId, Ordinal};
 
 /// The number of master ids to skip when a single master continues alone, after a restore or the
@@ -78,7 +78,8 @@ pub(super) fn apply(
         super::clock::reset(tx);
     }
 
-    // Replace all masters with the new one. A bad row grants nothing, so it need not stop a restore.
+    // Replace all masters with the new one. A bad row grants nothing, so it need not stop a
+    // restore.
     for (id, _) in master::all(&UsableRows::new(&tx.overlay))? {
         master::delete(&mut tx.overlay, id);
     }

@@ -10,12 +10,12 @@ use crate::gateway::{Claim, GatewayCommand, GatewayKey, RECENT_CLAIMS_MAX};
 use crate::index::Index;
 use crate::pillar::{SealedSecret, SealedValue};
 use crate::table::{gateway, meta};
+use saltern_model::audit::AuditTarget;
+use saltern_model::key::{KeyRecord, KeyState};
+use saltern_model::refusal::KeyRefusal;
 use saltern_wire::access::Actor;
-use saltern_wire::audit::AuditTarget;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::pillar::{SecretReaders, SecretRecord};
-use saltern_wire::refusal::KeyRefusal;
 use saltern_wire::stock::{MinionKind, ParkedKey, StockKey};
 use saltern_wire::{MinionId, Ordinal};
 

@@ -22,7 +22,7 @@ use crate::error::StoreError;
 use crate::returns::{RunSummary, StateSet, Summarized};
 use crate::table::health::{self, Failure, HealthRow, PlanFinding, RecentRun};
 use crate::table::{job, meta};
-use saltern_wire::api::host::StateRun;
+use saltern_model::host::StateRun;
 use saltern_wire::job::Progress;
 use saltern_wire::state_call::{RunMode, Selection, StateCall};
 use saltern_wire::{JobId, Ordinal};
@@ -134,8 +134,8 @@ fn apply_in_order(
 
 /// Returns whether the `new` run took place before the `stored` one. In doubt, it did not.
 ///
-/// `may_have_waited` says whether the masters may have offered the job of `new` after younger jobs, as
-/// they do in a batch or a deployment.
+/// `may_have_waited` says whether the masters may have offered the job of `new` after younger jobs,
+/// as they do in a batch or a deployment.
 fn was_overtaken(new: &RecentRun, stored: &RecentRun, may_have_waited: bool) -> bool {
     // A run that was stored under a wrong clock must not stay the newest one.
     if stored.recorded > new.recorded {

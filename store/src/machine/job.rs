@@ -27,12 +27,12 @@ use crate::table::job::{self, JobEndRow, JobRow, ProgressRow};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{master, meta};
 use roaring::RoaringBitmap;
+use saltern_model::refusal::JobRefusal;
 use saltern_wire::access::TokenId;
 use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
-use saltern_wire::refusal::JobRefusal;
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
 

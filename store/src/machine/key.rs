@@ -26,11 +26,11 @@ use crate::index::Index;
 use crate::table::minion::MinionRow;
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{facts, key, meta, mine, minion};
-use saltern_wire::automation::MASTER_ID;
+use saltern_model::key::{KeyRecord, KeyState};
+use saltern_model::refusal::KeyRefusal;
 use saltern_wire::crypto::{Fingerprint, PublicKey};
-use saltern_wire::key::{KeyRecord, KeyState};
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
-use saltern_wire::refusal::KeyRefusal;
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,10 +8,10 @@ use super::{ApplyError, Transaction, quota};
 use crate::command::{CommandError, Effect, MineAffirmation, MineCommand, Reply};
 use crate::table::account::Lifetime;
 use crate::table::mine;
+use saltern_model::refusal::MinionRefusal;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::opaque::Opaque;
-use saltern_wire::refusal::MinionRefusal;
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::BTreeSet;
 

@@ -13,18 +13,18 @@ use crate::command::{Effect, MinionCommand, Reply};
 use crate::grains::OpaqueGrains;
 use crate::table::facts::{self, FactsRow};
 use crate::table::template_answers;
-use saltern_wire::key::KeyState;
+use saltern_model::key::KeyState;
+use saltern_model::refusal::{KeyRefusal, MinionRefusal};
 use saltern_wire::limits::{FACTS_BYTES_MAX, TEMPLATE_ANSWERS_BYTES_MAX};
 use saltern_wire::opaque::Opaque;
-use saltern_wire::refusal::{KeyRefusal, MinionRefusal};
 use saltern_wire::template_answers::TemplateAnswers;
 use saltern_wire::{MinionId, Ordinal};
 
 /// The stored incarnation of a host that has switched to its other minion, until that one reports.
 const EXPECTED_INCARNATION: u64 = u64::MAX;
 
-/// Lets the next incarnation of the minion `ordinal` count as enrolled from now, so that it gets the
-/// jobs that are opened before it connects. Fails if the minion's row cannot be read.
+/// Lets the next incarnation of the minion `ordinal` count as enrolled from now, so that it gets
+/// the jobs that are opened before it connects. Fails if the minion's row cannot be read.
 pub(super) fn expect_new_incarnation(
     tx: &mut Transaction<'_>,
     ordinal: Ordinal,

@@ -5,8 +5,8 @@
 //! filters match them. Changing one needs a new feature level. Anything that explains belongs into
 //! a refusal, a reason or an audit target instead.
 
+use saltern_model::automation::AutomationId;
 use saltern_wire::access::TokenId;
-use saltern_wire::automation::AutomationId;
 use saltern_wire::{MasterId, MinionId, Value};
 
 /// The user under whose name the cluster itself ends jobs.

@@ -9,13 +9,13 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::overlay::Read;
 use crate::table::pillar;
-use saltern_wire::automation::peers::{Callees, PEERS, PeerDenied, Peers};
-use saltern_wire::automation::{AutomationId, DefinitionKind};
+use saltern_model::automation::peers::{Callees, PEERS, PeerDenied, Peers};
+use saltern_model::automation::{AutomationId, DefinitionKind};
+use saltern_model::key::KeyState;
+use saltern_model::refusal::JobRefusal;
 use saltern_wire::job::Job;
-use saltern_wire::key::KeyState;
 use saltern_wire::peer::OPEN_JOBS_MAX;
 use saltern_wire::pillar::set_labels;
-use saltern_wire::refusal::JobRefusal;
 use saltern_wire::target::Budget;
 use saltern_wire::{Map, MinionId, Ordinal};
 

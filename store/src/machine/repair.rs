@@ -7,8 +7,8 @@ use crate::kv::Table;
 use crate::repair::RepairCommand;
 use crate::table::overlay::Read;
 use crate::table::{self, job, meta};
-use saltern_wire::audit::AuditTarget;
-use saltern_wire::refusal::RepairRefusal;
+use saltern_model::audit::AuditTarget;
+use saltern_model::refusal::RepairRefusal;
 
 /// Applies a repair. The caller must load the in-memory index again after a row was discarded.
 ///

@@ -18,13 +18,13 @@ use crate::command::{Reply, SecretCommand};
 use crate::error::StoreError;
 use crate::secret::DrawnSecret;
 use crate::table::{master, meta};
+use saltern_model::refusal::{MasterRefusal, SecretRefusal};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::crypto::threshold::{
     Accusation, Custody, DealerCommitment, Holders, Sharing, public_share,
 };
 use saltern_wire::master::Role;
-use saltern_wire::refusal::{MasterRefusal, SecretRefusal};
 use std::collections::BTreeSet;
 
 /// The maximum size, in bytes, of the check value with which a master verifies its copy of the

@@ -2,7 +2,7 @@
 
 use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply, SettingsCommand};
-use saltern_wire::settings::{ChangedSettings, SettingError};
+use saltern_model::settings::{ChangedSettings, SettingError};
 use std::sync::Arc;
 
 /// Sets one cluster-wide setting, and notifies the rest of the master if its value changed.

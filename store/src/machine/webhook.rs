@@ -8,14 +8,14 @@ use super::{ApplyError, Transaction, event};
 use crate::command::{CommandError, Reply};
 use crate::table::{meta, webhook};
 use crate::webhook::{DeliveryDigest, StoredWebhook, WebhookCommand};
-use saltern_wire::access::Actor;
-use saltern_wire::audit::AuditTarget;
-use saltern_wire::event::{Cursor, Origin, check_custom_tag};
-use saltern_wire::opaque::Opaque;
-use saltern_wire::refusal::WebhookRefusal;
-use saltern_wire::webhook::{
+use saltern_model::audit::AuditTarget;
+use saltern_model::refusal::WebhookRefusal;
+use saltern_model::webhook::{
     WEBHOOKS_MAX, Webhook, check_name, check_tag_prefix, prefixes_overlap,
 };
+use saltern_wire::access::Actor;
+use saltern_wire::event::{Cursor, Origin, check_custom_tag};
+use saltern_wire::opaque::Opaque;
 
 /// Applies a command that creates or deletes a webhook, or sends an event for one.
 ///

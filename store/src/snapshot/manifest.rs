@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The maximum number of files in a snapshot. RocksDB's table files have 16 to 64 MiB once the small
-/// ones are merged, so this allows for 64 to 256 GiB.
+/// The maximum number of files in a snapshot. RocksDB's table files have 16 to 64 MiB once the
+/// small ones are merged, so this allows for 64 to 256 GiB.
 const FILES_MAX: usize = 4096;
 /// The maximum length of a file name in a snapshot, in bytes.
 const NAME_BYTES_MAX: usize = 64;

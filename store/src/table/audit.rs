@@ -5,7 +5,7 @@ use super::meta;
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
-use saltern_wire::audit::{AuditHead, AuditRecord};
+use saltern_model::audit::{AuditHead, AuditRecord};
 use std::ops::ControlFlow;
 
 /// The length of an audit entry's row key without the shard prefix, in bytes.

@@ -16,7 +16,7 @@ use super::timeline::TimerKind;
 use super::{SHARD, audit, bad_key, bad_row, decode_value, key, meta, subject};
 use crate::error::StoreError;
 use crate::kv::Table;
-use saltern_wire::audit::AuditRecord;
+use saltern_model::audit::AuditRecord;
 use saltern_wire::codec::Encoded;
 
 /// The length of a jid in a row key, in bytes.
@@ -104,7 +104,7 @@ fn check_by_table(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreE
             decode_value::<super::freeze::FreezeRow>(table, row).map(drop)
         }
         Table::Pillar if super::saved_command::is_subject(key_subject) => {
-            decode_value::<saltern_wire::saved_command::SavedCommand>(table, row).map(drop)
+            decode_value::<saltern_model::saved_command::SavedCommand>(table, row).map(drop)
         }
         Table::Pillar if super::hold::is_subject(key_subject) => {
             decode_value::<super::hold::HoldRow>(table, row).map(drop)

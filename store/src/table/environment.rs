@@ -4,9 +4,10 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
+use saltern_model::environment::{FileRevision, HiddenFile};
 use saltern_wire::codec::Encoded;
-use saltern_wire::environment::{FileRevision, HiddenFile, StaleSource};
 use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::stale::StaleSource;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -8,9 +8,10 @@ use super::meta;
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
+use saltern_model::event::SentEvent;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::event::{Cause, Cursor, SentEvent};
+use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
@@ -48,7 +49,7 @@ pub(crate) enum StoredEvent {
     Key(Box<KeyEvent>),
     /// These cluster settings have changed.
     #[serde(rename = "c")]
-    Settings(saltern_wire::settings::ChangedSettings),
+    Settings(saltern_model::settings::ChangedSettings),
     /// An event that is stored in full.
     #[serde(rename = "e")]
     Full(Box<SentEvent>),

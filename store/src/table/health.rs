@@ -12,7 +12,7 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::returns::{RunSummary, StateSet};
 use crate::table::overlay::{Overlay, Read};
-use saltern_wire::api::host::StateRun;
+use saltern_model::host::StateRun;
 use saltern_wire::codec::Encoded;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::state_call::{Selection, StateCall};

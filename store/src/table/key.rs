@@ -4,10 +4,10 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
+use saltern_model::key::KeyRecord;
 use saltern_wire::MinionId;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::key::KeyRecord;
 use serde::{Deserialize, Serialize};
 
 /// A stored minion key, in the table of either current or denied keys.

@@ -7,13 +7,13 @@ use crate::kv::{Key, Table};
 use crate::table::chain;
 use crate::table::event::PurgedEvents;
 use crate::table::overlay::{Overlay, Read};
+use saltern_model::audit::AuditHead;
+use saltern_model::settings::Settings;
 use saltern_wire::access::AccessRules;
-use saltern_wire::audit::AuditHead;
 use saltern_wire::codec::{Encoded, encode_as};
 use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::MasterList;
-use saltern_wire::settings::Settings;
 use saltern_wire::{ClusterId, JobId};
 use serde::{Deserialize, Serialize};
 

@@ -131,8 +131,8 @@ pub(crate) fn bad_row(table: Table, key: &[u8], cause: impl ToString) -> StoreEr
     StoreError::BadRow(Box::new(BadRow { row: row_id(table, key), cause }))
 }
 
-/// Returns the result of reading a row, but `None` if the row is bad. It is for the callers that can
-/// do without the row, and whose failure would harm others.
+/// Returns the result of reading a row, but `None` if the row is bad. It is for the callers that
+/// can do without the row, and whose failure would harm others.
 pub(crate) fn absent_if_bad<T>(
     read: Result<Option<T>, StoreError>,
 ) -> Result<Option<T>, StoreError> {

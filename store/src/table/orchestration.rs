@@ -14,14 +14,15 @@ use super::{bad_key, decode, decode_value, key};
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
-use saltern_wire::JobId;
-use saltern_wire::automation::MASTER_ID;
-use saltern_wire::automation::orchestration::{
-    Form, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, OrchestrationSummary,
+use saltern_model::automation::orchestration::{
+    OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, OrchestrationSummary,
     OrchestrationTotals, SealedPart, StateEntry, StepRecord,
 };
+use saltern_wire::JobId;
 use saltern_wire::codec::{Encoded, encode_as};
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::opaque::Opaque;
+use saltern_wire::runner::Form;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
-use saltern_wire::saved_command::SavedCommand;
+use saltern_model::saved_command::SavedCommand;
 
 /// The byte that follows the shard prefix in the row key of a saved command.
 const KEY_TAG: u8 = b'j';

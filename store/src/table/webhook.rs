@@ -10,7 +10,7 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use crate::webhook::{DeliveryDigest, StoredWebhook};
-use saltern_wire::webhook::DELIVERIES_REMEMBERED;
+use saltern_model::webhook::DELIVERIES_REMEMBERED;
 
 /// The first byte of a webhook's row key, after the shard prefix.
 const WEBHOOK: u8 = b'w';

@@ -6,7 +6,7 @@ use crate::kv::Direction;
 use crate::machine::audit::describe;
 use crate::table::audit;
 use crate::tables::Tables;
-use saltern_wire::audit::{AuditEntry, AuditHead};
+use saltern_model::audit::{AuditEntry, AuditHead};
 use saltern_wire::{MinionId, Ordinal};
 use std::ops::ControlFlow;
 

@@ -7,12 +7,12 @@ use crate::machine;
 use crate::table::request::StoredResponse;
 use crate::table::{job, master, meta, request};
 use crate::tables::Tables;
+use saltern_model::settings::Settings;
 use saltern_wire::cloud::bootstrap::Bootstrap;
 use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::opaque::Opaque;
-use saltern_wire::settings::Settings;
 use saltern_wire::target::NodeGroups;
 use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, MinionId, Ordinal, RequestId};
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl Tables {
 
     /// Returns the settings for rendering states and pillar that differ from their defaults.
     pub fn master_options(&self) -> saltern_wire::Map {
-        saltern_wire::master_options::of(&self.live().index.settings)
+        self.live().index.settings.master_options()
     }
 
     /// Returns the cluster's id, or `None` before the cluster is bootstrapped.
@@ -180,7 +180,8 @@ impl Tables {
         let masters = master_list.masters.into_iter();
         let serving = masters.filter(|master| master.state != MasterState::Joining);
         let addresses = serving.map(|master| master.endpoints.session).collect();
-        Ok(Bootstrap::new(addresses, ca.public_key.fingerprint(), self.binaries()))
+        let binaries = self.binaries().into_iter().map(|each| (each.architecture, each.sha256));
+        Ok(Bootstrap::new(addresses, ca.public_key.fingerprint(), binaries))
     }
 
     /// Returns all masters that have been given an id and are still on record, sorted by id.

@@ -3,8 +3,9 @@
 use crate::machine::files::{current_revisions, revisions_in_use};
 use crate::table::environment::EnvironmentRow;
 use crate::tables::Tables;
-use saltern_wire::binary::{BinaryId, BinaryRecord};
-use saltern_wire::environment::EnvironmentRecord;
+use saltern_model::binary::BinaryRecord;
+use saltern_model::environment::EnvironmentRecord;
+use saltern_wire::binary::BinaryId;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,8 +4,8 @@ use crate::error::StoreError;
 use crate::table::health::{self, PlanFinding, RETENTION};
 use crate::table::meta;
 use crate::tables::Tables;
+use saltern_model::host::{GrainChange, HostDrift, StateRun};
 use saltern_wire::Ordinal;
-use saltern_wire::api::host::{GrainChange, HostDrift, StateRun};
 use saltern_wire::opaque::Opaque;
 
 /// The data about one minion that a list of hosts needs. Reading it decodes no grains or returns.

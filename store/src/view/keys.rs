@@ -8,7 +8,7 @@ use crate::error::StoreError;
 use crate::tables::Tables;
 use crate::{machine, table};
 use roaring::RoaringBitmap;
-use saltern_wire::key::KeyRecord;
+use saltern_model::key::KeyRecord;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
 
 impl Tables {

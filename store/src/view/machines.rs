@@ -6,8 +6,9 @@ use crate::machine::automation::cloud::orphans;
 use crate::table::cloud;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
+use saltern_model::cloud::{Machine, MachineList, Operation, Orphan};
 use saltern_wire::cloud::driver::Order;
-use saltern_wire::cloud::{Machine, MachineId, MachineList, MachineSpec, Operation, Orphan};
+use saltern_wire::cloud::{MachineId, MachineSpec};
 use saltern_wire::{ClusterId, JobId, LogicalTime, MinionId};
 use std::collections::BTreeMap;
 

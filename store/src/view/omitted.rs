@@ -6,7 +6,7 @@
 use crate::error::StoreError;
 use crate::table::orchestration as table;
 use crate::tables::Tables;
-use saltern_wire::automation::MASTER_ID;
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::value::check_depth;
 use saltern_wire::{

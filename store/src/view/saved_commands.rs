@@ -3,7 +3,7 @@
 use crate::error::StoreError;
 use crate::table::saved_command;
 use crate::tables::Tables;
-use saltern_wire::saved_command::SavedCommand;
+use saltern_model::saved_command::SavedCommand;
 
 impl Tables {
     /// Returns the saved command `name`, if it exists.

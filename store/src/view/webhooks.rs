@@ -21,8 +21,8 @@ impl Tables {
         self.read_checked(|live| webhook::all(&live.kv))
     }
 
-    /// Returns the encrypted secrets of the pillar, the webhooks and the gateway. Their keys have to
-    /// outlive a rotation of the state secret, and a restore.
+    /// Returns the encrypted secrets of the pillar, the webhooks and the gateway. Their keys have
+    /// to outlive a rotation of the state secret, and a restore.
     ///
     /// Fails if the tables cannot be read.
     pub fn all_sealed_secrets(&self) -> Result<Vec<SealedSecret>, StoreError> {

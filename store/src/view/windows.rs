@@ -4,8 +4,8 @@ use crate::index::Index;
 use crate::machine::automation::window;
 use crate::table::automation::AutomationRow;
 use crate::tables::Tables;
-use saltern_wire::automation::window::{WindowState, WindowView};
-use saltern_wire::automation::{AutomationId, DefinitionKind};
+use saltern_model::automation::window::{WindowState, WindowView};
+use saltern_model::automation::{AutomationId, DefinitionKind};
 use saltern_wire::{JobId, LogicalTime};
 
 impl Tables {

@@ -407,8 +407,8 @@ fn api_tokens_and_join_tokens_are_stored_separately() {
 
 mod audit {
     use super::*;
+    use saltern_model::audit::{AuditEntry, ChainVerifier};
     use saltern_store::command::AuditCommand;
-    use saltern_wire::audit::{AuditEntry, ChainVerifier};
 
     fn audit_entries(replica: &TestReplica) -> Vec<AuditEntry> {
         replica.tables.audit(Some(0), None, usize::MAX, &|_| true).unwrap().entries

@@ -4,22 +4,24 @@ use crate::world::{
     TestReplica, TestStorage, bootstrap, cluster, digest, fingerprint, job, master_list, minion_id,
     outcome, record_return, return_parts, set_setting, sign, submit_key,
 };
+use saltern_model::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::automation::step::{Action, Decision};
+use saltern_model::automation::{self, Automation, AutomationId, PauseReason, Step};
+use saltern_model::event::SentEvent;
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, CommandError, Effect, MasterCommand,
     RefusalKind, Reply,
 };
 use saltern_store::quota::Account;
 use saltern_wire::access::{Actor, ApiToken, Grant, Role};
-use saltern_wire::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
-use saltern_wire::automation::runner::{Client, KeyChange, RunnerAction, RunnerCall, RunnerWork};
-use saltern_wire::automation::step::{Action, Decision};
-use saltern_wire::automation::{self, Automation, AutomationId, PauseReason, Step};
-use saltern_wire::event::{Cause, Cursor, Origin, SentEvent};
+use saltern_wire::event::{Cause, Cursor, Origin};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::job::Job;
 use saltern_wire::opaque::Opaque;
+use saltern_wire::runner::{Client, KeyChange, RunnerCall};
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 use std::time::Duration;

@@ -7,6 +7,7 @@ use crate::world::{
     public_key, record_return, reject_key, report_grains, report_mine, return_parts, set_setting,
     submit_key,
 };
+use saltern_model::refusal::RepairRefusal;
 use saltern_store::archive::{Export, Import};
 use saltern_store::bad_row::RowId;
 use saltern_store::command::{
@@ -21,7 +22,6 @@ use saltern_wire::access::{Grant, Role};
 use saltern_wire::event::Cursor;
 use saltern_wire::job::ReturnVerdict;
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
-use saltern_wire::refusal::RepairRefusal;
 use saltern_wire::{JobId, MasterId, Ordinal, RequestId};
 use serde_json::json;
 use std::ops::ControlFlow;
@@ -37,8 +37,8 @@ fn keys(storage: &TestStorage, table: Table) -> Vec<Vec<u8>> {
     rows.into_iter().map(|(key, _)| key).collect()
 }
 
-/// Closes `replica`, replaces the value of the row that `choose` picks from the keys of `table`, and
-/// opens the replica again. Returns it with the name of the row.
+/// Closes `replica`, replaces the value of the row that `choose` picks from the keys of `table`,
+/// and opens the replica again. Returns it with the name of the row.
 fn spoil(
     replica: TestReplica,
     storage: &TestStorage,

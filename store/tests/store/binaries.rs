@@ -3,10 +3,10 @@
 use crate::world::{
     TestReplica, TestStorage, bootstrap, job, outcome, record_return, return_parts, sign,
 };
+use saltern_model::environment::Advance;
 use saltern_store::command::{Applied, Command, FilesCommand, JobCommand};
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::binary::{Architecture, BINARIES_KEPT, BinaryId};
-use saltern_wire::environment::Advance;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::Job;
@@ -37,7 +37,7 @@ fn upload_of(number: u8) -> Advance {
         environment: id(number).environment().clone(),
         previous: None,
         commit: commit(number),
-        sources: vec![Architecture::X86_64.source(commit(number))],
+        sources: vec![saltern_model::binary::source_of(Architecture::X86_64, commit(number))],
         subject: format!("version {number}"),
         forced: false,
         hidden: Vec::new(),

@@ -10,6 +10,10 @@ use crate::world::{
     outcome, public_key, record_return, reject_key, report_grains, report_mine, return_parts,
     set_setting, sign, submit_key, test_data_path,
 };
+use saltern_model::automation::reaction::{ActionSource, SkipReason};
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::automation::step::{Action, Decision};
+use saltern_model::automation::{self, AutomationId, Step};
 use saltern_store::command::ProposedEvent;
 use saltern_store::command::{
     AutomationCommand, Command, EventCommand, JobCommand, KeyCommand, MasterCommand, MinionCommand,
@@ -17,13 +21,10 @@ use saltern_store::command::{
 };
 use saltern_store::webhook::{DeliveryDigest, WebhookCommand};
 use saltern_store::{Snapshots, StoreHealth};
-use saltern_wire::automation::reaction::{ActionSource, SkipReason};
-use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerCall, RunnerWork};
-use saltern_wire::automation::step::{Action, Decision};
-use saltern_wire::automation::{self, AutomationId, Step};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::job::Job;
 use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
+use saltern_wire::runner::{KeyChange, RunnerCall};
 use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal, RequestId};
 use serde_json::json;
 

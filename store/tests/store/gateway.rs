@@ -5,11 +5,11 @@ use crate::world::{
     TestReplica, TestStorage, bootstrap, minion_id, outcome, public_key, record_return,
     report_grains, return_parts, submit_key,
 };
+use saltern_model::key::KeyState::{self, Accepted, Pending, Rejected};
 use saltern_store::command::{Command, JobCommand, KeyCommand, RefusalKind, Reply};
 use saltern_store::gateway::{Claim, GatewayCommand, RECENT_CLAIMS_MAX};
 use saltern_store::pillar::SealedValue;
 use saltern_wire::job::Progress;
-use saltern_wire::key::KeyState::{self, Accepted, Pending, Rejected};
 use saltern_wire::stock::{MinionKind, StockKey};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 

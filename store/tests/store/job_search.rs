@@ -2,10 +2,10 @@
 
 use crate::world::{TestReplica, TestStorage, outcome, record_return, return_parts};
 use roaring::RoaringBitmap;
+use saltern_model::job::JobOutcome;
 use saltern_store::command::Command;
 use saltern_store::view::JobSearch;
 use saltern_wire::JobId;
-use saltern_wire::api::JobOutcome;
 
 fn open(replica: &mut TestReplica, minions: &[u32]) -> JobId {
     replica.advance_seconds(1);

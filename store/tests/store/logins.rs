@@ -4,17 +4,18 @@ use crate::access::{assert_denied, create_token, open_job_as};
 use crate::bad_rows::spoil_value;
 use crate::clock::{YEAR, compare, confirm};
 use crate::world::{TestReplica, TestStorage, bootstrap_at, cluster, digest, job, sign};
+use saltern_model::automation::reaction::ActionOutcome;
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_store::command::{
     AccessCommand, AutomationCommand, Command, JobCommand, LoginKey, LoginOwner, MasterCommand,
     Proposal, RefusalKind, Reply,
 };
 use saltern_store::quota::Allowance;
 use saltern_wire::access::{AccessRules, Actor, Grant, Identity, Provider, Role, TokenId};
-use saltern_wire::automation::reaction::ActionOutcome;
-use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::job::Job;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, MasterId, Ordinal};
 use std::time::Duration;
 

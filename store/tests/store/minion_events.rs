@@ -1,9 +1,10 @@
 //! Tests of how the state machine publishes the events of minions.
 
 use crate::world::{TestReplica, TestStorage, bootstrap, delete_key, job, minion_id, sign};
+use saltern_model::event::SentEvent;
 use saltern_store::command::ProposedEvent;
 use saltern_store::command::{Command, Effect, JobCommand, MinionCommand, MinionEvents};
-use saltern_wire::event::{Cause, Cursor, Origin, SentEvent};
+use saltern_wire::event::{Cause, Cursor, Origin};
 use saltern_wire::job::Job;
 use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
 use saltern_wire::{JobId, Ordinal};

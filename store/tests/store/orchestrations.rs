@@ -6,23 +6,24 @@ use crate::world::{
     TestReplica, TestStorage, bootstrap, cluster, job, master_list, outcome, record_return,
     return_parts, set_setting, sign,
 };
+use saltern_model::automation::Step;
+use saltern_model::automation::orchestration::{
+    Ending, OrchestrationChange, OrchestrationStart, OrchestrationStatus, OrchestrationStep,
+    SealedPart, StateEntry, StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
+};
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::automation::step::Action;
+use saltern_model::automation::workflow::{WorkflowChange, WorkflowKind};
 use saltern_store::command::{Applied, AutomationCommand, Command, JobCommand, MasterCommand};
 use saltern_store::quota::Account;
 use saltern_wire::access::{Actor, Grant, Role};
-use saltern_wire::automation::Step;
-use saltern_wire::automation::orchestration::{
-    Ending, Form, OrchestrationChange, OrchestrationStart, OrchestrationStatus, OrchestrationStep,
-    SealedPart, StateEntry, StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
-};
-use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
-use saltern_wire::automation::step::Action;
-use saltern_wire::automation::workflow::{WorkflowChange, WorkflowKind};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Cursor;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::job::Job;
+use saltern_wire::runner::{Form, RunnerCall};
 use saltern_wire::{JobId, LogicalTime};
 use serde_json::json;
 use std::collections::BTreeMap;

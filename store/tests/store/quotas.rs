@@ -6,16 +6,17 @@ use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, delete_key, fingerprint, job, minion_id,
     outcome, record_return, report_mine, return_parts, set_setting, sign,
 };
+use saltern_model::automation::AutomationId;
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_store::command::{
     AccessCommand, AutomationCommand, Command, EventCommand, JobCommand, Proposal, Reply,
 };
 use saltern_store::quota::{Account, Allowance};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role};
-use saltern_wire::automation::AutomationId;
-use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::event::{Cause, Origin};
 use saltern_wire::job::{Job, Outcome, ReturnPart};
 use saltern_wire::plan::STARTUP_USER;
+use saltern_wire::runner::{KeyChange, RunnerCall};
 use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal};
 use serde_json::json;
 

@@ -8,24 +8,25 @@ use crate::world::{
     TestReplica, TestStorage, accept_key, bootstrap, digest, job, minion_id, outcome, return_parts,
     sign, submit_key, test_data_path,
 };
+use saltern_model::automation::orchestration::{OrchestrationChange, StepUpdate};
+use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
+use saltern_model::automation::rollout::RolloutControl;
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::automation::step::{Action, Decision};
+use saltern_model::automation::{self, AutomationId, Step};
 use saltern_store::Payload;
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, FreezeAction, FreezeCommand, JobCommand,
     LoginOwner, Proposal,
 };
 use saltern_wire::access::{AccessRules, Actor, ApiToken, Identity, Provider, Role};
-use saltern_wire::automation::catalog::{RUNNERS, Runner, Work};
-use saltern_wire::automation::orchestration::{OrchestrationChange, StepUpdate};
-use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
-use saltern_wire::automation::rollout::RolloutControl;
-use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
-use saltern_wire::automation::step::{Action, Decision};
-use saltern_wire::automation::{self, AutomationId, Step};
 use saltern_wire::catalog::{self, Entry, Parameter, value};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome};
+use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::catalog::{RUNNERS, Runner, Work};
 use saltern_wire::testing::rewording;
 use saltern_wire::{JobId, Ordinal};
 use serde_json::json;

@@ -3,9 +3,9 @@
 use crate::world::{
     TestReplica, TestStorage, bootstrap, delete_key, fingerprint, minion_id, public_key, reject_key,
 };
+use saltern_model::key::KeyState;
 use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::key::KeyState;
 
 /// Returns a replica on which a second key has been accepted for `web-1`, which denied the first.
 fn replica_with_replaced_key(storage: &TestStorage) -> TestReplica {

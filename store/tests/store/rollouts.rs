@@ -6,17 +6,17 @@ use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, cluster, digest, job, master_list, outcome,
     public_key, record_return, return_parts, set_setting, sign,
 };
+use saltern_model::automation::Step;
+use saltern_model::automation::rollout::record::{RolloutExcerpt, Wave};
+use saltern_model::automation::rollout::{
+    MinionState, RolloutAction, RolloutControl, RolloutRequest, RolloutSpec, RolloutStatus,
+    RolloutView, StopReason,
+};
+use saltern_model::automation::workflow::{WorkflowChange, WorkflowKind};
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, JobCommand, MasterCommand,
 };
 use saltern_wire::access::{Actor, Grant, ReadScope, Role, TokenId};
-use saltern_wire::automation::Step;
-use saltern_wire::automation::rollout::record::{RolloutExcerpt, Wave};
-use saltern_wire::automation::rollout::{
-    MinionState, RolloutAction, RolloutControl, RolloutRequest, RolloutSpec, RolloutStatus,
-    RolloutView, StopReason,
-};
-use saltern_wire::automation::workflow::{WorkflowChange, WorkflowKind};
 use saltern_wire::event::Cursor;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;

@@ -12,6 +12,12 @@ use crate::world::{
     test_data_path,
 };
 use goldenscript::{ArgumentConsumer, Context};
+use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::automation::step::{Action, Decision};
+use saltern_model::automation::{self, AutomationId, Counts, Step};
+use saltern_model::environment::{Advance, Source};
+use saltern_model::key::KeyRecord;
 use saltern_store::AppliedEntry;
 use saltern_store::command::{
     AutomationCommand, Command, Effect, FilesCommand, FreezeAction, FreezeCommand, JobCommand,
@@ -19,20 +25,15 @@ use saltern_store::command::{
 };
 use saltern_store::secret::DrawnSecret;
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
-use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
-use saltern_wire::automation::step::{Action, Decision};
-use saltern_wire::automation::{self, AutomationId, Counts, Step};
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::crypto::Signed;
-use saltern_wire::environment::{Advance, Source, SourceKind};
 use saltern_wire::event::{Cause, Cursor};
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use saltern_wire::freeze::{Freeze, name_some};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
-use saltern_wire::key::KeyRecord;
 use saltern_wire::master::MasterState;
 use saltern_wire::mine::MineStamp;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, LogicalTime, Map, MasterId, Ordinal, RequestId, Value};
 use serde_json::json;
 use std::collections::BTreeMap;

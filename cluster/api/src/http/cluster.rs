@@ -6,7 +6,7 @@
 
 use super::error::HttpError;
 use axum::http::HeaderMap;
-use saltern_wire::api::{ApiErrorCode, CA_HEADER};
+use saltern_api_types::{ApiErrorCode, CA_HEADER};
 use saltern_wire::crypto::Fingerprint;
 
 /// Checks that a request is meant for this cluster, whose CA has the fingerprint `own`.

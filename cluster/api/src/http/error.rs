@@ -3,7 +3,7 @@
 use super::json::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use saltern_wire::api::{ApiError, ApiErrorBody, ApiErrorCode};
+use saltern_api_types::{ApiError, ApiErrorBody, ApiErrorCode};
 
 /// The value of the `Retry-After` header: the seconds that a client should wait after hitting a
 /// rate limit or a busy master.

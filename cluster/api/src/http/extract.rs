@@ -4,8 +4,8 @@
 use super::error::HttpError;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
+use saltern_api_types::ApiErrorCode;
 use saltern_wire::Decoder;
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use serde::de::DeserializeOwned;
 

@@ -13,7 +13,7 @@
 //! ([`request_context`](mod@request_context)). No client can take more connections, streams or
 //! reads than it leaves for others.
 //!
-//! Every error response is a [`saltern_wire::api::ApiErrorBody`]. The replicated state is not read
+//! Every error response is a [`saltern_api_types::ApiErrorBody`]. The replicated state is not read
 //! before the caller is authenticated. The unauthenticated paths are the exception, and they reveal
 //! nothing but health and the ways of signing in. A webhook under `/hook/` is authenticated by its
 //! own secret.

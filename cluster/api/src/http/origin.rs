@@ -7,7 +7,7 @@ use super::error::HttpError;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
-use saltern_wire::api::ApiErrorCode;
+use saltern_api_types::ApiErrorCode;
 
 /// The header in which a browser says how the page of a request relates to its target (Fetch
 /// Metadata, section 2.3).

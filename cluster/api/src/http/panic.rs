@@ -8,8 +8,8 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_system::panic::{Scope, isolate};
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::text::truncate;
 
 /// The maximum length of a path in the log. The client chooses the path.

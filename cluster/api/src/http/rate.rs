@@ -8,10 +8,10 @@
 
 use super::authorise::{Caller, Operator};
 use super::error::HttpError;
+use saltern_api_types::ApiErrorCode;
 use saltern_consensus::admission::rate::Buckets;
 use saltern_system::lock::Mutex;
 use saltern_wire::access::TokenId;
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::io::Clock;
 use std::net::IpAddr;
 use std::sync::Arc;

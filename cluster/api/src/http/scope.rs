@@ -8,11 +8,12 @@
 use super::authorise::Operator;
 use super::error::HttpError;
 use roaring::RoaringBitmap;
+use saltern_api_types::{ApiErrorCode, JobEvent, JobSummary, JobView};
+use saltern_model::event::Event;
 use saltern_store::Tables;
 use saltern_wire::access::Role;
-use saltern_wire::api::{ApiErrorCode, JobEvent, JobSummary, JobView};
 use saltern_wire::cast;
-use saltern_wire::event::{Event, Origin};
+use saltern_wire::event::Origin;
 use saltern_wire::value::MASK;
 use saltern_wire::{MinionId, Value};
 
@@ -287,7 +288,7 @@ mod tests {
     fn a_viewer_sees_an_operators_errors_but_no_result_and_no_error_of_an_automation() {
         let viewer = Operator { role: Role::Viewer, ..operator(&[]) };
         let user = Origin::User("ops".into());
-        let rule = Origin::Automation(saltern_wire::automation::AutomationId("notify".into()));
+        let rule = Origin::Automation(saltern_model::automation::AutomationId("notify".into()));
         let result = json!({ "changes": { "return": "marker" } });
         let failed = |value: Value| json!({ "success": false, "return": value });
         let of_step = json!({ "data": { "ret": result } });

@@ -11,17 +11,17 @@ use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
+use saltern_api_types::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, SubmitJobRequest};
 use saltern_consensus::admission::rejections::RejectionLog;
 use saltern_consensus::handle::{ProposeError, Quorum, RaftStatus};
 use saltern_consensus::space::DiskSpace;
+use saltern_model::refusal::{JobRefusal, MasterRefusal, MinionRefusal};
 use saltern_store::command::CommandError;
 use saltern_system::clock::SystemClock;
 use saltern_wire::access::Denied;
-use saltern_wire::api::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, SubmitJobRequest};
 use saltern_wire::io::Clock;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use saltern_wire::master::MasterState;
-use saltern_wire::refusal::{JobRefusal, MasterRefusal, MinionRefusal};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -142,7 +142,7 @@ async fn send(request: Request<Body>) -> (StatusCode, HeaderMap, String) {
 }
 
 /// Sends a request that must fail, and returns the response's status and parsed error.
-async fn send_expecting_error(request: Request<Body>) -> (StatusCode, saltern_wire::api::ApiError) {
+async fn send_expecting_error(request: Request<Body>) -> (StatusCode, saltern_api_types::ApiError) {
     let (status, _, body) = send(request).await;
     let body: ApiErrorBody = serde_json::from_str(&body).expect(&body);
     (status, body.error)

@@ -5,12 +5,12 @@
 //! is missing, is about to expire or has other groups.
 
 use super::error::HttpError;
+use saltern_api_types::ApiErrorCode;
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_identity::{LoginError, local_identity};
 use saltern_store::command::{AccessCommand, Command, LoginKey, LoginOwner};
 use saltern_system::lock::Mutex;
 use saltern_wire::access::{Identity, Provider, TokenId};
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::sync::Arc;

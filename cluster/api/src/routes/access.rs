@@ -5,9 +5,9 @@ use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::ApiErrorCode;
 use saltern_store::command::{AccessCommand, Command};
 use saltern_wire::access::AccessRules;
-use saltern_wire::api::ApiErrorCode;
 use std::sync::Arc;
 
 /// Handles `GET /v1/access`: returns the access rules.

@@ -10,21 +10,21 @@ use super::{Api, ApiResult, patterns, retries};
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::automation::{AutomationStatus, TRIAL_EVENTS_MAX, Trial};
+use saltern_api_types::reactor::{
+    AutomationChange, AutomationChanges, AutomationList, AutomationView, EventReport,
+    PushAutomationsRequest, REACTIONS_PAGE_MAX, RetryReactionRequest, TryRuleRequest, is_rule,
+};
+use saltern_api_types::{ApiError, ApiErrorCode, ClusterWarning};
+use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_model::automation::schedule::seal_definition;
+use saltern_model::automation::window::WindowView;
+use saltern_model::automation::{self, Automation, AutomationId, Definition, DefinitionKind};
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::Value;
 use saltern_wire::access::Role;
-use saltern_wire::api::automation::{AutomationStatus, TRIAL_EVENTS_MAX, Trial};
-use saltern_wire::api::reactor::{
-    AutomationChange, AutomationChanges, AutomationList, AutomationView, EventReport,
-    PushAutomationsRequest, REACTIONS_PAGE_MAX, RetryReactionRequest, TryRuleRequest, is_rule,
-};
-use saltern_wire::api::{ApiError, ApiErrorCode, ClusterWarning};
-use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
-use saltern_wire::automation::window::WindowView;
-use saltern_wire::automation::{self, Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
-use saltern_wire::sealed_call::seal_definition;
 use saltern_wire::sensitive::{self, Sensitive, SensitiveError};
 use saltern_wire::value::MASK;
 use schemars::JsonSchema;

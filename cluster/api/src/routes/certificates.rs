@@ -1,9 +1,9 @@
 //! The operator's own TLS certificates on this master: reloads them, and warns about them.
 
 use super::Api;
+use saltern_api_types::ClusterWarning;
 use saltern_consensus::pki::reloading::ReloadingCertificate;
 use saltern_wire::LogicalTime;
-use saltern_wire::api::ClusterWarning;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -7,9 +7,9 @@ use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::changes::{Drift, JobChanges};
 use saltern_delivery::watch::{ViewError, changes};
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::changes::{Drift, JobChanges};
 use saltern_wire::plan::PlanId;
 use std::sync::Arc;
 

@@ -5,21 +5,21 @@ use crate::http::{HttpError, JsonBody, Operator};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::{
+    ApiErrorCode, ClusterStatus, GatewayPorts, JoinGrant, JoinRequest, JoinTokenRequest,
+    JoinTokenView, MemberStatus,
+};
 use saltern_consensus::admission::Client;
 use saltern_consensus::handle::{RaftMember, RaftStatus, RefusedJoiner};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_fileserver::Survey;
 use saltern_members::bootstrap::grant;
+use saltern_model::settings::ConfiguredSettings;
 use saltern_node::background::PROBE_TIMEOUT;
 use saltern_store::bad_row::BadRow;
 use saltern_wire::MasterId;
 use saltern_wire::access::{ReadScope, Role};
-use saltern_wire::api::{
-    ApiErrorCode, ClusterStatus, GatewayPorts, JoinGrant, JoinRequest, JoinTokenRequest,
-    JoinTokenView, MemberStatus,
-};
 use saltern_wire::master::{MasterRecord, MasterState, master_name};
-use saltern_wire::settings::ConfiguredSettings;
 use saltern_wire::statistics::remote_write::RemoteWriteStatus;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,10 +5,10 @@ use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::ApiErrorCode;
 use saltern_members::settings::{self, InvalidSetting};
+use saltern_model::settings::{SettingError, Settings};
 use saltern_wire::Value;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::settings::{SettingError, Settings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -6,10 +6,10 @@ use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::drill_reports::{ReportName, ReportSummary};
 use saltern_members::drill::shared_request_id;
 use saltern_wire::Value;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::drill_reports::{ReportName, ReportSummary};
 use std::sync::Arc;
 
 /// The maximum number of fault-injection drill reports in a list. Listing reads one file for each
@@ -117,7 +117,7 @@ pub async fn show(
 }
 
 fn parse_report_name(text: &str) -> Result<ReportName, HttpError> {
-    text.parse().map_err(|error: saltern_wire::api::drill_reports::ReportNameError| {
+    text.parse().map_err(|error: saltern_api_types::drill_reports::ReportNameError| {
         HttpError::new(ApiErrorCode::Invalid, error.to_string())
     })
 }

@@ -6,9 +6,9 @@ use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::ApiErrorCode;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::access::TokenId;
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::enrolment::{Enrolment, EnrolmentCommand, EnrolmentRequest, secret_id_of};
 use std::sync::Arc;
 

@@ -11,17 +11,17 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::files::{
+    EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, PushResult, RemoveSources,
+    ResumeRequest, RollbackRequest,
+};
+use saltern_model::environment::{EnvironmentRecord, FileRevision};
 use saltern_sources::browse::Browser;
 use saltern_sources::upload::{self, Upload};
 use saltern_sources::{Pusher, Sources};
 use saltern_system::panic;
 use saltern_wire::access::{Grant, Role};
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::files::{
-    EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, PushResult, RemoveSources,
-    ResumeRequest, RollbackRequest,
-};
-use saltern_wire::environment::{EnvironmentRecord, FileRevision};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
 use schemars::JsonSchema;
 use serde::Deserialize;

@@ -1,7 +1,7 @@
 //! Glob filters for lists of keys, minions, jobs or audit entries.
 
 use crate::http::HttpError;
-use saltern_wire::api::ApiErrorCode;
+use saltern_api_types::ApiErrorCode;
 use saltern_wire::limits::TARGET_GLOB_BYTES_MAX;
 use saltern_wire::target::{Budget, Glob, OverBudget};
 

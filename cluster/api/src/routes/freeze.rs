@@ -6,12 +6,12 @@ use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
+use saltern_api_types::ApiErrorCode;
 use saltern_delivery::submit::no_match;
+use saltern_model::audit::truncate_audit_text;
 use saltern_store::command::{Command, CommandError, FreezeAction, FreezeCommand, Reply};
 use saltern_wire::RequestId;
 use saltern_wire::access::Denied;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::freeze::{
     FreezeRequest, FreezeView, UnfreezeRequest, UnfreezeResult, name_some, permission,
 };

@@ -9,17 +9,17 @@ use super::{Api, ApiResult, cluster, pillar, retries};
 use crate::http::{HttpError, JsonBody, Operator};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::gateway::{
+    GatewayKeyChange, GatewayKeyView, GatewayMaster, GatewayView, IMPORT_KEYS_MAX,
+    ImportGatewayKey, ImportMinionKeys, InitGateway, KeyImportOutcome, SaltMinionKey, StockCounts,
+};
+use saltern_api_types::{ApiErrorCode, MemberStatus};
 use saltern_gateway::keys::{KeyError, MasterKey, set_key_command, stock_key};
+use saltern_model::key::{KeyRecord, KeyState};
 use saltern_store::Tables;
 use saltern_store::command::{AuditCommand, Command, CommandError, Reply};
 use saltern_store::gateway::{GatewayCommand, GatewayKey};
 use saltern_wire::RequestId;
-use saltern_wire::api::gateway::{
-    GatewayKeyChange, GatewayKeyView, GatewayMaster, GatewayView, IMPORT_KEYS_MAX,
-    ImportGatewayKey, ImportMinionKeys, InitGateway, KeyImportOutcome, SaltMinionKey, StockCounts,
-};
-use saltern_wire::api::{ApiErrorCode, MemberStatus};
-use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::opaque::Opaque;
 use saltern_wire::stock::{MinionKind, StockKey};
 use saltern_wire::time::LogicalTime;

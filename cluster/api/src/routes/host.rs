@@ -10,11 +10,10 @@ use crate::http::{HttpError, Operator, PathPart, Query};
 use axum::Extension;
 use axum::extract::State;
 use roaring::RoaringBitmap;
+use saltern_api_types::host::{Condition, HostCounts, HostOrder, HostPage, HostView};
+use saltern_api_types::{ApiErrorCode, Presence};
+use saltern_model::host::{GrainChange, StateRun};
 use saltern_store::{StoreError, Tables};
-use saltern_wire::api::host::{
-    Condition, GrainChange, HostCounts, HostOrder, HostPage, HostView, StateRun,
-};
-use saltern_wire::api::{ApiErrorCode, Presence};
 use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::pillar::Labels;
 use saltern_wire::target::{Target, TargetKind};

@@ -11,9 +11,10 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::host::HostView;
+use saltern_model::host::StateRun;
 use saltern_wire::Value;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::host::{HostView, StateRun};
 use serde::Deserialize;
 use std::sync::Arc;
 

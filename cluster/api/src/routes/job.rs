@@ -13,6 +13,10 @@ use axum::response::sse::Event as SentEvent;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use roaring::RoaringBitmap;
+use saltern_api_types::{
+    ApiErrorCode, JobEvent, JobOutcome, JobPage, JobSummary, JobView, SubmitJobRequest,
+    SubmittedJob,
+};
 use saltern_consensus::admission::Client;
 use saltern_delivery::submit::submitted;
 use saltern_delivery::watch::view::summary;
@@ -20,10 +24,6 @@ use saltern_delivery::watch::{Returns, ViewError, job_view};
 use saltern_store::Tables;
 use saltern_store::command::Reply;
 use saltern_store::view::{JobSearch, JobSummary as Held};
-use saltern_wire::api::{
-    ApiErrorCode, JobEvent, JobOutcome, JobPage, JobSummary, JobView, SubmitJobRequest,
-    SubmittedJob,
-};
 use saltern_wire::cast;
 use saltern_wire::decoder::counted_bytes;
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};

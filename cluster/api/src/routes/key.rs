@@ -12,14 +12,15 @@ use crate::http::{HttpError, JsonBody, Operator};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_model::key::{KeyRecord, KeyState};
 use saltern_store::Tables;
 use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::MinionId;
-use saltern_wire::api::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
-use saltern_wire::automation::runner::KeyChange;
+use saltern_wire::agent::remedy_for_clone;
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
 use saltern_wire::opaque::Opaque;
+use saltern_wire::runner::KeyChange;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ impl Decision {
             Self::Reject => KeyChange::Reject,
             Self::Delete => KeyChange::Delete,
         };
-        change.applies_to(state, include_decided, is_exact)
+        state.allows(change, include_decided, is_exact)
     }
 
     /// Builds the log command that applies this decision to `keys` on behalf of the operator named

@@ -18,6 +18,10 @@ use crate::http::users::{propose_as_master, record_user};
 use crate::http::{Caller, HttpError, Operator};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::login::{
+    EndedLogin, LoginMethods, LoginRequest, NewLogin, PasswordProvider,
+};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
@@ -26,10 +30,6 @@ use saltern_node::Node;
 use saltern_store::command::{AccessCommand, LoginKey, LoginOwner};
 use saltern_system::lock::Mutex;
 use saltern_wire::access::{ApiToken, Identity, Provider, Role, TokenId};
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::login::{
-    EndedLogin, LoginMethods, LoginRequest, NewLogin, PasswordProvider,
-};
 use saltern_wire::io::draw;
 use std::sync::Arc;
 use std::time::Duration;

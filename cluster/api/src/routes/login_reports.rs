@@ -7,15 +7,15 @@ use crate::http::HttpError;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::login::PasswordProvider;
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::handle::Consensus;
 use saltern_identity::LoginError;
+use saltern_model::audit::truncate_audit_text;
 use saltern_system::lock::Mutex;
 use saltern_wire::access::{Actor, Identity, Provider, Role};
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::login::PasswordProvider;
-use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::io::Clock;
 use std::sync::Arc;
 

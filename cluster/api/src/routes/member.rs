@@ -7,15 +7,15 @@ use crate::http::{HttpError, JsonBody, Operator};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::member::{
+    LevelChange, LevelRequest, MemberRequest, MemberResponse, SecretsView, TransferRequest,
+    TransferResponse, WrongDealer,
+};
 use saltern_consensus::ca::sharing;
 use saltern_consensus::feature_level;
 use saltern_members::membership::change::MemberAdmin;
 use saltern_store::command::{Command, SecretCommand};
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::member::{
-    LevelChange, LevelRequest, MemberRequest, MemberResponse, SecretsView, TransferRequest,
-    TransferResponse, WrongDealer,
-};
 use saltern_wire::master::master_name;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The HTTP API that a master offers to operators, with one module for each kind of resource. The
 //! routes are listed in `table.rs`, and the request and response types are in
-//! [`saltern_wire::api`].
+//! [`saltern_api_types`].
 //!
 //! ```text
 //!   read ──────────────▶ authentication, deadline ─▶ wait until fresh, read the tables ─▶ reply
@@ -102,6 +102,7 @@ use erased::{get, post};
 use futures::future::BoxFuture;
 use metrics::Metrics;
 use middleware::{Entrance, RouteGuard, enter, guard_route};
+use saltern_api_types::{Answer, ApiErrorCode};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
@@ -126,7 +127,6 @@ use saltern_store::command::Command;
 use saltern_system::lock::Mutex;
 use saltern_system::panic;
 use saltern_wire::access::Role;
-use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::io::Io;
 use saltern_wire::master::MasterList;
 use saltern_wire::opaque::Opaque;
@@ -249,7 +249,7 @@ pub struct Api {
     /// The results of this master's scheduled backups, or `None` if it has no backup schedule.
     pub(crate) schedule: Option<BackupSchedule>,
     /// The cluster settings that this master's configuration sets.
-    configured_settings: saltern_wire::settings::ConfiguredSettings,
+    configured_settings: saltern_model::settings::ConfiguredSettings,
 }
 
 /// The result of a handler: a JSON response with its revision, or an HTTP error.

@@ -16,12 +16,12 @@ use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator};
 use axum::Extension;
 use axum::extract::State;
-use saltern_consensus::mesh::message::{Channel, Request, Response};
-use saltern_consensus::mesh::presence::DispatchOutcome;
-use saltern_wire::api::moves::{
+use saltern_api_types::moves::{
     MOVES_MAX, MoveRequest, MoveResponse, STOCK_CANNOT_MOVE, UnmovedMinion,
 };
-use saltern_wire::api::{ApiErrorCode, Presence};
+use saltern_api_types::{ApiErrorCode, Presence};
+use saltern_consensus::mesh::message::{Channel, Request, Response};
+use saltern_consensus::mesh::presence::DispatchOutcome;
 use saltern_wire::master::{MasterList, MasterState, master_name};
 use saltern_wire::{MasterId, MinionId, Ordinal};
 use std::collections::BTreeMap;

@@ -12,13 +12,13 @@ use crate::http::origin::SameSite;
 use crate::http::{Caller, HttpError};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::{ApiErrorCode, DeviceLogin, DevicePoll, DevicePollRequest};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::Buckets;
 use saltern_identity::oidc::DeviceStatus;
 use saltern_identity::{LoginError, Oidc};
 use saltern_system::lock::Mutex;
 use saltern_wire::access::Provider;
-use saltern_wire::api::{ApiErrorCode, DeviceLogin, DevicePoll, DevicePollRequest};
 use std::sync::Arc;
 
 /// The number of requests per second that one client is allowed. A device flow polls every five

@@ -5,8 +5,8 @@
 //! but its author would learn of the mistake only when a user is denied.
 
 use crate::http::HttpError;
+use saltern_api_types::ApiErrorCode;
 use saltern_wire::access::{AccessRules, Grant};
-use saltern_wire::api::ApiErrorCode;
 
 /// The characters that have a meaning in Salt's permissions, and occur in no function or minion id.
 const SALT_SYNTAX: [char; 7] = ['\\', '|', '^', '$', '(', '@', ','];

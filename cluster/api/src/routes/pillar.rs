@@ -6,16 +6,17 @@ use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::ApiErrorCode;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_store::command::Command;
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_wire::MinionId;
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::files::Environment;
 use saltern_wire::pillar::{
     LabelChange, Labels, PillarReport, PillarView, SecretName, SecretReaders, SecretRecord,
-    SetSecret, WordKind, check_labels, check_secret, check_word,
+    SetSecret, check_labels, check_secret,
 };
+use saltern_wire::word::{WordKind, check_word};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The warnings about remote write in the cluster's status, which `saltern doctor` shows.
 
-use saltern_wire::api::ClusterWarning;
+use saltern_api_types::ClusterWarning;
 use saltern_wire::statistics::remote_write::{DropReason, RemoteWriteStatus};
 use saltern_wire::time::human;
 use std::time::Duration;

@@ -9,9 +9,9 @@
 
 use super::Api;
 use crate::http::{HttpError, Operator};
+use saltern_api_types::ApiErrorCode;
 use saltern_store::command::Command;
 use saltern_wire::RequestId;
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::opaque::Opaque;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -5,12 +5,12 @@ use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::{ApiErrorCode, NewToken, TokenRequest, WhoAmI};
+use saltern_model::refusal::AccessRefusal;
 use saltern_store::Tables;
 use saltern_store::command::{AccessCommand, Command, CommandError, Reply};
 use saltern_wire::access::{ApiToken, Grant, TokenId, TokenRecord};
-use saltern_wire::api::{ApiErrorCode, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::io::draw;
-use saltern_wire::refusal::AccessRefusal;
 use std::sync::Arc;
 
 /// Handles `GET /v1/whoami`: returns the caller's name, groups and permissions, and the expiry of

@@ -1,15 +1,15 @@
 //! The warnings in the cluster's status: problems that are not visible on any single master's row.
 
 use super::Api;
+use saltern_api_types::ClusterWarning;
+use saltern_api_types::reactor::{failure_text, is_failing, is_rule, pause_text};
+use saltern_model::automation::orchestration::OrchestrationSummary;
+use saltern_model::automation::rollout::{RolloutStatus, RolloutSummary};
+use saltern_model::automation::window::WindowView;
+use saltern_model::automation::{Automation, DefinitionKind, PauseReason};
+use saltern_model::settings::ConfiguredSettings;
 use saltern_wire::access::ReadScope;
-use saltern_wire::api::ClusterWarning;
-use saltern_wire::api::reactor::{failure_text, is_failing, is_rule, pause_text};
-use saltern_wire::automation::orchestration::OrchestrationSummary;
-use saltern_wire::automation::rollout::{RolloutStatus, RolloutSummary};
-use saltern_wire::automation::window::WindowView;
-use saltern_wire::automation::{Automation, DefinitionKind, PauseReason};
 use saltern_wire::master::{MasterList, master_name};
-use saltern_wire::settings::ConfiguredSettings;
 use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -302,7 +302,7 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::api::reactor::FAILING_PERIOD;
+    use saltern_api_types::reactor::FAILING_PERIOD;
     use serde_json::json;
 
     /// Returns an automation whose optional `field` has `value`.
@@ -349,7 +349,7 @@ mod tests {
             "reactor": [{"a": {"files": "a.sls", "window": "night"}}],
             "windows": {"night": {"when": "2:00", "hours": 1}},
         });
-        let definitions = saltern_wire::automation::parse(&rule).expect("definitions");
+        let definitions = saltern_model::automation::parse(&rule).expect("definitions");
         let definition = definitions.into_iter().find(|each| is_rule(&each.kind)).expect("a rule");
         let rules = [Automation { definition, ..automation("paused", json!(null)) }];
         let day = Duration::from_secs(86_400);

@@ -5,11 +5,11 @@ use super::{Api, ApiResult, hook, pillar};
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::event::CreateWebhookRequest;
+use saltern_model::webhook::{self, Webhook, WebhookError};
 use saltern_store::command::Command;
 use saltern_store::webhook::WebhookCommand;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::event::CreateWebhookRequest;
-use saltern_wire::webhook::{self, Webhook, WebhookError};
 use std::sync::Arc;
 
 /// Handles `GET /v1/webhooks`: returns all webhooks, without their secrets.

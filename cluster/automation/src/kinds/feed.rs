@@ -6,10 +6,10 @@
 
 use super::step::skip;
 use super::{Blocked, Next, step_from};
+use saltern_model::automation::reaction::SkipReason;
+use saltern_model::automation::{Automation, Step};
 use saltern_store::Tables;
 use saltern_store::view::events::EventPage;
-use saltern_wire::automation::reaction::SkipReason;
-use saltern_wire::automation::{Automation, Step};
 use saltern_wire::event::{Cause, Cursor};
 
 /// The maximum number of log entries whose events are read at once. It bounds the time for which

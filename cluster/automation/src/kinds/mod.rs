@@ -23,7 +23,7 @@ use crate::context::Context;
 use crate::filter::TagPattern;
 use crate::returners::select::tag_globs;
 use futures::future::BoxFuture;
-use saltern_wire::automation::{Automation, Definition, DefinitionKind, Step};
+use saltern_model::automation::{Automation, Definition, DefinitionKind, Step};
 use saltern_wire::event::Cursor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -7,8 +7,8 @@
 use super::step::without_event;
 use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
-use saltern_wire::automation::Automation;
-use saltern_wire::automation::step::Action;
+use saltern_model::automation::Automation;
+use saltern_model::automation::step::Action;
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

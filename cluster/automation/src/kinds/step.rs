@@ -2,10 +2,10 @@
 
 use super::{Blocked, step_from};
 use crate::reaction::{STEP_BYTES_MAX, encoded_size, size_of_action};
+use saltern_model::automation::reaction::{ActionSource, SkipReason};
+use saltern_model::automation::step::{Action, Decision, STEP_ACTIONS_MAX};
+use saltern_model::automation::{Automation, Step};
 use saltern_store::Tables;
-use saltern_wire::automation::reaction::{ActionSource, SkipReason};
-use saltern_wire::automation::step::{Action, Decision, STEP_ACTIONS_MAX};
-use saltern_wire::automation::{Automation, Step};
 use saltern_wire::event::{Cause, Cursor};
 
 /// The explanation for a rule or a schedule that has used up its share of the open jobs.

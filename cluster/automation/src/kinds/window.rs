@@ -7,9 +7,9 @@
 use super::schedule::now_ms;
 use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
-use saltern_wire::api::reactor::is_rule;
-use saltern_wire::automation::window::{Window, WindowState};
-use saltern_wire::automation::{Automation, AutomationId};
+use saltern_api_types::reactor::is_rule;
+use saltern_model::automation::window::{Window, WindowState};
+use saltern_model::automation::{Automation, AutomationId};
 use std::time::Duration;
 
 /// The distance between the stored deadline and the true one at which a step corrects it.

@@ -24,9 +24,9 @@ mod states;
 
 use crate::context::{Blocked, Context};
 use crate::kinds::{Kind, Next, step_from};
-use saltern_wire::automation::orchestration::{OrchestrationChange, OrchestrationRecord};
-use saltern_wire::automation::workflow::{Workflow, WorkflowChange};
-use saltern_wire::automation::{Automation, Step};
+use saltern_model::automation::orchestration::{OrchestrationChange, OrchestrationRecord};
+use saltern_model::automation::workflow::{Workflow, WorkflowChange};
+use saltern_model::automation::{Automation, Step};
 use saltern_wire::event::Cursor;
 use saltern_wire::io::draw;
 use saltern_wire::text::truncate;

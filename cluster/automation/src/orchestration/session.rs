@@ -12,20 +12,20 @@ use crate::kinds::WAITING_FOR_SLOTS;
 use crate::pillar_values::PillarValues;
 use crate::reaction::encoded_size;
 use crate::runners::OrchestrateCall;
+use saltern_model::automation::orchestration::{
+    Ending, OrchestrationChange, OrchestrationRecord, OrchestrationStep, SealedPart, StateEntry,
+    StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
+};
+use saltern_model::automation::step::{Action, STEP_ACTIONS_MAX};
+use saltern_model::automation::workflow::Workflow;
 use saltern_sls::compile::State;
 use saltern_sls::run::{Call, FinishedState, Outcome};
 use saltern_store::view::StoredOrchestration;
 use saltern_wire::access::Grant;
-use saltern_wire::automation::MASTER_ID;
-use saltern_wire::automation::orchestration::{
-    Ending, OrchestrationChange, OrchestrationRecord, OrchestrationStep, SealedPart, StateEntry,
-    StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
-};
-use saltern_wire::automation::step::{Action, STEP_ACTIONS_MAX};
-use saltern_wire::automation::workflow::Workflow;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::{Cursor, check_event};
 use saltern_wire::fetch::Revisions;
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::minion_event::shorten_tag;
 use saltern_wire::sensitive::Sensitive;
 use saltern_wire::text::truncate;

@@ -4,7 +4,7 @@
 //! leads, so each master's file has the records of its terms.
 
 use super::{Batch, Destination, Record, Setup, WriteError};
-use saltern_wire::automation::returner::plain::FileOptions;
+use saltern_model::automation::returner::plain::FileOptions;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};

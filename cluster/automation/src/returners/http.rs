@@ -3,9 +3,9 @@
 //! Viewers can read error messages, so none quotes the URL, a header or the response.
 
 use super::{Batch, Destination, Setup, WriteError};
+use saltern_model::automation::returner::plain::HttpOptions;
 use saltern_system::curl;
 use saltern_wire::Value;
-use saltern_wire::automation::returner::plain::HttpOptions;
 use serde_json::json;
 use std::time::Duration;
 

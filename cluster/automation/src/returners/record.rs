@@ -1,7 +1,8 @@
 //! The data that a destination gets: events, jobs and returns in Salt's shapes.
 
+use saltern_model::event::{Event, STAMP_FIELD};
 use saltern_wire::Value;
-use saltern_wire::event::{Cursor, Event, STAMP_FIELD};
+use saltern_wire::event::Cursor;
 use serde_json::json;
 
 /// The field of a stub that gives the reason why the destination refused the original.

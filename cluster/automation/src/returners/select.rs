@@ -1,10 +1,10 @@
 //! Decides which events of the log a returner gets, and in which role.
 
 use super::Record;
+use saltern_model::automation::returner::Returner;
+use saltern_model::event::Event;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::JobId;
-use saltern_wire::automation::returner::Returner;
-use saltern_wire::event::Event;
 use saltern_wire::target::Glob;
 
 /// The start of the tags of a job's events.

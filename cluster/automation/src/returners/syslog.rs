@@ -1,9 +1,10 @@
 //! The destination `syslog`, which sends each event and each return to the leader's syslog daemon.
 //!
-//! The daemon does not confirm messages, so a record counts as written once its socket has taken it.
+//! The daemon does not confirm messages, so a record counts as written once its socket has taken
+//! it.
 
 use super::{Batch, Destination, Record, Setup, WriteError};
-use saltern_wire::automation::returner::plain::SyslogOptions;
+use saltern_model::automation::returner::plain::SyslogOptions;
 use std::path::PathBuf;
 use tokio::net::UnixDatagram;
 

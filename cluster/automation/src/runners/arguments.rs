@@ -1,10 +1,10 @@
 //! Typed access to the arguments of a built-in function.
 
 use super::invalid;
-use saltern_wire::api::ApiError;
-use saltern_wire::automation::catalog::Runner;
+use saltern_api_types::ApiError;
 use saltern_wire::config::list_items;
 use saltern_wire::limits::TARGET_GLOB_BYTES_MAX;
+use saltern_wire::runner::catalog::Runner;
 use saltern_wire::target::{Budget, Glob, OverBudget, Target, TargetKind};
 use saltern_wire::{Map, Value};
 use std::fmt::Display;

@@ -5,18 +5,20 @@
 
 use super::arguments::Arguments;
 use super::invalid;
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::automation::runner::RunnerWork;
+use saltern_model::cloud::map::parse_map;
+use saltern_model::cloud::operation::{
+    Apply, REQUEST_MACHINES_MAX, RequestError, UNCONFIRMED_MACHINES_MAX,
+};
+use saltern_model::cloud::{ENROL_WITHIN, MachineRequest};
 use saltern_render::orchestrations::{CompileRequest, Rendered, Source};
 use saltern_wire::access::Grant;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::catalog::{Callee, Cloud, Work, classify};
-use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
-use saltern_wire::cloud::map::parse_map;
-use saltern_wire::cloud::operation::{
-    Apply, REQUEST_MACHINES_MAX, RequestError, UNCONFIRMED_MACHINES_MAX, parse_name,
-};
-use saltern_wire::cloud::{ENROL_WITHIN, MachineRequest, MachineSpec};
+use saltern_wire::cloud::{MachineSpec, parse_name};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, SaltUrl};
+use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::catalog::{Callee, Cloud, Work, classify};
 use saltern_wire::{Map, MinionId, Value, cast};
 
 /// The maximum size of `vm_overrides`, in bytes of JSON. Each machine of the call gets a copy.

@@ -1,8 +1,9 @@
 //! The functions that describe the masters and the reactor, with Salt's field names.
 
 use super::Reading;
-use saltern_wire::api::ApiError;
-use saltern_wire::automation::{DefinitionKind, MASTER_ID};
+use saltern_api_types::ApiError;
+use saltern_model::automation::DefinitionKind;
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::master::MasterRecord;
 use saltern_wire::{MasterId, Value};
 use serde_json::json;

@@ -2,15 +2,15 @@
 
 use super::Caller;
 use super::arguments::Arguments;
+use saltern_api_types::files::FileView;
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::rollback::hold_notice;
 use saltern_sources::browse::Browser;
 use saltern_sources::{Followers, Pusher};
 use saltern_store::Tables;
 use saltern_wire::Value;
-use saltern_wire::api::files::FileView;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::catalog::FileList;
 use saltern_wire::files::{Tree, TreeKind};
-use saltern_wire::rollback::hold_notice;
+use saltern_wire::runner::catalog::FileList;
 
 /// Runs `fileserver.envs`.
 pub(super) fn environments(tables: &Tables) -> Value {

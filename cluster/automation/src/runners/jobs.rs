@@ -4,18 +4,18 @@
 //! Salt, an orchestration is listed as a job of the master.
 
 use super::{RESULT_BYTES_MAX, Reading, invalid};
+use saltern_api_types::{ApiError, ApiErrorCode, JobSummary, JobView};
 use saltern_delivery::watch::view::{Returns, ViewError, job_view, no_such_job, summary};
+use saltern_model::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
+use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_store::view::JobSearch;
 use saltern_wire::access::Role;
-use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::api::{ApiError, ApiErrorCode, JobSummary, JobView};
-use saltern_wire::automation::MASTER_ID;
-use saltern_wire::automation::catalog::Read;
-use saltern_wire::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
-use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::config::list_items;
 use saltern_wire::decoder::counted_bytes;
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::job::Progress;
+use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::catalog::Read;
 use saltern_wire::target::Budget;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value, cast};
 use serde_json::json;

@@ -5,12 +5,12 @@
 
 use super::arguments::Arguments;
 use super::{Reading, invalid};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::key::{KeyRecord, KeyState};
 use saltern_store::Tables;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::catalog::Read;
-use saltern_wire::automation::runner::KeyChange;
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::key::{KeyRecord, KeyState};
+use saltern_wire::runner::KeyChange;
+use saltern_wire::runner::catalog::Read;
 use saltern_wire::target::Budget;
 use saltern_wire::{Map, MinionId, Value};
 
@@ -77,7 +77,7 @@ pub(super) fn select(
         for key in of_minion {
             let is_included =
                 if key.state == KeyState::Denied { include_denied } else { include_decided };
-            if !change.applies_to(key.state, is_included, pinned.is_some())
+            if !key.state.allows(change, is_included, pinned.is_some())
                 || pinned.is_some_and(|(id, print)| id != minion || *print != key.fingerprint())
             {
                 continue;

@@ -5,12 +5,12 @@
 
 use super::{RESULT_BYTES_MAX, Reading, invalid};
 use roaring::RoaringBitmap;
+use saltern_api_types::{ApiError, ApiErrorCode, MissingMinion, Presence};
 use saltern_delivery::target::{explain_unmatched, selection_api_error};
+use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_render::Pillars;
-use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::api::{ApiError, ApiErrorCode, MissingMinion, Presence};
-use saltern_wire::automation::catalog::Read;
 use saltern_wire::decoder::counted_bytes;
+use saltern_wire::runner::catalog::Read;
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Ordinal, Value};
 use serde_json::json;

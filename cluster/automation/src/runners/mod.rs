@@ -1,6 +1,6 @@
 //! Runs Salt's runner and wheel functions on a master.
 //!
-//! [`saltern_wire::automation::catalog`] lists the functions. There are three kinds:
+//! [`saltern_wire::runner::catalog`] lists the functions. There are three kinds:
 //!
 //! ```text
 //!   a function that reads   Runners::read   on the master that was asked, with no log entry
@@ -31,23 +31,24 @@ pub(crate) use outside::{OutsideCall, Slot};
 pub(crate) use python::PythonSession;
 
 use arguments::Arguments;
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::Files;
+use saltern_model::automation::runner::RunnerWork;
+use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_render::{Pillars, ReadingRunners};
 use saltern_sources::Followers;
 use saltern_store::Tables;
 use saltern_wire::access::{Actor, Grant, ReadScope, Role};
-use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::catalog::{Callee, RUNNERS, Read, Runner, Work, classify};
-use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::{check_custom_tag, check_event};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::Io;
+use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::catalog::{Callee, RUNNERS, Read, Runner, Work, classify};
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 use std::sync::{Arc, OnceLock, Weak};

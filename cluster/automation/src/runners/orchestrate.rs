@@ -2,16 +2,16 @@
 
 use super::arguments::Arguments;
 use super::invalid;
+use saltern_api_types::ApiError;
+use saltern_model::automation::orchestration::OrchestrationStart;
 use saltern_render::orchestrations::{CompileRequest, Source};
 use saltern_store::Tables;
 use saltern_wire::access::Grant;
-use saltern_wire::api::ApiError;
-use saltern_wire::automation::catalog::{Callee, Work, classify};
-use saltern_wire::automation::orchestration::{Form, OrchestrationStart};
-use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::config::list_items;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::Environment;
+use saltern_wire::runner::catalog::{Callee, Work, classify};
+use saltern_wire::runner::{Form, RunnerCall};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 

@@ -5,12 +5,13 @@
 use super::arguments::Arguments;
 use super::http::HttpQuery;
 use super::{Runners, files, invalid, python};
+use saltern_api_types::ApiError;
+use saltern_model::automation::runner::StartedRunner;
 use saltern_render::reactions::PYTHON_REACTION;
 use saltern_system::lock::Mutex;
 use saltern_wire::access::Grant;
-use saltern_wire::api::ApiError;
-use saltern_wire::automation::catalog::{Callee, Runner, Work, classify};
-use saltern_wire::automation::runner::{RunnerCall, StartedRunner};
+use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::catalog::{Callee, Runner, Work, classify};
 use saltern_wire::{JobId, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -8,6 +8,7 @@
 //! Python returners use the same kind of process, through [`PythonSession`].
 
 use super::{Runners, invalid};
+use saltern_api_types::ApiError;
 use saltern_bridge::{Bridge, Peer, Request, Settings};
 use saltern_config::pillar::PillarConfig;
 use saltern_repository::View;
@@ -15,11 +16,10 @@ use saltern_sls::data::{from_json, map_of};
 use saltern_sls::{BASE, Minion, Tree};
 use saltern_system::panic;
 use saltern_wire::access::Grant;
-use saltern_wire::api::ApiError;
-use saltern_wire::automation::catalog::{REFUSED, RUNNERS};
-use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
+use saltern_wire::runner::catalog::{REFUSED, RUNNERS};
+use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::value::MASK;
 use saltern_wire::{Map, Value};
 use std::io;
@@ -157,7 +157,7 @@ impl PythonSession {
         };
         let mut options = config.options.clone();
         options.extend(extra_options);
-        options.insert("id".into(), saltern_wire::automation::MASTER_ID.into());
+        options.insert("id".into(), saltern_wire::id::MASTER_ID.into());
 
         let bridge = Bridge::new(settings, Arc::clone(&runners.0.io.clock));
         Ok(Self { master, bridge, options: options.into(), commit })

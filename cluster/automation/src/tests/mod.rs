@@ -14,10 +14,15 @@ mod windows;
 
 use crate::context::{Blocked, Renderer};
 use crate::{Automations, Context};
+use saltern_api_types::automation::AutomationStatus;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::submit::Jobs;
+use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord, SkipReason};
+use saltern_model::automation::{self, Automation, AutomationId};
+use saltern_model::event::Event;
+use saltern_model::settings::Settings;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_store::Tables;
 use saltern_store::clock::ClockCommand;
@@ -26,17 +31,12 @@ use saltern_system::clock::SystemEntropy;
 use saltern_system::disk::SystemDisk;
 use saltern_system::lock::Mutex;
 use saltern_wire::access::{Actor, Grant, Role};
-use saltern_wire::api::automation::AutomationStatus;
-use saltern_wire::automation::reaction::{
-    ActionOutcome, ReactionRecord, RenderedCall, RenderedFile, Request, SkipReason,
-};
-use saltern_wire::automation::{self, Automation, AutomationId};
 use saltern_wire::crypto::{Identity, PublicKey};
-use saltern_wire::event::{Cursor, Event};
+use saltern_wire::event::Cursor;
 use saltern_wire::io::{Entropy, Io};
 use saltern_wire::job::Job;
 use saltern_wire::opaque::Opaque;
-use saltern_wire::settings::Settings;
+use saltern_wire::reaction::{RenderedCall, RenderedFile, Request};
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Tests of explanations, dry runs and retries.
 
 use super::*;
+use saltern_api_types::ApiError;
+use saltern_api_types::automation::Verdict;
 use saltern_wire::RequestId;
-use saltern_wire::api::ApiError;
-use saltern_wire::api::automation::Verdict;
 
 #[track_caller]
 fn assert_refused<T: std::fmt::Debug>(result: Result<T, ApiError>, expected: &str) {

@@ -6,21 +6,27 @@ use crate::Context;
 use crate::context::{Blocked, Renderer};
 use crate::runners::plan_call;
 use saltern_consensus::replica::Replica;
+use saltern_model::automation::orchestration::{
+    OrchestrationStatus, OrchestrationView, StepStatus,
+};
+use saltern_model::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
+use saltern_model::automation::runner::RunnerAction;
+use saltern_model::automation::step::{Action, Decision};
+use saltern_model::automation::{AutomationId, Step};
+use saltern_model::event::Event;
+use saltern_model::settings::Settings;
 use saltern_render::orchestrations::{CompileRequest, Rendered, Source};
 use saltern_sls::compile::Low;
 use saltern_store::command::{AccessCommand, Applied, AutomationCommand, Command, JobCommand};
 use saltern_system::lock::Mutex;
 use saltern_wire::access::{Actor, Grant, Role, TokenId};
-use saltern_wire::automation::orchestration::{OrchestrationStatus, OrchestrationView, StepStatus};
-use saltern_wire::automation::reaction::{ActionOutcome, ActionSource, RenderedFile, SkipReason};
-use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
-use saltern_wire::automation::step::{Action, Decision};
-use saltern_wire::automation::{AutomationId, MASTER_ID, Step};
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::event::{Cause, Event};
+use saltern_wire::event::Cause;
 use saltern_wire::files::Environment;
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
-use saltern_wire::settings::Settings;
+use saltern_wire::reaction::RenderedFile;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, Map, Ordinal, RequestId, Value};
 use serde_json::json;
 use std::sync::Arc;
@@ -38,7 +44,7 @@ impl Renderer for Files {
         &self,
         _: &[String],
         events: &[Event],
-        _: &saltern_wire::automation::Definition,
+        _: &saltern_model::automation::Definition,
         _: &Map,
     ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
         let call = runner_call(json!({ "function": "state.orch", "arguments": ["main"] }));
@@ -717,8 +723,8 @@ async fn arguments_that_cannot_be_obeyed_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_cannot_follow_the_stored_run_stops_it() {
-    use saltern_wire::automation::orchestration::{OrchestrationChange, SealedPart};
-    use saltern_wire::automation::workflow::{WorkflowChange, WorkflowKind};
+    use saltern_model::automation::orchestration::{OrchestrationChange, SealedPart};
+    use saltern_model::automation::workflow::{WorkflowChange, WorkflowKind};
 
     let entry = json!({
         "position": 0, "call": "salt.state of a", "elapsed_micros": 1, "outcome": { "Failed": "" },

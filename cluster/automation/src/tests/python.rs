@@ -3,7 +3,7 @@
 use super::*;
 use crate::runners::Outside;
 use saltern_wire::JobId;
-use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::runner::RunnerCall;
 
 /// A program that returns the same calls for every event, after two seconds.
 struct Program(Value);

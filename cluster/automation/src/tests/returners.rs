@@ -2,11 +2,11 @@
 
 use super::{Driver, World, pass};
 use crate::returners::{Batch, Destination, Record, Setup, WriteError};
+use saltern_api_types::automation::ReturnerStatus;
 use saltern_consensus::handle::ProposeError;
+use saltern_model::automation::reaction::SkipReason;
 use saltern_store::command::Command;
 use saltern_system::lock::Mutex;
-use saltern_wire::api::automation::ReturnerStatus;
-use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::event::Cursor;
 use serde_json::json;
 use std::sync::Arc;

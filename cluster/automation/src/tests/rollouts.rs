@@ -2,22 +2,23 @@
 
 use super::*;
 use crate::runners::Outside;
+use saltern_api_types::ApiError;
 use saltern_consensus::mesh::presence::AttachedMinion;
 use saltern_delivery::watch::changes::changes;
+use saltern_model::automation::rollout::{
+    MinionState, RolloutControl, RolloutRequest, RolloutStatus, RolloutView, RolloutWait,
+    StopReason,
+};
+use saltern_model::environment::{Advance, FilesCommand, Source};
 use saltern_store::command::{
     AccessCommand, Applied, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
 };
 use saltern_wire::access::{ReadScope, TokenId};
-use saltern_wire::api::ApiError;
-use saltern_wire::automation::rollout::{
-    HEALTH_KEYWORD, HEALTH_TAG, MinionState, RolloutControl, RolloutRequest, RolloutStatus,
-    RolloutView, RolloutWait, StopReason, UNCHECKED_KEY,
-};
-use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::environment::{Advance, FilesCommand, Source, SourceKind};
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::health_check::{HEALTH_KEYWORD, HEALTH_TAG, UNCHECKED_KEY};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart};
 use saltern_wire::plan::PlanId;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, MasterId, Ordinal, RequestId};
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -311,7 +312,7 @@ impl Run<'_> {
         let prefix = format!("saltern/rollout/{}/", self.id);
         let is_own = |tag: &str| tag.starts_with(&prefix);
         let events = self.tables().events_after(Cursor::default(), 10_000, &is_own).unwrap().events;
-        assert!(events.iter().all(saltern_wire::event_types::is_documented));
+        assert!(events.iter().all(saltern_model::event_types::is_documented));
         events.iter().map(|event| event.tag[prefix.len()..].to_owned()).collect()
     }
 }

@@ -2,14 +2,14 @@
 
 use super::*;
 use crate::kinds::step_from;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::automation::ScheduleStatus;
 use saltern_consensus::ca::CaSigningError;
 use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::raft::subscribers::Observer;
+use saltern_model::automation::schedule::Occurrences;
 use saltern_store::{AppliedEntry, Tables};
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::automation::ScheduleStatus;
-use saltern_wire::automation::schedule::Occurrences;
 use saltern_wire::crypto::Signature;
 use saltern_wire::{LogIndex, LogicalTime, MasterId, RequestId};
 use tokio::sync::broadcast;
@@ -201,7 +201,7 @@ async fn a_runner_reports_its_result_and_does_not_overlap() {
     let event = &page.events[0];
     assert_eq!((&event.data["schedule"], &event.data["metadata"]), (&json!("shop"), &metadata));
     assert_eq!(event.sender(), "schedule shop");
-    assert!(saltern_wire::event_types::is_documented(event), "{event:?}");
+    assert!(saltern_model::event_types::is_documented(event), "{event:?}");
 }
 
 #[tokio::test(start_paused = true)]

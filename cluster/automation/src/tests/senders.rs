@@ -3,9 +3,9 @@
 use super::rules::{errors, event_from};
 use super::*;
 use crate::filter::{EventFilter, cause_of, triggering_minion};
+use saltern_model::automation::DefinitionKind;
 use saltern_store::command::{MinionCommand, MinionEvents, ProposedEvent};
 use saltern_wire::RequestId;
-use saltern_wire::automation::DefinitionKind;
 use saltern_wire::event::Origin;
 use saltern_wire::limits::MINION_ID_BYTES_MAX;
 use saltern_wire::peer;

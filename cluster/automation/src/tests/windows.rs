@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::kinds::step_from;
-use saltern_wire::api::reactor::AutomationView;
-use saltern_wire::automation::window::{WindowView, seconds_text};
+use saltern_api_types::reactor::AutomationView;
+use saltern_model::automation::window::{WindowView, seconds_text};
 use saltern_wire::job::Progress;
 
 /// Adds the window `night` to the definitions in `config`.

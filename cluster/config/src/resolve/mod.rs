@@ -12,9 +12,9 @@ use crate::remote_write::RemoteWrite;
 use crate::salt_api::SaltApiConfig;
 use crate::values::{Host, HostAndPort, Name, Port};
 use crate::{AuditDestination, BackupPlan, CertificateFiles, Config, SaltGateway};
+use saltern_model::profile::{Profile, Timing};
+use saltern_model::settings::{ConfiguredSettings, Settings};
 use saltern_wire::io::Address;
-use saltern_wire::profile::{Profile, Timing};
-use saltern_wire::settings::{ConfiguredSettings, Settings};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 

@@ -10,9 +10,9 @@ pub use remote::{
     Location, Locations, RefType, Remote, RemoteEntry, RemoteOptions, upload_pack_option,
 };
 
+use saltern_model::environment::SOURCES_MAX;
 use saltern_repository::boundary::LinkPolicy;
-use saltern_wire::environment::{SOURCES_MAX, SourceKind};
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

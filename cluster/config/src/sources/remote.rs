@@ -1,8 +1,7 @@
 //! Parses and validates the entries of `gitfs_remotes` and `git_pillar`.
 
 use super::written::{WrittenEntry, WrittenLocations};
-use saltern_wire::environment::TopFileRule;
-use saltern_wire::files::{Environment, split_path};
+use saltern_wire::files::{Environment, TopFileRule, split_path};
 use saltern_wire::{Map, Value};
 use serde::Deserialize;
 use std::collections::BTreeMap;

@@ -431,7 +431,7 @@ mod tests {
             let event = json!({ "tag": tag, "revision": 0, "time": 0, "data": data });
             let event = serde_json::from_value(event).expect("an event");
 
-            assert!(saltern_wire::event_types::is_documented(&event), "{event:?}");
+            assert!(saltern_model::event_types::is_documented(&event), "{event:?}");
         }
     }
 

@@ -4,8 +4,8 @@
 //! caller that sets short deadlines cannot run more computations than there are permits.
 
 use super::semaphore::{FairSemaphore, QueueFull};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_system::panic;
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use tokio::runtime::Handle;
 
 /// The maximum number of long computations that the worker pool runs at a time. It is small because

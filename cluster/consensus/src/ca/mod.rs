@@ -22,7 +22,7 @@ pub mod signing;
 
 use crate::handle::ProposeError;
 use crate::pki::signer::CaError;
-use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_api_types::{ApiError, ApiErrorCode};
 
 /// The error for a CA signature that no majority of the masters contributed to. It holds the
 /// reason.

@@ -2,8 +2,8 @@
 
 use super::Consensus;
 use crate::mesh::latency::Latencies;
+use saltern_model::profile::{Profile, Timing};
 use saltern_system::lock::MutexGuard;
-use saltern_wire::profile::{Profile, Timing};
 
 impl Consensus {
     /// Locks and returns the latencies measured between masters.

@@ -3,8 +3,8 @@
 
 use crate::mesh::latency::Latency;
 use crate::space::DiskSpace;
+use saltern_model::profile::Profile;
 use saltern_store::HashSample;
-use saltern_wire::profile::Profile;
 use saltern_wire::{LogicalTime, MasterId};
 
 /// A master's view of its contact with a majority of the cluster.

@@ -1,10 +1,10 @@
 //! Latency statistics for the links between masters, computed from the round-trip times of probes.
 //! This module does no I/O.
 
+use saltern_api_types::RoundTrip;
+use saltern_model::profile::Profile;
 use saltern_wire::MasterId;
-use saltern_wire::api::RoundTrip;
 use saltern_wire::cast;
-use saltern_wire::profile::Profile;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -7,15 +7,15 @@ use crate::pki::keyring::SecretBytes;
 use crate::pki::signer::{BeginSignatureReply, FinishSignatureRequest};
 use crate::space::DiskSpace;
 use bytes::Bytes;
+use saltern_api_types::{ApiError, JoinGrant, Joiner};
+use saltern_model::profile::Profile;
 use saltern_store::command::{Applied, Proposal};
-use saltern_wire::api::{ApiError, JoinGrant, Joiner};
 use saltern_wire::codec::{CodecError, Encoded, encode};
 use saltern_wire::crypto::threshold::{DealerCommitment, PartialSignature, Sharing};
 use saltern_wire::crypto::{Identity, PublicKey, Signature, SignatureError, Signed};
 use saltern_wire::live::{OutputPage, OutputRequest};
 use saltern_wire::master::MasterList;
 use saltern_wire::opaque::Opaque;
-use saltern_wire::profile::Profile;
 use saltern_wire::{LogIndex, LogicalTime, MasterId, Ordinal};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -339,7 +339,7 @@ pub enum Response {
         lost_share: Option<u64>,
         /// The cluster settings that the master's configuration file specifies.
         #[serde(default)]
-        configured: saltern_wire::settings::ConfiguredSettings,
+        configured: saltern_model::settings::ConfiguredSettings,
         /// The bad rows that the master has found.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         bad_rows: Vec<saltern_store::bad_row::BadRow>,
@@ -348,7 +348,7 @@ pub enum Response {
         remote_write: Option<Box<saltern_wire::statistics::remote_write::RemoteWriteStatus>>,
         /// The status of the ports for stock minions, if the master has them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        gateway: Option<Box<saltern_wire::api::GatewayPorts>>,
+        gateway: Option<Box<saltern_api_types::GatewayPorts>>,
     },
     /// The acknowledgement of a report about which minions are connected to the requester.
     Presence(crate::mesh::presence::PresenceAck),

@@ -15,7 +15,7 @@ use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::SignatureScheme;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use saltern_wire::api::ALPN_CLUSTER_CA;
+use saltern_api_types::ALPN_CLUSTER_CA;
 use saltern_wire::io::Disk;
 use std::path::Path;
 use std::sync::Arc;

@@ -28,8 +28,8 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
     SignatureScheme,
 };
+use saltern_api_types::ALPN_CLUSTER_CA;
 use saltern_wire::MasterId;
-use saltern_wire::api::ALPN_CLUSTER_CA;
 use saltern_wire::crypto::Fingerprint;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Replaces a poisonous entry in the log of a stopped master. An entry is poisonous if applying it
 //! ends the process, which then happens on every master and at every start.
 //!
-//! The replacement keeps the entry's index and term, so Raft does not notice it. It is computed from
-//! the old entry alone, so it is the same on every master. A master that still has the old entry
-//! cannot get past it, and a master that lacks the entry receives the replacement. The replicas
-//! therefore stay equal without having to agree on anything (ADR 110).
+//! The replacement keeps the entry's index and term, so Raft does not notice it. It is computed
+//! from the old entry alone, so it is the same on every master. A master that still has the old
+//! entry cannot get past it, and a master that lacks the entry receives the replacement. The
+//! replicas therefore stay equal without having to agree on anything (ADR 110).
 
 use super::force_new_cluster::{ForceNewClusterError, for_each_entry, write_durably};
 use super::machine::{decode_entries, proposal_of};

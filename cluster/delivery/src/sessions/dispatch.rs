@@ -6,8 +6,8 @@
 
 use super::Sessions;
 use super::roster::SessionId;
+use saltern_api_types::moves::MOVE_WITHIN_MS;
 use saltern_consensus::mesh::presence::DispatchOutcome;
-use saltern_wire::api::moves::MOVE_WITHIN_MS;
 use saltern_wire::session::{MoveReason, ToMinion};
 use saltern_wire::{MasterId, Ordinal};
 use std::collections::BTreeMap;

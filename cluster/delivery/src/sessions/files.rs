@@ -4,8 +4,8 @@
 use super::calls::Caller;
 use super::{RETRY_AFTER_MS, SessionsState};
 use crate::inbox::deadline_expired;
+use saltern_api_types::moves::MOVE_WITHIN_MS;
 use saltern_fileserver::ServeError;
-use saltern_wire::api::moves::MOVE_WITHIN_MS;
 use saltern_wire::fetch::{FileRequest, FileResponse};
 use saltern_wire::session::{CallError, MoveReason, ToMinion};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Determines the status of the key that a minion has proved in its handshake.
 
+use saltern_model::key::{KeyRecord, KeyState};
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::session::KeyStatus;
 use saltern_wire::testing::planted::{self, Planted};
 

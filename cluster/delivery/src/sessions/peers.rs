@@ -10,25 +10,25 @@ use super::mine::within_budget;
 use super::{RETRY_AFTER_MS, Sessions, SessionsState};
 use crate::inbox::{to_call_error, unreadable_table_error};
 use crate::submit::{JobSpec, Jobs, check_call};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
+use saltern_model::audit::truncate_audit_text;
+use saltern_model::automation::peers::is_runner_for_peers;
 use saltern_render::ReadingRunners;
 use saltern_store::Tables;
 use saltern_store::command::{AuditCommand, Command, Reply};
 use saltern_store::view::SelectError;
 use saltern_system::lock::Mutex;
 use saltern_wire::access::{Actor, Grant, Role};
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::audit::truncate_audit_text;
-use saltern_wire::automation::peers::is_runner_for_peers;
-use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::peer::{
     PeerCallId, PeerRequest, PeerResponse, PeerReturn, RESPONSE_BYTES_MAX, TIMEOUT_MS_MAX,
     user_name,
 };
+use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::session::CallError;
 use saltern_wire::target::{Budget, Target};
 use saltern_wire::value::check_depth;

@@ -911,7 +911,8 @@ fn tolerates_read_delay(message: &ToMaster) -> bool {
 }
 
 /// Executes a minion's call before the caller's deadline, and returns the reply with its log index.
-/// The minion's unbatched writes (grains, mine values) take `write_permit`, and so run one at a time.
+/// The minion's unbatched writes (grains, mine values) take `write_permit`, and so run one at a
+/// time.
 ///
 /// A call that times out while it is still queued is refused. If it times out later, its outcome is
 /// unknown.

@@ -4,8 +4,8 @@
 //! retry of the request at another master therefore selects the same minions.
 
 use roaring::RoaringBitmap;
+use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_wire::RequestId;
-use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_wire::batch::{
     BATCH_DURATION_MS_MAX, Batch, BatchPolicy, OFFER_CUTOFF_MS, WAIT_MS_MAX,
 };

@@ -6,8 +6,8 @@
 
 use super::{JobOrigin, JobSpec, Jobs};
 use roaring::RoaringBitmap;
+use saltern_api_types::{ApiError, ApiErrorCode, SubmittedJob};
 use saltern_wire::access::Actor;
-use saltern_wire::api::{ApiError, ApiErrorCode, SubmittedJob};
 use saltern_wire::function::{Invocation, KILL_JOB};
 use saltern_wire::{JobId, LogIndex, Map, RequestId, Value};
 use std::time::Duration;
@@ -53,11 +53,11 @@ impl Jobs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_api_types::SubmitJobRequest;
     use saltern_consensus::handle::PROPOSE_TIMEOUT;
     use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
     use saltern_wire::MinionId;
     use saltern_wire::access::Role;
-    use saltern_wire::api::SubmitJobRequest;
     use saltern_wire::crypto::Identity;
     use saltern_wire::target::Target;
     use std::sync::Arc;

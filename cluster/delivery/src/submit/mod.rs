@@ -29,6 +29,7 @@ pub(crate) use spec::check_call;
 pub use spec::{JobSpec, check, invocation};
 
 use crate::target::explain_unmatched;
+use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
 use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeError, ProposeRequest};
@@ -39,7 +40,6 @@ use saltern_store::Tables;
 use saltern_store::command::{Command, CommandError, RefusalKind, Reply};
 use saltern_system::lock::Mutex;
 use saltern_wire::access::{Actor, Denied, Role};
-use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
 use saltern_wire::crypto::Identity;
 use saltern_wire::sensitive::{FixedKey, SealingKeys};
 use saltern_wire::trace::TraceParent;

@@ -6,15 +6,15 @@
 
 use super::Jobs;
 use roaring::RoaringBitmap;
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::rollback::History;
 use saltern_store::Tables;
 use saltern_wire::access::Actor;
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
-use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
-use saltern_wire::rollback::{AT_KEYWORD, History};
+use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN, PlanId};
 use saltern_wire::{JobId, LogicalTime, Map, Ordinal, Value, catalog};
 
 /// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan (the
@@ -223,9 +223,9 @@ fn parse_plan_id(call: &Invocation) -> Result<PlanId, String> {
 mod tests {
     use super::*;
     use crate::submit::NO_MATCH;
+    use saltern_api_types::SubmitJobRequest;
     use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
     use saltern_store::command::KeyCommand;
-    use saltern_wire::api::SubmitJobRequest;
     use saltern_wire::crypto::Identity;
     use saltern_wire::target::Target;
     use saltern_wire::{MinionId, RequestId};

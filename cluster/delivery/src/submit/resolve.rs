@@ -12,13 +12,13 @@
 use super::Jobs;
 use crate::target::selection_api_error;
 use roaring::RoaringBitmap;
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_render::Pillars;
 use saltern_store::Tables;
 use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Grant, ReadScope, Role};
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Budget, Matcher, NodeGroups, Target, TargetError};

@@ -4,9 +4,9 @@
 
 use super::{TTL_MS_MAX, batch};
 use roaring::RoaringBitmap;
-use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
-use saltern_wire::automation::rollout::RolloutSpec;
-use saltern_wire::automation::rollout::view::JobPurpose;
+use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest};
+use saltern_model::automation::rollout::RolloutSpec;
+use saltern_model::automation::rollout::view::JobPurpose;
 use saltern_wire::batch::{Batch, BatchPolicy};
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::{ACTOR_NAME_BYTES_MAX, SECRET_CHARS_MIN};

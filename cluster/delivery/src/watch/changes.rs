@@ -9,18 +9,17 @@ use super::view::{ViewError, missing};
 use crate::presence::Presence;
 use crate::target::explain_unmatched;
 use roaring::RoaringBitmap;
+use saltern_api_types::MissingMinion;
+use saltern_api_types::changes::{Drift, JobChanges};
+use saltern_api_types::grouping::{
+    ChangesBuilder, DISTINCT_BYTES_MAX, parse_leftovers, parse_state_results, used_stale,
+};
 use saltern_store::view::PlanFinding;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::access::ReadScope;
-use saltern_wire::api::MissingMinion;
-use saltern_wire::api::changes::{Drift, JobChanges};
-use saltern_wire::api::grouping::{
-    ChangesBuilder, DISTINCT_BYTES_MAX, parse_leftovers, parse_state_results, used_stale,
-};
 use saltern_wire::cast;
 use saltern_wire::fetch::Revisions;
-use saltern_wire::plan::{PLAN, PlanId};
-use saltern_wire::rollback::AT_KEYWORD;
+use saltern_wire::plan::{AT_KEYWORD, PLAN, PlanId};
 use saltern_wire::state_run::{fingerprint, outline};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::json;

@@ -8,11 +8,11 @@
 use crate::presence::Presence;
 use crate::watch::view::{missing, return_view};
 use futures::Stream;
+use saltern_api_types::{JobEvent, StreamedJobEvent};
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
 use saltern_store::returns::OpaqueReturn;
 use saltern_store::{AppliedEntry, StoreError};
-use saltern_wire::api::JobEvent;
 use saltern_wire::job::{Progress, Unexpanded};
 use saltern_wire::master::MasterList;
 use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId, Ordinal};
@@ -60,7 +60,7 @@ pub fn follow(
     replica: Arc<dyn Replica>,
     presence: Presence,
     jid: JobId,
-) -> Result<Option<impl Stream<Item = Unexpanded<JobEvent>> + Send + 'static>, StoreError> {
+) -> Result<Option<impl Stream<Item = StreamedJobEvent> + Send + 'static>, StoreError> {
     let effects = replica.subscribe();
     let mut follower = JobFollower {
         replica,
@@ -88,17 +88,19 @@ pub fn follow(
 impl JobFollower {
     /// Waits for the job's next event. Returns `None` after `Done`, or if the job can no longer be
     /// read.
-    async fn next(&mut self) -> Option<Unexpanded<JobEvent>> {
+    async fn next(&mut self) -> Option<StreamedJobEvent> {
         loop {
             match self.queue.pop_front() {
-                Some(QueuedItem::Event(head)) => return Some(Unexpanded { head, states: None }),
+                Some(QueuedItem::Event(head)) => {
+                    return Some(StreamedJobEvent { head, states: None });
+                }
                 // Only the minion's ordinal (its number) was queued. Read the return itself now.
                 Some(QueuedItem::Recorded(ordinal)) => {
                     match self.replica.tables().unexpanded_return_of(&self.jid, ordinal) {
                         Ok(Some(Unexpanded { head, states })) => {
                             let (minion, view) = return_view(head, self.master_list.as_ref());
                             let head = JobEvent::Return { minion, view };
-                            return Some(Unexpanded { head, states });
+                            return Some(StreamedJobEvent { head, states });
                         }
                         // The return was purged in the meantime, together with its job.
                         Ok(None) => continue,

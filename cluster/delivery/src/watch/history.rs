@@ -9,15 +9,14 @@
 //! how long the function ran instead.
 
 use crate::presence::MinionPresence;
+use saltern_api_types::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
 use saltern_store::{StoreError, Tables};
-use saltern_wire::api::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
+use saltern_wire::agent::{CLONED, remedy_for_clone};
 use saltern_wire::batch::OFFER_CUTOFF_MS;
-use saltern_wire::failure;
 use saltern_wire::job::{OutcomeKind, Progress, ReturnRecord};
-use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::MasterList;
 use saltern_wire::time::human_millis;
-use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId};
+use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId, failure};
 
 /// The facts about one minion's part in a job, from which its history is built.
 #[derive(Debug, Clone, PartialEq)]

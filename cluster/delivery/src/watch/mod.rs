@@ -22,13 +22,12 @@ pub use view::{Returns, ViewError, job_view};
 
 use crate::presence::Presence;
 use futures::Stream;
+use saltern_api_types::StreamedJobEvent;
 use saltern_consensus::admission::rejections::RejectionLog;
 use saltern_consensus::replica::Replica;
+use saltern_model::event::Event;
 use saltern_store::StoreError;
 use saltern_wire::JobId;
-use saltern_wire::api::JobEvent;
-use saltern_wire::event::Event;
-use saltern_wire::job::Unexpanded;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -63,7 +62,7 @@ impl Watch {
     pub fn job(
         &self,
         jid: JobId,
-    ) -> Result<Option<impl Stream<Item = Unexpanded<JobEvent>> + Send + 'static>, StoreError> {
+    ) -> Result<Option<impl Stream<Item = StreamedJobEvent> + Send + 'static>, StoreError> {
         follow::follow(Arc::clone(&self.replica), self.presence.clone(), jid)
     }
 

@@ -12,9 +12,9 @@
 //! second causes about ten rounds of a few events each.
 
 use crate::presence::PresenceChange;
+use saltern_model::automation::{AutomationId, PRESENCE};
+use saltern_model::event::Event;
 use saltern_store::Tables;
-use saltern_wire::automation::{AutomationId, PRESENCE};
-use saltern_wire::event::Event;
 use saltern_wire::master::master_name;
 use saltern_wire::{LogicalTime, MasterId, MinionId, Value};
 use serde_json::json;
@@ -132,7 +132,7 @@ mod tests {
         use saltern_store::command::{AutomationCommand, Command};
 
         let consensus = MemoryReplica::bootstrap(1).remove(0);
-        let definitions = saltern_wire::automation::parse(&json!({ "presence_events": true }));
+        let definitions = saltern_model::automation::parse(&json!({ "presence_events": true }));
         let push = AutomationCommand::Push { definitions: definitions.unwrap(), based_on: None };
         consensus.apply(Command::Automation(push), None).applied.unwrap();
 

@@ -3,16 +3,16 @@
 
 use crate::presence::{MinionPresence, Presence};
 use crate::target::explain_unmatched;
-use saltern_store::view::JobSummary as JobSummaryRecord;
-use saltern_store::{StoreError, Tables};
-use saltern_wire::api::{
+use saltern_api_types::{
     ApiError, ApiErrorCode, JobOutcome, JobState, JobSummary, JobView, MissingMinion,
     Presence as Presentness, ReturnView,
 };
+use saltern_store::view::JobSummary as JobSummaryRecord;
+use saltern_store::{StoreError, Tables};
+use saltern_wire::agent::CLONED;
 use saltern_wire::cast;
 use saltern_wire::decoder::{MEMORY_PER_BYTE, memory_of};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
-use saltern_wire::key::CLONED;
 use saltern_wire::master::MasterList;
 use saltern_wire::sensitive;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};

@@ -348,6 +348,7 @@ impl CachedObject {
 mod tests {
     use super::*;
     use crate::testing::TestCluster;
+    use saltern_model::binary::source_of;
     use saltern_store::command::{Command, SettingsCommand};
     use saltern_wire::binary::{Architecture, BinaryId, FILE_NAME};
     use saltern_wire::limits::{FETCH_PART_BYTES_MAX, OBJECTS_PER_READ_MAX};
@@ -411,7 +412,7 @@ mod tests {
         let id = BinaryId::of(content.as_bytes()).unwrap();
         let commit = cluster.store(TreeKind::Binaries, &[(FILE_NAME, &content)]);
         let mut upload = cluster.next_revision(TreeKind::Binaries, id.as_str(), commit);
-        upload.sources = vec![Architecture::X86_64.source(commit)];
+        upload.sources = vec![source_of(Architecture::X86_64, commit)];
         cluster.files.advance(None, upload, None).await.unwrap();
 
         let read = ObjectReadRequest { length: 4, ..read_of(commit, &[FILE_NAME]) };

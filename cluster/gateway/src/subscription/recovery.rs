@@ -45,8 +45,8 @@ const MISSING_MIN: Duration = Duration::from_secs(10);
 /// The same for a minion without `cache_jobs`, which may still be trying to deliver the return.
 const MISSING_WITHOUT_CACHE_MIN: Duration = Duration::from_secs(45);
 
-/// The same if the minion's answer about its cache does not arrive. The cache may hold a return that
-/// is delayed, or one that is too large ever to arrive.
+/// The same if the minion's answer about its cache does not arrive. The cache may hold a return
+/// that is delayed, or one that is too large ever to arrive.
 const MISSING_UNANSWERED_MIN: Duration = Duration::from_secs(300);
 
 /// The number of unanswered inquiries in a row after which the connection is closed. libzmq still

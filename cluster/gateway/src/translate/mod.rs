@@ -17,7 +17,6 @@ mod unsupported;
 
 use crate::context::{Context, Minion};
 use saltern_delivery::inbox::unreadable_table_error;
-use saltern_wire::api::changes::StateStatus;
 use saltern_wire::authoriser;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::function::Invocation;
@@ -26,7 +25,7 @@ use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::plan::DEPLOY;
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::{Call, CallError, CallResponse};
-use saltern_wire::state_run::{REFUSED_PREFIX, StateOutline, freeze_refusal, outline};
+use saltern_wire::state_run::{REFUSED_PREFIX, StateOutline, StateStatus, freeze_refusal, outline};
 use saltern_wire::{JobId, Map, MinionId, Value};
 
 /// The functions without a row in the catalog with which Salt applies states.

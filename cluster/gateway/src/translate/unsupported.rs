@@ -4,9 +4,9 @@
 //! Most of Salt's functions drop an unknown keyword without a word, which is more dangerous.
 
 use saltern_sls::data::from_json;
-use saltern_wire::automation::rollout::HEALTH_KEYWORD;
 use saltern_wire::binary::UPGRADE;
 use saltern_wire::function::Invocation;
+use saltern_wire::health_check::HEALTH_KEYWORD;
 use saltern_wire::plan::{APPLY_PLAN, PLAN};
 
 /// The remedy for a feature that has no counterpart in Salt.

@@ -6,9 +6,9 @@
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Files;
 use saltern_fileserver::backup::Export;
+use saltern_model::archive::{ArchiveHead, ArchiveMember, FORMAT, Writer};
 use saltern_repository::RepositoryError;
 use saltern_store::StoreError;
-use saltern_wire::archive::{ArchiveHead, ArchiveMember, FORMAT, Writer};
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::TreeKind;
 use saltern_wire::master::MasterRecord;

@@ -17,6 +17,10 @@
 use super::init::DEFAULT_MASTER_WEIGHT;
 use super::token;
 use crate::master_list::{MasterListChangeError, change_master_list, install_planned_list};
+use saltern_api_types::{
+    ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinToken, JoinTokenRequest, JoinTokenView,
+    Joiner,
+};
 use saltern_config::{Host, Name};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_consensus::mesh::message::RejoinRequest;
@@ -26,10 +30,6 @@ use saltern_consensus::replica::Replica;
 use saltern_store::command::{Command, MasterCommand, RefusalKind, Reply};
 use saltern_store::view::JoinedMaster;
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::api::{
-    ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinToken, JoinTokenRequest, JoinTokenView,
-    Joiner,
-};
 use saltern_wire::crypto::{SignatureError, Signed};
 use saltern_wire::limits::MASTERS_MAX;
 use saltern_wire::master::{Endpoints, MasterList, MasterRecord, MasterState};

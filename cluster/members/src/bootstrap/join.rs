@@ -4,11 +4,11 @@
 use super::token::{self, TokenError};
 use super::{BootstrapError, prepare, require_vacant};
 use crate::http::post_json;
-use saltern_config::Config;
-use saltern_consensus::pki::{Credentials, PkiError, certificate_from_pem, tls};
-use saltern_wire::api::{
+use saltern_api_types::{
     Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner,
 };
+use saltern_config::Config;
+use saltern_consensus::pki::{Credentials, PkiError, certificate_from_pem, tls};
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::feature_level::{self, NewerVersionError};
 use saltern_wire::io::{Address, Disk, Entropy, draw};

@@ -20,6 +20,7 @@
 use super::{BOOTSTRAP_FILE, BootstrapError, credentials_from_grant, joiner};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use saltern_api_types::{ApiError, ApiErrorCode, JoinGrant};
 use saltern_config::Config;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Granted, RejoinRequest, Request, Response};
@@ -27,7 +28,6 @@ use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::credentials::{self, CredentialsError, MASTER_FILE, MASTER_LIST_FILE};
 use saltern_consensus::pki::{Credentials, PkiError};
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine};
-use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant};
 use saltern_wire::crypto::Identity;
 use saltern_wire::io::{Clock, Disk, Entropy, draw};
 use saltern_wire::master::MasterRecord;

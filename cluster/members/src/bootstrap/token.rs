@@ -9,7 +9,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use saltern_wire::api::{JoinSecret, JoinToken};
+use saltern_api_types::{JoinSecret, JoinToken};
 use saltern_wire::limits::MASTERS_MAX;
 use saltern_wire::{CodecError, RequestId};
 

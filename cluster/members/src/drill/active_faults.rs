@@ -10,12 +10,12 @@
 //! sends a list of such changes with each renewal. If the lease expires and is not renewed within
 //! [`GRACE_PERIOD`], this master undoes those changes itself.
 
-use saltern_wire::MasterId;
-use saltern_wire::api::drill::{
+use saltern_api_types::drill::{
     DELAY_MS_MAX, DOWN_MS_MAX, Direction, DiskLevel, FAULT_MS_MAX, Fault, LEASE_MS_MAX,
     LEASE_MS_MIN, NAME_BYTES_MAX, UNDOS_MAX, UndoList, UndoStep,
 };
-use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_wire::MasterId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -77,7 +77,7 @@ pub async fn wait_out_simulated_crash() {
         return;
     };
 
-    let mut remaining = Duration::from_millis(down_ms.min(saltern_wire::api::drill::DOWN_MS_MAX));
+    let mut remaining = Duration::from_millis(down_ms.min(saltern_api_types::drill::DOWN_MS_MAX));
     saltern_system::stdio::print_warning(format_args!(
         "saltern-master: a drill is simulating a crash; this master will start in {}",
         saltern_wire::time::human(remaining)

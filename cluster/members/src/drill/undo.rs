@@ -10,15 +10,15 @@
 
 use super::{Drill, shared_request_id, workload};
 use crate::membership::change::MemberAdmin;
+use saltern_api_types::drill::UndoStep;
+use saltern_api_types::member::{MemberChange, MemberRequest};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::Files;
+use saltern_model::key::KeyState;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::RequestId;
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::api::drill::UndoStep;
-use saltern_wire::api::member::{MemberChange, MemberRequest};
-use saltern_wire::key::KeyState;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;

@@ -13,16 +13,16 @@
 
 use super::plan::{ClusterSituation, MembershipPlan};
 use crate::master_list::{self, MasterListChangeError};
+use saltern_api_types::member::{
+    MemberChange, MemberRequest, MemberResponse, TransferRequest, TransferResponse,
+};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::{Files, Survey};
 use saltern_store::command::RefusalKind;
 use saltern_wire::access::Actor;
-use saltern_wire::api::member::{
-    MemberChange, MemberRequest, MemberResponse, TransferRequest, TransferResponse,
-};
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::cast;
 use saltern_wire::master::{MasterList, Role};
 use saltern_wire::{MasterId, RequestId};

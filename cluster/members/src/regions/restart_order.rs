@@ -8,8 +8,8 @@
 //! Followers with fast timing would depose a leader with slow timing, so this order matters for a
 //! switch to a slower profile. A switch to a faster profile may cost an election.
 
+use saltern_model::profile::Profile;
 use saltern_wire::MasterId;
-use saltern_wire::profile::Profile;
 
 /// The state of one Raft member, as far as it matters for the order of restarts after a change of
 /// timing profile.

@@ -7,14 +7,14 @@
 use super::preferred::{LeaderCandidate, RegionPreference};
 use super::restart_order::{MemberTiming, RestartAction, next_restart_action};
 use super::{forecast, timing};
+use saltern_api_types::{RoundTrip, TimingStatus};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_consensus::space::SpaceLevel;
+use saltern_model::profile::{Profile, ProfileChoice};
+use saltern_model::settings::Settings;
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::MasterId;
-use saltern_wire::api::{RoundTrip, TimingStatus};
 use saltern_wire::master::{MasterList, MasterState, Role, VOTERS_MAX};
-use saltern_wire::profile::{Profile, ProfileChoice};
-use saltern_wire::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -5,10 +5,10 @@
 //! affects every round trip but a load spike only some, and a cluster must not change its timing
 //! just because a machine was busy.
 
+use saltern_api_types::RoundTrip;
 use saltern_consensus::mesh::latency::{SAMPLES_MIN, pair};
+use saltern_model::profile::{Profile, Timing};
 use saltern_wire::MasterId;
-use saltern_wire::api::RoundTrip;
-use saltern_wire::profile::{Profile, Timing};
 use saltern_wire::time::latency;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,9 +3,9 @@
 use crate::error::sanitize_message;
 use crate::worker::preview::{ChangeKey, FoundChange, Verdict, without_id};
 use roaring::RoaringBitmap;
+use saltern_api_types::preview::{Preview, PreviewChange, PreviewGroup, PreviewReason};
 use saltern_sls::secrets::Secrets;
 use saltern_wire::MinionId;
-use saltern_wire::api::preview::{Preview, PreviewChange, PreviewGroup, PreviewReason};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -17,17 +17,16 @@ use crate::handle::Pillars;
 use crate::master::REACTION_TIMEOUT_SECONDS;
 use crate::worker::{Calls, ReactionTask, WorkerRequest, WorkerTask};
 use host::{FileReference, ReactionFile};
+use saltern_model::automation::definition::Trigger;
+use saltern_model::automation::{Definition, DefinitionKind};
+use saltern_model::event::Event;
 use saltern_sls::data::{from_json, pack};
 use saltern_sls::reactor::{condition_template, too_many_calls};
 use saltern_wire::access::Grant;
-use saltern_wire::automation::definition::Trigger;
-use saltern_wire::automation::reaction::{
-    REACTION_ACTIONS_MAX, RenderedCall, RenderedFile, Request,
-};
-use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::automation::{Definition, DefinitionKind, MASTER_ID};
-use saltern_wire::event::Event;
 use saltern_wire::files::TreeKind;
+use saltern_wire::id::MASTER_ID;
+use saltern_wire::reaction::{REACTION_ACTIONS_MAX, RenderedCall, RenderedFile, Request};
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Tests of which top files apply and what `pillarenv` may select.
 
 use super::*;
-use saltern_wire::environment::SourceKind;
+use saltern_wire::files::SourceKind;
 
 /// The files of an environment `dev`, whose own top file gives the key `dev` to every minion.
 const DEV: [(&str, &str); 2] = [("top.sls", "dev:\n  '*': [app]\n"), ("app.sls", "dev: 1")];

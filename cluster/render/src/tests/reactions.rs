@@ -5,12 +5,12 @@ use crate::ReadingRunners;
 use crate::reactions::PYTHON_REACTION;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::event::Event;
 use saltern_wire::access::Grant;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::reaction::{RenderedFile, Request};
-use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::event::Event;
 use saltern_wire::files::TreeKind;
+use saltern_wire::reaction::{RenderedFile, Request};
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::sync::Arc;
@@ -220,7 +220,7 @@ async fn a_check_names_missing_files_and_syntax_errors() {
         }},
     });
 
-    let definitions = saltern_wire::automation::parse(&config).unwrap();
+    let definitions = saltern_model::automation::parse(&config).unwrap();
     let problems = fixture.pillars.reactions().check(&definitions).await;
 
     assert_eq!(problems.len(), 4, "{problems:?}");
@@ -238,7 +238,7 @@ async fn a_check_names_missing_files_and_syntax_errors() {
 async fn only_a_file_that_evidently_acts_on_other_hosts_is_named() {
     let fixture = Fixture::start().await;
     let config = json!({"reactor": [{"shop/*": ["a.sls", "absent.sls"]}]});
-    let rule = saltern_wire::automation::parse(&config).unwrap().remove(0);
+    let rule = saltern_model::automation::parse(&config).unwrap().remove(0);
 
     for (source, expected) in [
         ("a:\n  local.cmd.run:\n    - tgt: db-1\n    - arg: [{{ data.url }}]", Some("a.sls")),

@@ -1,9 +1,9 @@
 //! Tests of which minions get a secret and where it is masked.
 
 use super::*;
+use saltern_api_types::ApiError;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_wire::access::ReadScope;
-use saltern_wire::api::ApiError;
 use saltern_wire::pillar::MASK;
 use saltern_wire::target::{Budget, Target, TargetKind};
 

@@ -9,7 +9,7 @@ use saltern_sls::orchestration::{self, Source};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Error, Minion, Renderer};
 use saltern_wire::Value;
-use saltern_wire::automation::MASTER_ID;
+use saltern_wire::id::MASTER_ID;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

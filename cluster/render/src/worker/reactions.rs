@@ -11,12 +11,10 @@ use saltern_sls::reactor::{self, Trigger};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{ErrorKind, Feature, Host, Minion, Renderer, TemplateCache, Tree, USE_BRIDGE};
 use saltern_system::lock::Mutex;
-use saltern_wire::automation::MASTER_ID;
-use saltern_wire::automation::reaction::{
-    REMOVE_SIGNATURE_CHECK, RenderedCall, SIGNATURE_FUNCTION,
-};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
+use saltern_wire::id::MASTER_ID;
+use saltern_wire::reaction::{REMOVE_SIGNATURE_CHECK, RenderedCall, SIGNATURE_FUNCTION};
 use saltern_wire::{Map, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -12,9 +12,8 @@ pub use clone::upload_pack;
 pub use push::receive_pack;
 
 use crate::publish::{Pusher, Sources};
-use saltern_wire::api::ApiError;
-use saltern_wire::environment::SourceKind;
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_api_types::ApiError;
+use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use std::collections::BTreeMap;
 
 /// The branch names that map to the environment `base`.

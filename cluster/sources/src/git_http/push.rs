@@ -9,12 +9,12 @@ use crate::publish::{
     Pusher, SourceChange, Sources, as_git_repository, blocking, concurrent_change_error, invalid,
 };
 use crate::spool::{SpaceAllowance, read_part};
+use saltern_api_types::files::PushResult;
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::environment::Source;
 use saltern_repository::layer::{self, ImportOptions};
 use saltern_repository::{Repository, RepositoryError, UntrustedPack, read_commit};
-use saltern_wire::api::files::PushResult;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{Source, SourceKind};
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use std::fs::File;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};

@@ -16,12 +16,12 @@ mod submodule;
 use crate::isolate::{LayerUpdate, SourceFailure};
 use crate::publish::{SourceChange, Sources, invalid};
 use mirror::Mirror;
+use saltern_api_types::ApiError;
 use saltern_config::sources::{RefMapping, Refs};
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Repositories;
-use saltern_wire::api::ApiError;
-use saltern_wire::environment::{ENVIRONMENTS_MAX, Source, SourceKind};
-use saltern_wire::files::{Environment, ObjectId, ObjectKind, TreeKind};
+use saltern_model::environment::{ENVIRONMENTS_MAX, Source};
+use saltern_wire::files::{Environment, ObjectId, ObjectKind, SourceKind, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -6,8 +6,8 @@
 //! the remote's own server, because they can often read more than the author may publish.
 
 use crate::publish::invalid;
+use saltern_api_types::ApiError;
 use saltern_config::sources::Remote;
-use saltern_wire::api::ApiError;
 use saltern_wire::files::ObjectId;
 use saltern_wire::target::Glob;
 use std::collections::BTreeMap;

@@ -7,16 +7,16 @@ mod overlay;
 mod permissions;
 
 use crate::publish::{Pusher, SourceChange, Sources};
+use saltern_api_types::files::PushResult;
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::pillar::PillarConfig;
 use saltern_config::sources::SourcesConfig;
 use saltern_fileserver::testing::TestCluster;
+use saltern_model::environment::Source;
 use saltern_render::Pillars;
 use saltern_repository::View;
 use saltern_wire::access::{Actor, Grant, Role};
-use saltern_wire::api::files::PushResult;
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{Source, SourceKind};
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use std::sync::Arc;
 
 /// A test cluster of one master, with helpers that change the environment `base` of one tree.

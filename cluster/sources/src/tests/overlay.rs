@@ -1,10 +1,10 @@
 //! Tests of how the sources of an environment are overlaid to form one revision.
 
 use super::*;
+use saltern_api_types::files::RemoveSources;
 use saltern_config::sources::Backend;
 use saltern_repository::Repository;
 use saltern_wire::RequestId;
-use saltern_wire::api::files::RemoveSources;
 
 /// Removes the source of `kind` from the environment `base`, as an admin. Every call has the same
 /// request id.

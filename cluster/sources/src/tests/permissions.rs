@@ -4,7 +4,7 @@ use super::*;
 use crate::browse::Browser;
 use crate::git_http::{self, Service};
 use crate::upload;
-use saltern_wire::api::files::PushOffer;
+use saltern_api_types::files::PushOffer;
 use saltern_wire::files::ObjectId;
 
 /// The commit that the branch `main` points to after [`with_branch`].

@@ -1,7 +1,7 @@
 //! The definitions of a host's main figures, which graphs and summaries share.
 
 use super::columns::{Columns, combine, merge};
-use saltern_wire::api::statistics::Unit;
+use saltern_api_types::statistics::Unit;
 use saltern_wire::statistics::{Series, SeriesKind};
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! The time grid of a graph: a number of steps of equal length.
 
 use super::Span;
+use saltern_api_types::statistics::{Graph, Line, Unit};
 use saltern_wire::LogicalTime;
-use saltern_wire::api::statistics::{Graph, Line, Unit};
 use saltern_wire::cast;
 
 /// The times at which a graph has values. Each value is the average over one step.

@@ -4,7 +4,7 @@
 use super::columns::{Columns, combine, merge, scale};
 use super::figures;
 use super::grid::Grid;
-use saltern_wire::api::statistics::{Graph, Unit};
+use saltern_api_types::statistics::{Graph, Unit};
 use saltern_wire::statistics::Series;
 
 /// The maximum number of metrics that a selector can graph for a group. Each host may bring its

@@ -3,7 +3,7 @@
 use super::columns::{Columns, combine, merge, scale};
 use super::figures::{self, CPU_SECONDS, MEMORY_AVAILABLE, MEMORY_TOTAL, NAGIOS_STATUS, unit_of};
 use super::grid::Grid;
-use saltern_wire::api::statistics::{Graph, Line, Unit};
+use saltern_api_types::statistics::{Graph, Line, Unit};
 use saltern_wire::statistics::Series;
 use std::collections::BTreeMap;
 

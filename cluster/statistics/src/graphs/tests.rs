@@ -4,7 +4,7 @@ use super::*;
 use crate::test_hosts::{
     DAY_MS, HOUR_MS, MINUTE_MS, NOW_MS, TestHosts, counter, filesystem, gauge, machine, times,
 };
-use saltern_wire::api::statistics::Unit;
+use saltern_api_types::statistics::Unit;
 
 fn last(period_ms: u64) -> Span {
     Span { from_ms: NOW_MS - period_ms, to_ms: NOW_MS, points: 240 }

@@ -6,7 +6,7 @@ use crate::forecast::{self, Trend, Window};
 use crate::graphs::figures;
 use crate::handle::Statistics;
 use crate::{Resolution, StatisticsError, StoredRow};
-use saltern_wire::api::statistics::{DISK_WARNING_PERIOD, FilesystemUsage, HostSummary};
+use saltern_api_types::statistics::{DISK_WARNING_PERIOD, FilesystemUsage, HostSummary};
 use saltern_wire::{LogicalTime, Ordinal, cast};
 use std::collections::BTreeMap;
 use std::sync::Arc;

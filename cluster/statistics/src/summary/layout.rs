@@ -4,7 +4,7 @@
 //! a schema, so a master can keep one for each host and summarize a new row without any names.
 
 use crate::graphs::figures;
-use saltern_wire::api::statistics::{CheckStatus, FailingCheck, FilesystemUsage};
+use saltern_api_types::statistics::{CheckStatus, FailingCheck, FilesystemUsage};
 use saltern_wire::statistics::{Schema, SchemaId, Series};
 
 /// The maximum number of failing checks in a summary.

@@ -4,7 +4,7 @@ use super::*;
 use crate::test_hosts::{
     DAY_MS, HOUR_MS, MINUTE_MS, NOW_MS, TestHosts, filesystem, gauge, machine, times,
 };
-use saltern_wire::api::statistics::CheckStatus;
+use saltern_api_types::statistics::CheckStatus;
 
 fn refreshed(hosts: &TestHosts) -> Summaries {
     let summaries = Summaries::default();

@@ -9,9 +9,9 @@ use maud::{Markup, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::host;
+use saltern_api_types::ApiError;
+use saltern_model::host::GrainChange;
 use saltern_wire::Value;
-use saltern_wire::api::ApiError;
-use saltern_wire::api::host::GrainChange;
 use saltern_wire::mine::MineEntry;
 
 /// The most top-level keys of a pillar that are shown. More would make the browser stall.

@@ -11,8 +11,8 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::statistics::{self, GraphRequest, Period};
+use saltern_api_types::statistics::{FilesystemUsage, HostStatistics, Unit};
 use saltern_charts::format_value;
-use saltern_wire::api::statistics::{FilesystemUsage, HostStatistics, Unit};
 use serde::Deserialize;
 use std::time::Duration;
 

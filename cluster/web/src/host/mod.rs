@@ -30,11 +30,11 @@ use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::job::JobListQuery;
 use saltern_api::routes::{Api, host, job, minion};
+use saltern_api_types::host::{Condition, HostView};
+use saltern_api_types::{ApiErrorCode, JobPage, MinionView, Presence, ReturnView};
 use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
-use saltern_wire::api::host::{Condition, HostView};
-use saltern_wire::api::{ApiErrorCode, JobPage, MinionView, Presence, ReturnView};
-use saltern_wire::key::CLONED;
+use saltern_wire::agent::CLONED;
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use std::sync::Arc;
 

@@ -20,12 +20,12 @@ use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::event_history::{self, HistoryQuery};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::job::JobListQuery;
-use saltern_wire::access::Role;
-use saltern_wire::api::JobSummary;
-use saltern_wire::api::wording::{
+use saltern_api_types::JobSummary;
+use saltern_api_types::wording::{
     field_text, millis_text, minion_schedule_state, minion_schedule_timing,
 };
-use saltern_wire::event::Event;
+use saltern_model::event::Event;
+use saltern_wire::access::Role;
 use saltern_wire::text::truncate;
 use saltern_wire::{LogicalTime, Map, Value, run_report};
 

@@ -13,7 +13,7 @@ use maud::{Markup, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::host;
-use saltern_wire::api::host::StateRun;
+use saltern_model::host::StateRun;
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, LogicalTime, Value};
 

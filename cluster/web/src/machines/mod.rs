@@ -22,11 +22,10 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, machine};
+use saltern_model::cloud::{Machine, MachineList, MachinePhase, Operation, Orphan, ProviderStatus};
+use saltern_model::key::KeyState;
 use saltern_wire::access::Role;
-use saltern_wire::cloud::{
-    Instance, Machine, MachineList, MachinePhase, Operation, Orphan, ProviderStatus,
-};
-use saltern_wire::key::KeyState;
+use saltern_wire::cloud::Instance;
 use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, MinionId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};

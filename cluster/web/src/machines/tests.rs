@@ -3,8 +3,9 @@
 use super::change::ChangeForm;
 use super::*;
 use crate::tests::{minion, viewer};
-use saltern_wire::cloud::operation::{MachineTask, OperationStage, TaskStatus};
-use saltern_wire::cloud::{MachineId, MachineRequest, OrphanKind, ProviderRef};
+use saltern_model::cloud::operation::{MachineTask, OperationStage, TaskStatus};
+use saltern_model::cloud::{MachineRequest, OrphanKind, ProviderRef};
+use saltern_wire::cloud::MachineId;
 use serde_json::{Value, json};
 
 const NOW: LogicalTime = LogicalTime::ZERO;

@@ -1,6 +1,7 @@
 //! The lines of a history that concern machines at simulated providers.
 
-use saltern_wire::cloud::{MachineId, MachineRequest, OrphanKind};
+use saltern_model::cloud::{MachineRequest, OrphanKind};
+use saltern_wire::cloud::MachineId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,7 +7,7 @@ use crate::requests::{OperatorRequest, OperatorResponse, RequestQueue, Ticket};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant, JoinSecret};
+use saltern_api_types::{ApiError, ApiErrorCode, JoinGrant, JoinSecret};
 use saltern_wire::crypto::Identity;
 use saltern_wire::{MasterId, RequestId};
 use std::collections::VecDeque;

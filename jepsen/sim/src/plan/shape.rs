@@ -10,8 +10,8 @@ use crate::sim_io::START_UNIX_MICROS;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use saltern_model::profile::Profile;
 use saltern_wire::feature_level::LEVEL;
-use saltern_wire::profile::Profile;
 use std::fmt;
 use std::time::Duration;
 

@@ -19,7 +19,7 @@ use crate::workflow_jobs::orchestrations::Label;
 use saltern_automation::runners::Outside;
 use saltern_consensus::handle::Consensus;
 use saltern_store::command::Effect;
-use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, Value};
 use std::ops::Range;
 use std::time::Duration;

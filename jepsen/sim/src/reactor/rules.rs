@@ -3,15 +3,15 @@
 
 use crate::history::Op;
 use crate::plan::Host;
+use saltern_api_types::ApiError;
 use saltern_fileserver::Files;
 use saltern_history::reactions::Reaction;
 use saltern_minion::executor::JobSpec;
+use saltern_model::automation::AutomationId;
+use saltern_model::automation::reaction::ActionOutcome;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::api::ApiError;
-use saltern_wire::automation::AutomationId;
-use saltern_wire::automation::reaction::ActionOutcome;
-use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::job::Progress;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{LogIndex, Value};
 use serde_json::json;
 use std::collections::BTreeSet;

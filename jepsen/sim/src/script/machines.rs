@@ -13,12 +13,13 @@ use crate::requests::OperatorRequest;
 use anyhow::Context;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use saltern_api_types::ApiErrorCode;
+use saltern_model::cloud::MachineRequest;
+use saltern_model::cloud::operation::{Apply, TaskStatus};
+use saltern_model::key::KeyState;
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_store::{StoreError, Tables};
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::cloud::operation::{Apply, TaskStatus};
-use saltern_wire::cloud::{MachineId, MachineRequest, MachineSpec};
-use saltern_wire::key::KeyState;
+use saltern_wire::cloud::{MachineId, MachineSpec};
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, RequestId};
 
 /// The number of names at each provider.

@@ -21,11 +21,11 @@ use crate::requests::{OPERATOR, OperatorRequest};
 use crate::workflow_jobs::orchestrations::{FAILS, Label};
 use anyhow::Context;
 use rand::RngExt;
+use saltern_model::automation::orchestration::StepStatus;
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::{StoreError, Tables};
-use saltern_wire::automation::orchestration::StepStatus;
-use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::job::Progress;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, Map};
 use serde_json::json;
 

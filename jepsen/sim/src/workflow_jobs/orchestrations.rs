@@ -9,8 +9,8 @@ use futures::future::BoxFuture;
 use saltern_minion::executor::JobSpec;
 use saltern_minion::modules::{self, FunctionError};
 use saltern_wire::Value;
-use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::job::Outcome;
+use saltern_wire::runner::RunnerCall;
 use std::time::Duration;
 
 /// The function of the steps' jobs. It has side effects, so a minion starts it at most once.

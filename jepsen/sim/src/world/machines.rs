@@ -4,8 +4,8 @@ use super::{RunError, Simulation};
 use crate::plan::shape::ScriptKind;
 use crate::plan::{Host, NemesisAction};
 use crate::script::{Script, machines};
+use saltern_model::cloud::LISTING_LAG_MAX;
 use saltern_wire::cast;
-use saltern_wire::cloud::LISTING_LAG_MAX;
 use std::time::Duration;
 
 /// The duration of a blackout. It just outlasts the masters' wait for a lagging listing.

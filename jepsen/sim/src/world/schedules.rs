@@ -8,7 +8,7 @@ use crate::machine::membership_client::MembershipTask;
 use crate::requests::OperatorRequest;
 use crate::schedules::{definitions, reads};
 use saltern_history::occurrences::{CLOCK_ERROR_MS, Fact};
-use saltern_wire::automation::AutomationId;
+use saltern_model::automation::AutomationId;
 use saltern_wire::cast;
 use saltern_wire::event::Cursor;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl Simulation {
         }
 
         let config = definitions::cluster_config(&self.shape);
-        saltern_wire::automation::parse(&config)
+        saltern_model::automation::parse(&config)
             .map_err(|error| RunError::Setup { seed: self.seed, cause: error.to_string() })?;
         let push = move |request| OperatorRequest::PushConfig { config: config.clone(), request };
         self.admin_client.enqueue(MembershipTask::Send(Box::new(push)));

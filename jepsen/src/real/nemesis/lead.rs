@@ -4,7 +4,7 @@ use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{CHANGE_TIMEOUT, Testbed};
 use anyhow::Context;
 use async_trait::async_trait;
-use saltern_wire::api::member::{TransferRequest, TransferResponse};
+use saltern_api_types::member::{TransferRequest, TransferResponse};
 use std::ops::Range;
 use std::time::Duration;
 

@@ -6,8 +6,8 @@ use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
+use saltern_api_types::member::MemberChange;
 use saltern_wire::MasterId;
-use saltern_wire::api::member::MemberChange;
 use std::ops::Range;
 use std::path::Path;
 
@@ -155,7 +155,7 @@ pub async fn wipe_and_join(testbed: &mut Testbed, number: usize) -> anyhow::Resu
 
 /// Requests a single-use join token from any running master, retrying until [`UP_TIMEOUT`].
 async fn request_join_token(testbed: &Testbed) -> anyhow::Result<String> {
-    use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
+    use saltern_api_types::{JoinTokenRequest, JoinTokenView};
 
     let request = JoinTokenRequest { ttl_ms: 600_000, uses: 1 };
     let deadline = testbed.context.now() + UP_TIMEOUT;

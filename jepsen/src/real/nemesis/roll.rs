@@ -5,7 +5,7 @@ use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{CHANGE_TIMEOUT, Testbed, UP_TIMEOUT};
 use anyhow::Context;
 use async_trait::async_trait;
-use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
+use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse};
 use std::ops::Range;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 use super::WorkloadContext;
 use crate::real::client_context::OpOutcome;
 use saltern_history::Op;
-use saltern_wire::event::Event;
+use saltern_model::event::Event;
 use std::time::Duration;
 
 /// The pause before a failed attempt to open a stream is repeated.

@@ -6,9 +6,9 @@ use crate::real::client_context::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
+use saltern_api_types::{ApiErrorCode, JobView, SubmitJobRequest, SubmittedJob};
 use saltern_client::ClientError;
 use saltern_history::{ExpectedJob, ObservedJob, Op, digest};
-use saltern_wire::api::{ApiErrorCode, JobView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::job::Progress;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
@@ -179,13 +179,13 @@ pub fn token_of(function: &str, arguments: &[Value]) -> Option<String> {
 /// job's arguments lack the unique token with which workloads mark their jobs.
 pub fn to_history_job(view: &JobView) -> Option<ObservedJob> {
     let token = token_of(&view.summary.function, &view.summary.arguments)?;
-    let returned = |returned: &saltern_wire::api::ReturnView| {
+    let returned = |returned: &saltern_api_types::ReturnView| {
         (progress_name(returned.state), digest(&returned.value))
     };
     Some(ObservedJob {
         token,
         minions: view.minions.iter().map(ToString::to_string).collect(),
-        done: view.summary.state == saltern_wire::api::JobState::Done,
+        done: view.summary.state == saltern_api_types::JobState::Done,
         returns: view
             .returns
             .iter()

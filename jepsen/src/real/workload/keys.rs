@@ -6,8 +6,8 @@ use crate::real::client_context::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
+use saltern_api_types::{KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_history::Op;
-use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, KeyView};
 use std::collections::BTreeMap;
 
 /// The key decisions from which the client chooses at random. Deletes are rarer because a deleted

@@ -8,10 +8,10 @@
 use super::{WorkloadContext, stream};
 use crate::real::client_context::{ClientContext, OpOutcome};
 use rand::RngExt;
+use saltern_api_types::files::PushResult;
 use saltern_history::Op;
 use saltern_lab::fleet::binaries::Binaries;
-use saltern_wire::api::files::PushResult;
-use saltern_wire::environment::REVISIONS_KEPT;
+use saltern_model::environment::REVISIONS_KEPT;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -131,7 +131,7 @@ pub fn values(settings: &Value) -> BTreeMap<String, u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::settings::Settings;
+    use saltern_model::settings::Settings;
 
     #[test]
     fn every_register_is_a_setting_and_starts_at_zero() {

@@ -6,15 +6,15 @@ use super::WorkloadContext;
 use crate::real::client_context::{ClientContext, WriteOutcome};
 use crate::real::settle::{list_jobs, read_job, retry, wait_until_settled};
 use anyhow::{Context, ensure};
+use saltern_api_types::reactor::REACTIONS_PAGE_MAX;
+use saltern_api_types::{JobState, JobView, SubmittedJob};
 use saltern_history::Op;
 use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
+use saltern_model::automation::reaction::ReactionRecord;
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::reactor::REACTIONS_PAGE_MAX;
-use saltern_wire::api::{JobState, JobView, SubmittedJob};
-use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::io::Clock;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, Map, Value};

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use saltern_jepsen::real::eventually_within;
 use saltern_lab::fleet::ports::{Ports, host_of, network_of};
 use saltern_lab::stock::{Daemon, Release, Salt};
-use saltern_wire::automation::MASTER_ID;
+use saltern_wire::id::MASTER_ID;
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;

@@ -3,11 +3,11 @@
 //! another master.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::SubmitJobRequest;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
 use saltern_lab::fleet::jobs;
+use saltern_model::audit::DONE;
 use saltern_wire::JobId;
-use saltern_wire::api::SubmitJobRequest;
-use saltern_wire::audit::DONE;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

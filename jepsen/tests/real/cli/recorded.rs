@@ -5,17 +5,17 @@ use crate::support::mariadb::{self, MariaDb};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use regex::Regex;
+use saltern_api_types::JobPage;
+use saltern_api_types::reactor::AutomationList;
 use saltern_client::Client;
 use saltern_client::sse::Events;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, eventually,
 };
 use saltern_lab::postgres::Postgres;
+use saltern_model::event::Event;
 use saltern_sls::data;
-use saltern_wire::api::JobPage;
-use saltern_wire::api::reactor::AutomationList;
-use saltern_wire::automation::MASTER_ID;
-use saltern_wire::event::Event;
+use saltern_wire::id::MASTER_ID;
 use saltern_wire::target::Glob;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -5,11 +5,11 @@ use crate::security::permissions::raw_http_request;
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
 use proptest::strategy::{Strategy, ValueTree};
+use saltern_api_types::SubmitJobRequest;
 use saltern_client::query;
 use saltern_jepsen::attack::permissions::between;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::SubmitJobRequest;
 use serde_json::{Value, json};
 use std::process::Stdio;
 
@@ -324,7 +324,7 @@ async fn large_results_are_paged_and_a_client_that_loses_its_master_prints_the_j
     let page = test_cluster
         .cluster
         .client(0)
-        .get::<saltern_wire::api::JobView>(&format!("/v1/jobs/{jid}"), "after=0")
+        .get::<saltern_api_types::JobView>(&format!("/v1/jobs/{jid}"), "after=0")
         .await?
         .value;
     assert_eq!((page.returns.len(), page.missing.len(), page.next.is_some()), (1, 0, true));

@@ -7,11 +7,11 @@
 //! and at two widths.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::drill_reports::ReportSummary;
+use saltern_api_types::{ClusterStatus, KeyView};
 use saltern_jepsen::real::browser::{Browser, program};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
-use saltern_wire::api::drill_reports::ReportSummary;
-use saltern_wire::api::{ClusterStatus, KeyView};
-use saltern_wire::key::KeyState;
+use saltern_model::key::KeyState;
 use serde_json::json;
 use std::path::PathBuf;
 

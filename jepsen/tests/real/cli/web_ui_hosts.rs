@@ -6,9 +6,9 @@
 
 use crate::support::shell::Shell;
 use anyhow::ensure;
+use saltern_api_types::KeyView;
 use saltern_jepsen::real::browser::Browser;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
-use saltern_wire::api::KeyView;
 use std::path::PathBuf;
 
 /// The number of minions. The state run fails on the second one, and the third one drifts.

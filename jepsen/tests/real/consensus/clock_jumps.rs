@@ -3,11 +3,11 @@
 use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::ClusterStatus;
+use saltern_api_types::clock::ClockStatus;
 use saltern_jepsen::real::nemesis::clock::{self, NO_SKEW};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
 use saltern_lab::schema;
-use saltern_wire::api::ClusterStatus;
-use saltern_wire::api::clock::ClockStatus;
 use std::process::Command;
 use std::time::Duration;
 

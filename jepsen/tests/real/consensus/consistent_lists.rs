@@ -2,9 +2,9 @@
 //! and then follows the events from that revision therefore misses nothing.
 
 use anyhow::ensure;
+use saltern_api_types::{JobPage, SubmittedJob};
 use saltern_jepsen::real::RealCluster;
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{JobPage, SubmittedJob};
 use std::collections::BTreeSet;
 
 /// The number of jobs that are submitted while a client lists them. They all fit into one page.

@@ -6,9 +6,9 @@
 //! under a new id, as the third voter and with all data.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::ClusterStatus;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_wire::Value;
-use saltern_wire::api::ClusterStatus;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;

@@ -46,7 +46,8 @@ fn write(
     request(test_cluster, master, route, &[&header], &body.to_string())
 }
 
-/// Returns the ids of the minions in a list of keys that are accepted, or were until their deletion.
+/// Returns the ids of the minions in a list of keys that are accepted, or were until their
+/// deletion.
 fn accepted(keys: &Value) -> Vec<&str> {
     let keys = keys.as_array().into_iter().flatten();
     let accepted = keys.filter(|key| key["state"] == "accepted");

@@ -1,8 +1,8 @@
 //! A regression test for a bug that crash testing found. The crash tests themselves run with
 //! `saltern-jepsen real --mix crashes`.
 
+use saltern_api_types::ClusterStatus;
 use saltern_jepsen::real::RealCluster;
-use saltern_wire::api::ClusterStatus;
 use std::time::Duration;
 
 /// Checks that a restarted leader starts a new term.

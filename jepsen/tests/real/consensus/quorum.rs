@@ -1,10 +1,10 @@
 //! Tests of the loss of masters. Without a majority no write is acknowledged, and clients get the
 //! reason.
 
+use saltern_api_types::{ClusterStatus, KeyView};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
-use saltern_wire::api::{ClusterStatus, KeyView};
 use std::time::Duration;
 
 /// Checks that the last of three masters refuses writes but serves reads with a warning, and that

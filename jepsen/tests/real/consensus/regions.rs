@@ -3,19 +3,19 @@
 //! check that the forecast for the loss of a region is right, and that the preferred region gets
 //! the leadership back.
 
+use saltern_api_types::{Answer, ClusterStatus, KeyView, MinionList};
 use saltern_cli::demo::regions::forecast_region_loss;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
 use saltern_lab::probe::{WriteProbe, write};
 use saltern_lab::relay::Distances;
+use saltern_model::profile::Profile;
+use saltern_model::settings::Settings;
 use saltern_system::clock::SystemClock;
 use saltern_wire::Value;
-use saltern_wire::api::{Answer, ClusterStatus, KeyView, MinionList};
 use saltern_wire::io::Clock;
 use saltern_wire::master::MasterState;
-use saltern_wire::profile::Profile;
-use saltern_wire::settings::Settings;
 use saltern_wire::target::TargetKind;
 use std::time::Duration;
 
@@ -258,7 +258,7 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
     );
 
     // With one master dead, the forecast must show that a second loss ends the quorum.
-    let second_loss: Answer<saltern_wire::api::Forecast> =
+    let second_loss: Answer<saltern_api_types::Forecast> =
         test_cluster.cluster.client(1).get("/v1/cluster/forecast", "lose=region%3Aus").await?;
     assert!(
         !second_loss.value.after.quorum && second_loss.value.write_gap_ms.is_none(),

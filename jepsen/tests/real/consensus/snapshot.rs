@@ -3,11 +3,11 @@
 //! detects that by itself.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::{ClusterStatus, JobView};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Direction, Engine, KeyRange, Kv, Table};
-use saltern_wire::api::{ClusterStatus, JobView};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use std::io::{Read, Write};

@@ -7,10 +7,10 @@
 use super::fleet::{Fleet, MINIONS, STOCK};
 use super::hosts::{self, Run};
 use anyhow::Context;
+use saltern_api_types::JobView;
 use saltern_history::occurrences::CLOCK_ERROR_MS;
 use saltern_jepsen::real::client_context::ClientContext;
 use saltern_jepsen::real::settle::{list_jobs, read_job};
-use saltern_wire::api::JobView;
 use saltern_wire::job::Progress;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

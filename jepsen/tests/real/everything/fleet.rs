@@ -1,6 +1,7 @@
 //! The hosts of the mix: three masters, three native minions, a stock minion and PostgreSQL.
 
 use super::hosts;
+use saltern_api_types::{KeyView, MinionView, Presence};
 use saltern_history::Op;
 use saltern_jepsen::real::net::LinkKind;
 use saltern_jepsen::real::testbed::{Layout, Testbed};
@@ -8,7 +9,6 @@ use saltern_jepsen::real::transports::Transports;
 use saltern_jepsen::real::{SLOW_ELECTIONS, namespaces};
 use saltern_lab::postgres::Postgres;
 use saltern_lab::stock::{Daemon, Release, Salt};
-use saltern_wire::api::{KeyView, MinionView, Presence};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;

@@ -6,11 +6,11 @@
 //! not rely on the masters.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::{JobPage, JobView};
 use saltern_history::overlap;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, execution_log};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
-use saltern_wire::api::{JobPage, JobView};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;

@@ -5,13 +5,13 @@
 //! start before the job begins, and an end before any master learns of it.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::{JobPage, JobView};
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, swarm,
 };
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::swarm::Swarm;
 use saltern_wire::JobId;
-use saltern_wire::api::{JobPage, JobView};
 use saltern_wire::batch::{Batch, BatchView, EndReason};
 use saltern_wire::job::Progress;
 use saltern_wire::testing::swarm::RunStats;

@@ -3,8 +3,8 @@
 
 use crate::states::pillar::PillarLab;
 use anyhow::{Context, Result, ensure};
+use saltern_api_types::MinionList;
 use saltern_jepsen::real::{RealClusterOptions, eventually};
-use saltern_wire::api::MinionList;
 use saltern_wire::pillar::MASK;
 use std::fs;
 use std::process::{Child, Stdio};

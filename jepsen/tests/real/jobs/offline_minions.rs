@@ -1,11 +1,11 @@
 //! Minions that are offline while jobs are submitted. On reconnecting, each minion gets the jobs
 //! that are still queued for it, and no others.
 
+use saltern_api_types::{JobState, KeyView};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{JobState, KeyView};
+use saltern_model::key::KeyState;
 use saltern_wire::job::Progress;
-use saltern_wire::key::KeyState;
 use saltern_wire::target::TargetKind;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;

@@ -3,10 +3,10 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::reactor::AutomationView;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
 use saltern_lab::postgres::Postgres;
-use saltern_wire::api::reactor::AutomationView;
-use saltern_wire::event::Event;
+use saltern_model::event::Event;
 use serde_json::{Value, json};
 
 /// The statements that make every write of events wait, after its rows are inserted and before it

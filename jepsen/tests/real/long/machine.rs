@@ -8,7 +8,7 @@ use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::ensure;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
-use saltern_wire::automation::orchestration::StepStatus;
+use saltern_model::automation::orchestration::StepStatus;
 use std::fs;
 
 const SECRET: &str = "correct-horse-battery";

@@ -4,10 +4,10 @@
 use crate::states::pillar::{PillarLab, call_until_rendered};
 use crate::support::backup_steps::{master_command, restore_backup};
 use anyhow::{Context, Result, ensure};
+use saltern_api_types::ClusterStatus;
 use saltern_jepsen::real::{RealClusterOptions, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::process::Process;
 use saltern_states::masters::{Masters, SocketMasters};
-use saltern_wire::api::ClusterStatus;
 use saltern_wire::pillar::{PillarPart, PillarRequest};
 use saltern_wire::session::{Call, CallResponse};
 use std::fs;

@@ -9,10 +9,10 @@ use crate::files::revisions::steps::{
 use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::ClusterStatus;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, eventually,
 };
-use saltern_wire::api::ClusterStatus;
 use std::fs;
 
 /// The size in bytes of a git pack that is transferred in many parts.

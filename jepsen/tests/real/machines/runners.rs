@@ -2,7 +2,7 @@
 
 use super::fixture::Cloud;
 use anyhow::ensure;
-use saltern_wire::cloud::Operation;
+use saltern_model::cloud::Operation;
 use serde_json::json;
 
 /// A map with as many machines as its pillar asks for.

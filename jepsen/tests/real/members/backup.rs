@@ -11,9 +11,9 @@ use crate::support::backup_steps::{
     restore_backup, save_backup, shell_job,
 };
 use anyhow::{Context, ensure};
+use saltern_api_types::{ClusterStatus, JobPage, JobView, KeyView};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{ClusterStatus, JobPage, JobView, KeyView};
 use saltern_wire::job::Progress;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{JobId, Value};
@@ -82,7 +82,7 @@ impl VisibleState {
 /// Returns a job's function and each minion's return as JSON. The name of the master that received
 /// a return is left out, because that master belongs to another cluster after a restore.
 fn returns_of(view: &JobView) -> Value {
-    let to_json = |returned: &saltern_wire::api::ReturnView| {
+    let to_json = |returned: &saltern_api_types::ReturnView| {
         serde_json::json!([returned.value, returned.retcode, returned.success, returned.state])
     };
     let all: BTreeMap<String, Value> = view

@@ -7,22 +7,22 @@
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
+use saltern_api_types::drill::{DrillRequest, DrillView, UndoList, UndoStep};
+use saltern_api_types::files::EnvironmentView;
+use saltern_api_types::member::{
+    MemberChange, MemberRequest, MemberResponse, TransferRequest, TransferResponse,
+};
+use saltern_api_types::{AuditPage, ClusterStatus, KeyView};
 use saltern_client::server::Server;
 use saltern_drill::clients::MasterClients;
 use saltern_drill::probe::execution_log_path;
 use saltern_drill::scenario::{SHIPPED, Scenario, parse};
 use saltern_drill::undo;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
+use saltern_model::automation::rollout::RolloutSummary;
+use saltern_model::key::KeyState;
 use saltern_system::clock::SystemEntropy;
 use saltern_wire::Value;
-use saltern_wire::api::drill::{DrillRequest, DrillView, UndoList, UndoStep};
-use saltern_wire::api::files::EnvironmentView;
-use saltern_wire::api::member::{
-    MemberChange, MemberRequest, MemberResponse, TransferRequest, TransferResponse,
-};
-use saltern_wire::api::{AuditPage, ClusterStatus, KeyView};
-use saltern_wire::automation::rollout::RolloutSummary;
-use saltern_wire::key::KeyState;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;

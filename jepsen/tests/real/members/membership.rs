@@ -7,6 +7,8 @@
 //! stops masters while a job is running.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse, SecretsView};
+use saltern_api_types::{ApiErrorCode, ClusterStatus, KeyView, MinionList, Presence};
 use saltern_client::{Client, ClientError};
 use saltern_jepsen::real::{
     RealCluster, SETTLE_TIMEOUT, SLOW_ELECTIONS, assert_exact, describe_output, eventually,
@@ -16,8 +18,6 @@ use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::process::ProcessExit;
 use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
 use saltern_wire::JobId;
-use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse, SecretsView};
-use saltern_wire::api::{ApiErrorCode, ClusterStatus, KeyView, MinionList, Presence};
 use saltern_wire::master::MasterState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -478,7 +478,7 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     // Its minions move to other masters, and it is not the leader.
     let all_moved_from = |name: String| {
         move |list: &MinionList| {
-            let is_moved = |view: &saltern_wire::api::MinionView| {
+            let is_moved = |view: &saltern_api_types::MinionView| {
                 view.presence == Presence::Connected
                     && view.master.as_deref().is_some_and(|master| master != name)
             };

@@ -1,10 +1,10 @@
 //! The metrics, logs and systemd notifications of real master and minion processes.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::drill::{DrillRequest, DrillView, Fault};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
-use saltern_wire::api::drill::{DrillRequest, DrillView, Fault};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;

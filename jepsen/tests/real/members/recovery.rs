@@ -6,11 +6,11 @@
 
 use crate::support::backup_steps::{WriteLoad, master_command, shell_job};
 use anyhow::{Context, ensure};
+use saltern_api_types::{ClusterStatus, KeyView};
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
-use saltern_wire::api::{ClusterStatus, KeyView};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;

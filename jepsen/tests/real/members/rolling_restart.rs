@@ -6,6 +6,7 @@
 //! real processes, whose jobs record each start on disk.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::{ClusterStatus, MinionList, Presence, SubmittedJob};
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
 };
@@ -13,7 +14,6 @@ use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::{ClusterStatus, MinionList, Presence, SubmittedJob};
 use saltern_wire::io::Clock;
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -190,7 +190,7 @@ async fn drain_and_restart(
 
     // Stop the master only after all of its minions have moved.
     let all_moved = |list: &MinionList| {
-        let elsewhere = |view: &saltern_wire::api::MinionView| {
+        let elsewhere = |view: &saltern_api_types::MinionView| {
             view.presence == Presence::Connected && view.master.as_deref() != Some(&name)
         };
         list.minions.iter().all(elsewhere)

@@ -1,11 +1,11 @@
 //! A master that cannot start prints the reason in one line, exits with the matching code, and
 //! leaves no files behind.
 
+use saltern_api_types::ClusterStatus;
 use saltern_consensus::pki::Credentials;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_system::disk::SystemDisk;
-use saltern_wire::api::ClusterStatus;
 use saltern_wire::master::MasterState;
 use std::net::TcpListener;
 use std::path::Path;

@@ -7,6 +7,7 @@
 
 use crate::support::old_programs;
 use anyhow::{Context, ensure};
+use saltern_api_types::ClusterStatus;
 use saltern_client::Client;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output, eventually,
@@ -14,9 +15,8 @@ use saltern_jepsen::real::{
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::process::Process;
+use saltern_model::automation::reaction::ReactionRecord;
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::ClusterStatus;
-use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::Clock;
 use saltern_wire::{Value, cast};

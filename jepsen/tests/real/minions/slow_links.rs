@@ -3,10 +3,10 @@
 
 use crate::support::namespace;
 use anyhow::{Context, ensure};
+use saltern_api_types::{ClusterStatus, MinionList};
 use saltern_bench::links::testbed::{SLOW_LINK, Testbed};
 use saltern_lab::fleet::jobs;
 use saltern_lab::net::access::AccessLink;
-use saltern_wire::api::{ClusterStatus, MinionList};
 
 /// Runs the test `name` of this module in a mount and a network namespace of its own.
 fn run_inside(name: &str) -> anyhow::Result<()> {

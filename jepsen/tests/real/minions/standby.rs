@@ -4,13 +4,13 @@
 //! must work again afterwards, with no return lost and no job started twice.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::{ClusterStatus, MinionList, Presence};
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
 };
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::{ClusterStatus, MinionList, Presence};
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
 use std::collections::BTreeMap;
@@ -229,7 +229,7 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
     // An offline minion is not moved, and the output gives the reason.
     test_cluster.cluster.fleet.minions[8].process.take().context("it runs")?.kill();
     let is_offline = |list: &MinionList| {
-        let is_minion_9 = |view: &&saltern_wire::api::MinionView| view.id.as_str() == "minion-9";
+        let is_minion_9 = |view: &&saltern_api_types::MinionView| view.id.as_str() == "minion-9";
         list.minions
             .iter()
             .find(is_minion_9)

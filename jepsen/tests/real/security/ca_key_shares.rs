@@ -3,6 +3,7 @@
 //! shares were lost.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::AuditPage;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::tls::TlsMesh;
@@ -14,7 +15,6 @@ use saltern_store::command::{
 };
 use saltern_system::disk::SystemDisk;
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::api::AuditPage;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::{LogicalTime, MasterId};

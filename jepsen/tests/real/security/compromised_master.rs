@@ -6,6 +6,8 @@
 use crate::security::ca_key_shares::wait_for_ca_key_shares;
 use crate::support::shell::Shell;
 use anyhow::{Context, Result, ensure};
+use saltern_api_types::member::SecretsView;
+use saltern_api_types::{JoinRequest, JoinSecret, Joiner};
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::files::{FilesCall, FilesRequest};
 use saltern_consensus::mesh::message::{Channel, RaftCall, RejoinRequest, Request, Response};
@@ -21,8 +23,6 @@ use saltern_store::command::{Command, MasterCommand, Proposal, SecretCommand};
 use saltern_store::secret::DrawnSecret;
 use saltern_system::clock::SystemEntropy;
 use saltern_system::disk::SystemDisk;
-use saltern_wire::api::member::SecretsView;
-use saltern_wire::api::{JoinRequest, JoinSecret, Joiner};
 use saltern_wire::crypto::Identity;
 use saltern_wire::crypto::threshold::{DealerCommitment, Share, Sharing};
 use saltern_wire::feature_level::LEVEL;

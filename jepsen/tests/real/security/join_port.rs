@@ -2,10 +2,10 @@
 //! through the join route on the API port (4511).
 
 use anyhow::Context;
+use saltern_api_types::{AuditPage, ClusterStatus, JoinRequest, JoinSecret, Joiner};
 use saltern_client::tls::{Trust, client};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{AuditPage, ClusterStatus, JoinRequest, JoinSecret, Joiner};
 use saltern_wire::crypto::{Identity, PublicKey};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::Address;

@@ -1,11 +1,11 @@
 //! Minion keys are replicated state. A decision made at any master takes effect at all of them,
 //! including a master that was offline at the time.
 
+use saltern_api_types::{KeyChanges, KeyDecision, KeySelection, KeyView, MinionList};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
+use saltern_model::key::KeyState;
 use saltern_wire::MinionId;
-use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, KeyView, MinionList};
-use saltern_wire::key::KeyState;
 use std::time::Duration;
 
 /// Builds a key decision that selects `minion`, even if its key is already accepted or rejected.

@@ -9,6 +9,7 @@
 //! the machine thus affects both alike.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::{JobEvent, SubmitJobRequest};
 use saltern_jepsen::attack::fleet::memory;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, SLOW_ELECTIONS, swarm,
@@ -17,7 +18,6 @@ use saltern_lab::fleet::jobs;
 use saltern_pubsub::call::{MinionCredentials, Session, SessionSender};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_system::clock::{SystemClock, SystemEntropy};
-use saltern_wire::api::{JobEvent, SubmitJobRequest};
 use saltern_wire::crypto::Identity;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::handshake::MasterRequirements;

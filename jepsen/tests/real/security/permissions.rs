@@ -4,6 +4,7 @@
 use crate::cli::api::{saltern, text};
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
+use saltern_api_types::{JobPage, JobState};
 use saltern_jepsen::attack::operators::RawTlsClient;
 use saltern_jepsen::attack::permissions::between;
 use saltern_jepsen::attack::testbed::{AttackRng, Testbed};
@@ -11,7 +12,6 @@ use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL, TokenProof};
-use saltern_wire::api::{JobPage, JobState};
 use saltern_wire::job::Progress;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;

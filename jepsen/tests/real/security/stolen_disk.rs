@@ -4,11 +4,11 @@
 
 use crate::support::backup_steps::{master_command, restore_backup, save_backup};
 use anyhow::{Context, ensure};
+use saltern_api_types::ClusterStatus;
 use saltern_jepsen::attack::thief::Thief;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::ClusterStatus;
 use saltern_wire::io::{Address, Clock};
 use std::path::{Path, PathBuf};
 use std::process::Command;

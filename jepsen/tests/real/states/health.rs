@@ -3,8 +3,8 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::host::{HostPage, HostView};
 use saltern_jepsen::real::RealCluster;
-use saltern_wire::api::host::{HostPage, HostView};
 
 /// An SLS file whose second state fails on a minion while the file `<minion id>.broken` exists.
 const APP: &str = "\
@@ -162,5 +162,5 @@ impl HealthScenario {
 }
 
 fn parse_page(response: &str) -> anyhow::Result<HostPage> {
-    Ok(serde_json::from_str::<saltern_wire::api::Answer<HostPage>>(response)?.value)
+    Ok(serde_json::from_str::<saltern_api_types::Answer<HostPage>>(response)?.value)
 }

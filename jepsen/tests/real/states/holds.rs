@@ -5,7 +5,7 @@ use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
-use saltern_wire::automation::orchestration::OrchestrationStatus;
+use saltern_model::automation::orchestration::OrchestrationStatus;
 use std::path::Path;
 
 /// The start of what an automatic run returns on a held minion.

@@ -5,11 +5,11 @@
 
 use crate::support::shell::Shell;
 use anyhow::ensure;
+use saltern_api_types::branch::PreviewReport;
+use saltern_api_types::changes::JobChanges;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_wire::MinionId;
-use saltern_wire::api::branch::PreviewReport;
-use saltern_wire::api::changes::JobChanges;
 use saltern_wire::plan::ChangeCause;
 use std::collections::BTreeSet;
 use tempfile::TempDir;

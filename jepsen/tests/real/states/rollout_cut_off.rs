@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_lab::fleet::process::Process;
 use saltern_lab::namespaces::tool;
-use saltern_wire::automation::rollout::{MinionState, RolloutStatus, RolloutView};
+use saltern_model::automation::rollout::{MinionState, RolloutStatus, RolloutView};
 use std::net::Ipv4Addr;
 
 /// The full name of the test, which runs itself again inside a network namespace.

@@ -2,8 +2,8 @@
 
 use crate::cli::api::{saltern, text};
 use anyhow::ensure;
+use saltern_api_types::statistics::{GroupStatistics, HostStatistics, MarkKind, Ranking};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
-use saltern_wire::api::statistics::{GroupStatistics, HostStatistics, MarkKind, Ranking};
 use std::process::Output;
 
 /// Parses the JSON output of a command. Fails if the command has failed.

@@ -4,9 +4,9 @@
 use crate::support::shell::Shell;
 use crate::support::{namespace, packet_filter};
 use anyhow::{Context, ensure};
+use saltern_api_types::statistics::HostStatistics;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::statistics::HostStatistics;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 

@@ -4,11 +4,11 @@
 #![allow(dead_code, reason = "each test uses its part")]
 
 use anyhow::{Context, ensure};
+use saltern_api_types::{MinionList, Presence, SubmitJobRequest, SubmittedJob};
 use saltern_client::Client;
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{MinionList, Presence, SubmitJobRequest, SubmittedJob};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use std::path::Path;

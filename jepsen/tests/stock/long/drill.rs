@@ -1,8 +1,8 @@
 //! A shipped drill runs on a cluster whose only minion is a stock one.
 
 use crate::fleet::StockFleet;
+use saltern_api_types::ClusterStatus;
 use saltern_lab::stock::Release;
-use saltern_wire::api::ClusterStatus;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,9 +4,9 @@
 use crate::fleet::{StockFleet, patiently, salt};
 use crate::shell::check_command_output;
 use anyhow::{Context, ensure};
+use saltern_api_types::Presence;
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
-use saltern_wire::api::Presence;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 

@@ -11,8 +11,7 @@ use saltern_modules::HostMut;
 use saltern_salt_config::cloud::Definition;
 use saltern_wire::cloud::bootstrap::MachineBootstrap;
 use saltern_wire::cloud::driver::{Order, Outcome, Validated};
-use saltern_wire::cloud::operation::parse_name;
-use saltern_wire::cloud::{Instance, MachineId, MachineSpec, Tag};
+use saltern_wire::cloud::{Instance, MachineId, MachineSpec, Tag, parse_name};
 
 /// All drivers.
 pub(super) const DRIVERS: [DriverEntry; 6] = [

@@ -7,8 +7,10 @@
 use super::{Class, Converter, Secret, SecretValue, refers_to_database, to_mapping, to_text};
 use crate::read::items;
 use saltern_config_loader::salt::is_true;
-use saltern_wire::automation::returner::{BUILT_IN, is_password_option, parse_names, plain};
-use saltern_wire::{Map, Value, automation};
+use saltern_model::automation;
+use saltern_model::automation::returner::{BUILT_IN, is_password_option, plain};
+use saltern_wire::returner::parse_names;
+use saltern_wire::{Map, Value};
 use serde_json::json;
 
 /// The master's keys that this module converts, apart from the options of returners.

@@ -10,10 +10,10 @@ use saltern_sls::compile::{State, is_global_argument};
 use saltern_sls::pillar::RUNNER_FUNCTIONS;
 use saltern_sls::run::{COMMAND_OPTIONS, called_functions};
 use saltern_wire::args::{Args, ArgumentError};
-use saltern_wire::automation::catalog::{CallError, Callee, Runner, classify};
-use saltern_wire::automation::runner::{Client, RunnerCall};
-use saltern_wire::automation::salt_states::{self, MODULE};
 use saltern_wire::migration::FindingKind::{Differs, Refused};
+use saltern_wire::runner::catalog::{CallError, Callee, Runner, classify};
+use saltern_wire::runner::{Client, RunnerCall};
+use saltern_wire::salt_states::{self, MODULE};
 
 /// The global arguments that make a run call a command or look at a file.
 const CONDITIONS: [&str; 4] = ["onlyif", "unless", "check_cmd", "creates"];

@@ -9,8 +9,8 @@ use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::grains::DifferingGrain;
 use saltern_sls::top::TOP_FILE;
 use saltern_sls::{BASE, Host, Renderer, SourceLocation, pillar};
-use saltern_wire::automation::reaction::{REMOVE_SIGNATURE_CHECK, SIGNATURE_FUNCTION};
 use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unknown, Unreached};
+use saltern_wire::reaction::{REMOVE_SIGNATURE_CHECK, SIGNATURE_FUNCTION};
 use std::io;
 
 /// The directories of custom Python modules that change which states run, or how. Saltern does not

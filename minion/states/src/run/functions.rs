@@ -15,7 +15,7 @@ use saltern_sls::run::mask;
 use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{Document, Error, Renderer};
 use saltern_wire::catalog::{self, Runner};
-use saltern_wire::rollback::AT_KEYWORD;
+use saltern_wire::plan::AT_KEYWORD;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;

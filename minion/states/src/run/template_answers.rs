@@ -13,7 +13,7 @@ use saltern_sls::secrets::{Secrets, scalar_texts};
 use saltern_wire::catalog::{self, Entry, Runner};
 use saltern_wire::limits::{SECRET_CHARS_MIN, TEMPLATE_ANSWERS_BYTES_MAX};
 use saltern_wire::pillar::Pillar;
-use saltern_wire::rollback::AT_KEYWORD;
+use saltern_wire::plan::AT_KEYWORD;
 use saltern_wire::session::Call;
 use saltern_wire::stock::MinionKind;
 use saltern_wire::template_answers::{CallDigest, TemplateAnswers, is_public_option};

@@ -9,7 +9,7 @@
 use super::engine::{Engine, RunContext};
 use saltern_modules::{Args, ArgumentError};
 use saltern_sls::data::from_json;
-use saltern_wire::automation::rollout::HEALTH_KEYWORD;
+use saltern_wire::health_check::HEALTH_KEYWORD;
 use saltern_wire::pillar::PillarControls;
 use saltern_wire::plan::STARTUP_KEYWORD;
 

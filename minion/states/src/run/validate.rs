@@ -13,9 +13,8 @@ use saltern_sls::compile::{Low, State, is_global_argument};
 use saltern_sls::data::{is_binary, to_json};
 use saltern_sls::run::called_functions;
 use saltern_sls::{Error, Minion, Renderer, SourceLocation};
-use saltern_wire::automation::salt_states;
 use saltern_wire::catalog::{self, Flag};
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, salt_states};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -4,9 +4,9 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::{AuditPage, ClusterStatus};
 use saltern_client::query;
-use saltern_wire::api::{AuditPage, ClusterStatus};
-use saltern_wire::audit::{AuditEntry, AuditHead, ChainError, ChainVerifier};
+use saltern_model::audit::{AuditEntry, AuditHead, ChainError, ChainVerifier};
 use saltern_wire::cast;
 use saltern_wire::{Decoder, Map, MasterId, Value};
 use schemars::JsonSchema;
@@ -387,8 +387,8 @@ impl Printable for Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_model::audit::{AuditHash, AuditOutcome, AuditRecord, AuditTarget};
     use saltern_wire::access::Role;
-    use saltern_wire::audit::{AuditHash, AuditOutcome, AuditRecord, AuditTarget};
     use saltern_wire::{LogIndex, LogicalTime};
 
     /// Returns a valid chain with one entry for each of `minions`.

@@ -5,7 +5,7 @@ use super::job::state_word;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_wire::api::{JobState, JobSummary};
+use saltern_api_types::{JobState, JobSummary};
 use saltern_wire::batch::{BatchView, EndReason};
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, Value};

@@ -5,7 +5,7 @@ use super::{CliError, Session, event_history};
 use crate::output::style::{self, KEY};
 use crate::output::{Format, document, json as json_format, ndjson, yaml};
 use crate::termination::termination_signal;
-use saltern_wire::event::Event;
+use saltern_model::event::Event;
 use saltern_wire::target::glob::Glob;
 
 /// The subcommands of `saltern event`.

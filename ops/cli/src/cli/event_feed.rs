@@ -7,11 +7,12 @@
 //! Events that are not in the log, such as presence events, may be repeated or missed.
 
 use super::{CliError, Session};
+use saltern_api_types::ApiErrorCode;
 use saltern_client::ClientError;
 use saltern_client::sse::Events;
+use saltern_model::event::Event;
 use saltern_wire::Decoder;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::event::{Cursor, Event};
+use saltern_wire::event::Cursor;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -13,11 +13,11 @@
 use super::tally::{Tally, TallyUpdate};
 use super::{CliError, Session};
 use crate::termination::{TerminationSignal, termination_signal};
+use saltern_api_types::waiting::{POLL_INTERVAL, Wait};
+use saltern_api_types::{Answer, ApiErrorCode, JobEvent, JobView};
 use saltern_client::sse::Events;
-use saltern_salt_cli::waiting::{POLL_INTERVAL, Wait};
 use saltern_system::clock::SystemClock;
 use saltern_wire::Decoder;
-use saltern_wire::api::{Answer, ApiErrorCode, JobEvent, JobView};
 use saltern_wire::io::Clock;
 use std::time::Duration;
 use tokio::time::sleep;

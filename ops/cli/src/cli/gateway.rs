@@ -4,11 +4,11 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_client::ClientError;
-use saltern_wire::api::gateway::{
+use saltern_api_types::gateway::{
     GatewayKeyChange, GatewayKeyView, GatewayView, InitGateway, StockCounts,
 };
-use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_client::ClientError;
 use saltern_wire::io::Address;
 use saltern_wire::stock::{RECOMMENDED_ALIVE_INTERVAL, RECOMMENDED_MAX_EVENT_SIZE};
 use saltern_wire::{Map, Value};

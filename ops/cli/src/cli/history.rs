@@ -6,8 +6,8 @@ use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, HEAD, KEY};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::{ApiErrorCode, HistoryStepKind, JobHistory};
 use saltern_client::query;
-use saltern_wire::api::{ApiErrorCode, HistoryStepKind, JobHistory};
 use saltern_wire::{JobId, MinionId, Value};
 
 /// Fetches and prints the history of job `jid` on `minion`. Returns the exit code, which is
@@ -91,8 +91,8 @@ impl Printable for HistoryPage {
 mod tests {
     use super::*;
     use crate::output::{Format, text};
+    use saltern_api_types::HistoryStep;
     use saltern_wire::LogicalTime;
-    use saltern_wire::api::HistoryStep;
     use saltern_wire::job::Progress;
 
     #[test]

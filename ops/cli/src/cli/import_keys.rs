@@ -8,15 +8,15 @@ use super::CliError;
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::gateway::{
+    GatewayKeyChange, IMPORT_KEYS_MAX, ImportGatewayKey, ImportMinionKeys, KeyImportOutcome,
+};
 use saltern_client::{Client, ClientError};
+use saltern_model::key::KeyState;
 use saltern_salt_config::pki::{KeyFailure, SaltKeys};
 use saltern_salt_config::{ImportError, ImportOptions};
 use saltern_wire::Value;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::gateway::{
-    GatewayKeyChange, IMPORT_KEYS_MAX, ImportGatewayKey, ImportMinionKeys, KeyImportOutcome,
-};
-use saltern_wire::key::KeyState;
 use saltern_wire::text::plural;
 use schemars::JsonSchema;
 use serde::Serialize;

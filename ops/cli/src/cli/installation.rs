@@ -11,9 +11,7 @@ use saltern_config::sources::{RefMapping, Refs, Remote, SourcesConfig, upload_pa
 use saltern_salt_config::{
     Class, Conversion, Finding, ImportError, ReadError, Role, SaltConfig, SecretValue,
 };
-use saltern_wire::environment::SourceKind;
-use saltern_wire::files::{Environment, TreeKind};
-use saltern_wire::master_options;
+use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use saltern_wire::migration::{FindingKind, PillarSource, Roots, ServedTrees};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -64,7 +62,7 @@ pub(super) async fn read_master(
         pillar_link_targets: sources.pillar_link_targets.clone(),
         isolates_repositories: config.pillar.isolates_repositories,
         repositories_first: config.pillar.external_first,
-        options: master_options::of(&config.seeds),
+        options: config.seeds.master_options(),
         findings: conversion.obstacles(),
         ..ServedTrees::default()
     };

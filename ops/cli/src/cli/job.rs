@@ -6,16 +6,14 @@ use crate::output::highstate::Highstate;
 use crate::output::style::{self, KEY};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
-use saltern_client::query;
-use saltern_wire::api::{
+use saltern_api_types::{
     ClusterStatus, JobOutcome, JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion,
     ReturnView,
 };
-use saltern_wire::cast;
-use saltern_wire::failure;
+use saltern_client::query;
 use saltern_wire::job::Progress;
 use saltern_wire::text::plural;
-use saltern_wire::{JobId, Map, MinionId, Value};
+use saltern_wire::{JobId, Map, MinionId, Value, cast, failure};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
@@ -515,7 +513,7 @@ impl Printable for KillResultPage {
 mod tests {
     use super::*;
     use crate::output::{Format, text};
-    use saltern_wire::api::Coverage;
+    use saltern_api_types::Coverage;
     use saltern_wire::target::{Target, TargetKind};
 
     fn summary() -> JobSummary {

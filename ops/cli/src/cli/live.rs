@@ -6,9 +6,9 @@
 use super::{CliError, Session, lookup};
 use crate::output::{Format, Screen, ndjson, style};
 use crate::termination::termination_signal;
+use saltern_api_types::ApiErrorCode;
 use saltern_client::Client;
 use saltern_client::sse::Events;
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::live::{OutputEvent, OutputSource};
 use saltern_wire::text::plural;
 use saltern_wire::{Decoder, JobId, MinionId};

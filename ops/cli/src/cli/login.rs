@@ -6,13 +6,13 @@
 use super::{CliError, GlobalOptions};
 use crate::output::Screen;
 use crate::output::style::sanitize;
+use saltern_api_types::login::{
+    EndedLogin, LoginMethods, LoginRequest, NewLogin, Password, PasswordProvider,
+};
+use saltern_api_types::{ApiError, ApiErrorCode, DeviceLogin, DevicePoll, DevicePollRequest};
 use saltern_client::server::Token;
 use saltern_client::{Client, ClientError};
 use saltern_system::terminal::prompt_secret;
-use saltern_wire::api::login::{
-    EndedLogin, LoginMethods, LoginRequest, NewLogin, Password, PasswordProvider,
-};
-use saltern_wire::api::{ApiError, ApiErrorCode, DeviceLogin, DevicePoll, DevicePollRequest};
 use saltern_wire::io::Entropy;
 use std::fs::{self, DirBuilder};
 use std::io::{self, BufRead, IsTerminal, Read, Write};

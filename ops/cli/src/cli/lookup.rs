@@ -7,12 +7,12 @@
 use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use saltern_client::{ClientError, query};
-use saltern_wire::api::{
+use saltern_api_types::{
     ApiError, ApiErrorCode, JobOutcome, JobPage, JobSummary, JobView, KeyView, MissingMinion,
 };
+use saltern_client::{ClientError, query};
+use saltern_model::key::KeyState;
 use saltern_wire::cast;
-use saltern_wire::key::KeyState;
 use saltern_wire::target::{Budget, Target, TargetError};
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use std::time::Duration;

@@ -77,10 +77,10 @@ pub use session::Session;
 
 use crate::output::Screen;
 use clap::{CommandFactory, Parser, Subcommand};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_client::ClientError;
 use saltern_ssh::roster::RosterError;
 use saltern_system::exit_code::{self, ExitCodes};
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::duration;
 use saltern_wire::io::Entropy;
 use std::io;
@@ -347,7 +347,7 @@ pub enum CliError {
         /// The path of the file.
         path: std::path::PathBuf,
         /// The problem with the archive, and its location.
-        error: saltern_wire::archive::ArchiveError,
+        error: saltern_model::archive::ArchiveError,
     },
     /// A signal such as Ctrl-C interrupted the command. The field is the exit code.
     #[error("the download of the backup was interrupted by a signal; no file was saved")]

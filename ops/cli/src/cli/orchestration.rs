@@ -10,14 +10,14 @@ use crate::output::progress::{Frame, Mark, Row};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document};
-use saltern_salt_cli::form::SaltFormat;
-use saltern_wire::api::orchestration::OrchestrationPage;
-use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::automation::orchestration::{
+use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_model::automation::orchestration::{
     ORCHESTRATE, OrchestrationStatus, OrchestrationStep, OrchestrationSummary, OrchestrationView,
     StepStatus, WaitsFor,
 };
-use saltern_wire::automation::runner::RunnerCall;
+use saltern_model::automation::runner_response::RunnerResponse;
+use saltern_salt_cli::form::SaltFormat;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::time::human;
 use saltern_wire::{JobId, LogicalTime, Map, Value};
 use serde_json::json;

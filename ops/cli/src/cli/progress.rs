@@ -6,10 +6,10 @@
 use super::{CliError, Session};
 use crate::output::progress::{Frame, ProgressDisplay};
 use crate::termination::termination_signal;
+use saltern_api_types::{Answer, ApiErrorCode};
 use saltern_client::ClientError;
 use saltern_system::clock::SystemClock;
 use saltern_wire::LogicalTime;
-use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::io::Clock;
 use serde::de::DeserializeOwned;
 use std::time::Duration;

@@ -6,9 +6,9 @@ use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, nested};
 use crate::termination::termination_signal;
-use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::automation::catalog::{Callee, RUNNERS, Work, classify};
-use saltern_wire::automation::runner::RunnerCall;
+use saltern_model::automation::runner_response::RunnerResponse;
+use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::catalog::{Callee, RUNNERS, Work, classify};
 use saltern_wire::{RequestId, Value};
 
 const ROUTE: &str = "/v1/runners";

@@ -6,30 +6,30 @@
 
 use super::automation::minions::MinionEntry;
 use super::{audit, cluster, debug, doctor, drill, job, minion, snapshot, tally};
-use saltern_drill::report::Report;
-use saltern_drill::scenario::Scenario;
-use saltern_wire::Map;
-use saltern_wire::access::TokenRecord;
-use saltern_wire::api::changes::JobChanges;
-use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult};
-use saltern_wire::api::member::SecretsView;
-use saltern_wire::api::orchestration::OrchestrationPage;
-use saltern_wire::api::reactor::{AutomationChanges, AutomationView, EventReport};
-use saltern_wire::api::statistics::{Graph, GroupStatistics, HostStatistics, RankedHost, Ranking};
-use saltern_wire::api::{
+use saltern_api_types::changes::JobChanges;
+use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult};
+use saltern_api_types::member::SecretsView;
+use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_api_types::reactor::{AutomationChanges, AutomationView, EventReport};
+use saltern_api_types::statistics::{Graph, GroupStatistics, HostStatistics, RankedHost, Ranking};
+use saltern_api_types::{
     Forecast, HistoryStep, JobHistory, JobPage, JobSummary, JobView, JoinTokenView, KeyView,
     MinionList, MinionView, WhoAmI,
 };
-use saltern_wire::audit::AuditEntry;
-use saltern_wire::automation::orchestration::{OrchestrationSummary, OrchestrationView};
-use saltern_wire::automation::reaction::ReactionRecord;
-use saltern_wire::automation::rollout::{RolloutPreview, RolloutSummary, RolloutView};
-use saltern_wire::cloud::{Machine, MachineList, ProviderStatus};
+use saltern_drill::report::Report;
+use saltern_drill::scenario::Scenario;
+use saltern_model::audit::AuditEntry;
+use saltern_model::automation::orchestration::{OrchestrationSummary, OrchestrationView};
+use saltern_model::automation::reaction::ReactionRecord;
+use saltern_model::automation::rollout::{RolloutPreview, RolloutSummary, RolloutView};
+use saltern_model::cloud::{Machine, MachineList, ProviderStatus};
+use saltern_model::environment::FileRevision;
+use saltern_model::event::Event;
+use saltern_model::settings::Settings;
+use saltern_wire::Map;
+use saltern_wire::access::TokenRecord;
 use saltern_wire::enrolment::Enrolment;
-use saltern_wire::environment::FileRevision;
-use saltern_wire::event::Event;
 use saltern_wire::mine::MineEntry;
-use saltern_wire::settings::Settings;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema};
 use std::io;
@@ -50,12 +50,12 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("automation-show", single::<AutomationView>()),
         ("beacon-list", list::<MinionEntry>()),
         ("cluster-change", single::<cluster::member::Change>()),
-        ("cluster-confirm-clock", single::<saltern_wire::api::clock::ClockStatus>()),
+        ("cluster-confirm-clock", single::<saltern_api_types::clock::ClockStatus>()),
         ("cluster-forecast", single::<Forecast>()),
         ("cluster-join-token", single::<JoinTokenView>()),
         ("cluster-secrets", single::<SecretsView>()),
         ("cluster-status", single::<cluster::status::Status>()),
-        ("command-list", list::<saltern_wire::saved_command::SavedCommand>()),
+        ("command-list", list::<saltern_model::saved_command::SavedCommand>()),
         ("config-get", single::<Settings>()),
         ("debug-bundle", single::<debug::Bundled>()),
         ("doctor", list::<doctor::Finding>()),
@@ -66,9 +66,9 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("enrolment-list", list::<Enrolment>()),
         ("event-watch", single::<Event>()),
         ("event-list", list::<Event>()),
-        ("event-send", single::<saltern_wire::api::event::EventReceipt>()),
+        ("event-send", single::<saltern_api_types::event::EventReceipt>()),
         ("webhook-create", single::<super::webhook::NewWebhook>()),
-        ("webhook-list", list::<saltern_wire::webhook::Webhook>()),
+        ("webhook-list", list::<saltern_model::webhook::Webhook>()),
         ("event-why", single::<EventReport>()),
         ("files-diff", list::<FileChange>()),
         ("files-environments", list::<EnvironmentView>()),
@@ -76,8 +76,8 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("files-log", list::<FileRevision>()),
         ("files-push", single::<PushResult>()),
         ("freezes", list::<saltern_wire::freeze::FreezeView>()),
-        ("gateway-init", single::<saltern_wire::api::gateway::GatewayKeyChange>()),
-        ("gateway-status", single::<saltern_wire::api::gateway::GatewayView>()),
+        ("gateway-init", single::<saltern_api_types::gateway::GatewayKeyChange>()),
+        ("gateway-status", single::<saltern_api_types::gateway::GatewayView>()),
         ("holds", list::<saltern_wire::hold::HoldView>()),
         ("import", list::<saltern_salt_config::ImportReport>()),
         ("import-keys", single::<super::import_keys::KeyReport>()),
@@ -93,24 +93,24 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("machine-providers", list::<ProviderStatus>()),
         ("mine-get", with_lines::<Map, MineEntry>()),
         ("minion-adopt", list::<minion::adopt::AdoptedHost>()),
-        ("minion-binaries", list::<saltern_wire::binary::BinaryView>()),
-        ("minion-grain-changes", list::<saltern_wire::api::host::GrainChange>()),
+        ("minion-binaries", list::<saltern_model::binary::BinaryView>()),
+        ("minion-grain-changes", list::<saltern_model::host::GrainChange>()),
         ("minion-install", list::<minion::install::HostReport>()),
-        ("minion-inventory", list::<saltern_wire::api::host::HostView>()),
-        ("minion-runs", list::<saltern_wire::api::host::StateRun>()),
+        ("minion-inventory", list::<saltern_api_types::host::HostView>()),
+        ("minion-runs", list::<saltern_model::host::StateRun>()),
         ("minion-list", with_lines::<MinionList, MinionView>()),
         ("minion-move", single::<minion::moving::MoveReport>()),
         ("minion-show", single::<MinionView>()),
         ("orchestration-list", with_lines::<OrchestrationPage, OrchestrationSummary>()),
         ("orchestration-show", single::<OrchestrationView>()),
-        ("peer-list", list::<saltern_wire::api::wording::PeerPermissionView>()),
+        ("peer-list", list::<saltern_api_types::wording::PeerPermissionView>()),
         ("plan", single::<JobChanges>()),
         ("pillar-explain", single::<saltern_wire::pillar::PillarView>()),
-        ("preview", single::<saltern_wire::api::branch::PreviewReport>()),
+        ("preview", single::<saltern_api_types::branch::PreviewReport>()),
         ("reactor-history", list::<ReactionRecord>()),
         ("reactor-list", list::<AutomationView>()),
         ("reactor-retry", single::<ReactionRecord>()),
-        ("reactor-try", list::<saltern_wire::api::automation::Trial>()),
+        ("reactor-try", list::<saltern_api_types::automation::Trial>()),
         ("returner-list", list::<AutomationView>()),
         ("returner-show", single::<AutomationView>()),
         ("rollout-list", list::<RolloutSummary>()),
@@ -134,7 +134,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("token-list", list::<TokenRecord>()),
         ("token-whoami", single::<WhoAmI>()),
         ("unfreeze", single::<saltern_wire::freeze::UnfreezeResult>()),
-        ("window-list", list::<saltern_wire::automation::window::WindowView>()),
+        ("window-list", list::<saltern_model::automation::window::WindowView>()),
     ];
 
     std::fs::create_dir_all(dir)?;

@@ -2,8 +2,8 @@
 
 use super::CliError;
 use crate::output::Screen;
+use saltern_api_types::Answer;
 use saltern_client::Client;
-use saltern_wire::api::Answer;
 use serde_json::json;
 use std::io::{BufRead, IsTerminal};
 

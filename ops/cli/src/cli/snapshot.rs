@@ -11,10 +11,10 @@ use super::{CliError, GlobalOptions};
 use crate::output::table::Table;
 use crate::output::{Format, Printable, Screen, document, style};
 use crate::termination::termination_signal;
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::archive::{
+use saltern_model::archive::{
     ArchiveError, ArchiveHead, ArchiveMember, ArchiveSection, Reader, VerifiedArchive,
 };
 use saltern_wire::crypto::Fingerprint;
@@ -393,7 +393,7 @@ impl Printable for ArchiveOutput {
 mod tests {
     use super::*;
 
-    const SMALL: &[u8] = include_bytes!("../../../../pubsub/wire/tests/corpus/archive/small");
+    const SMALL: &[u8] = include_bytes!("../../../../store/model/tests/corpus/archive/small");
 
     #[test]
     fn intact_archive_is_read_and_first_damage_is_reported() {

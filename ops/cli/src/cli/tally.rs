@@ -7,7 +7,7 @@
 
 use super::EXIT_MISSING;
 use crate::output::document;
-use saltern_wire::api::{JobEvent, JobView, MissingMinion, ReturnView, SubmittedJob};
+use saltern_api_types::{JobEvent, JobView, MissingMinion, ReturnView, SubmittedJob};
 use saltern_wire::batch::BatchView;
 use saltern_wire::job::Progress;
 use saltern_wire::text::plural;

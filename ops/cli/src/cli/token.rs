@@ -3,10 +3,10 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document, nested};
+use saltern_api_types::{ClientToken, NewToken, TokenRequest, WhoAmI};
 use saltern_client::segment;
 use saltern_wire::Value;
 use saltern_wire::access::{ApiToken, CallPattern, Role, TokenRecord};
-use saltern_wire::api::{ClientToken, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::cast;
 use std::time::Duration;
 

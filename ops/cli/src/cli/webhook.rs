@@ -5,10 +5,10 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::event::CreateWebhookRequest;
 use saltern_client::segment;
+use saltern_model::webhook::{Webhook, WebhookKind};
 use saltern_wire::Value;
-use saltern_wire::api::event::CreateWebhookRequest;
-use saltern_wire::webhook::{Webhook, WebhookKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;

@@ -7,10 +7,10 @@
 use super::states::Terminal;
 use super::{DemoNarrator, schedule};
 use futures::future::try_join_all;
+use saltern_api_types::{JobPage, JobSummary};
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_wire::Value;
-use saltern_wire::api::{JobPage, JobSummary};
 use saltern_wire::event::Cause;
 use serde::Serialize;
 use serde_json::json;

@@ -13,14 +13,14 @@
 
 use super::DemoNarrator;
 use anyhow::Context;
+use saltern_api_types::{Answer, ClusterStatus, Forecast};
 use saltern_client::query;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::measure::{load, percentile};
 use saltern_lab::probe::{WriteProbe, write};
 use saltern_lab::relay::Distances;
-use saltern_wire::api::{Answer, ClusterStatus, Forecast};
+use saltern_model::profile::Profile;
 use saltern_wire::io::Clock;
-use saltern_wire::profile::Profile;
 use saltern_wire::text::plural;
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -117,7 +117,7 @@ impl FailoverReport {
 mod tests {
     use super::*;
     use saltern_lab::measure::percentile;
-    use saltern_wire::automation::rollout::RolloutStatus;
+    use saltern_model::automation::rollout::RolloutStatus;
 
     #[test]
     fn percentiles_are_nearest_ranks() {

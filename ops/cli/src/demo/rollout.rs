@@ -9,7 +9,7 @@ use super::states::{CONFIG_FILE, DESIRED_CONFIG, ROOT, Terminal, wait_and_print_
 use anyhow::Context;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::probe::leader_of;
-use saltern_wire::automation::rollout::{RolloutStatus, RolloutSummary};
+use saltern_model::automation::rollout::{RolloutStatus, RolloutSummary};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

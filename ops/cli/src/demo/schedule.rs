@@ -3,8 +3,8 @@
 
 use super::DemoNarrator;
 use super::states::Terminal;
+use saltern_api_types::JobPage;
 use saltern_client::Client;
-use saltern_wire::api::JobPage;
 use serde::Serialize;
 use std::collections::BTreeSet;
 

@@ -4,8 +4,8 @@
 use super::DemoNarrator;
 use super::states::Terminal;
 use anyhow::Context;
+use saltern_api_types::statistics::HostStatistics;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_wire::api::statistics::HostStatistics;
 
 /// The configuration with which the demo's minions sample often enough to fill a graph quickly.
 pub(super) const MINION_CONFIG: &str = "statistics_interval: 10\n";

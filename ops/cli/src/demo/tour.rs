@@ -2,10 +2,10 @@
 
 use super::DemoNarrator;
 use anyhow::Context;
+use saltern_api_types::{JobView, KeyView};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{JobView, KeyView};
-use saltern_wire::key::KeyState;
+use saltern_model::key::KeyState;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::TargetKind;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 use super::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, paint, sanitize};
 use super::table::Table;
 use super::{Printable, document};
-use saltern_wire::api::changes::{GroupedChange, GroupedLeftover, JobChanges};
+use saltern_api_types::changes::{GroupedChange, GroupedLeftover, JobChanges};
 use saltern_wire::text::plural;
 use saltern_wire::{MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,8 +8,8 @@
 //! are harmless alone but lose the quorum when they overlap.
 
 use crate::scenario::{Action, ActionKind, Holder, Scenario, Target, WorkloadKind};
-use saltern_wire::api::ClusterStatus;
-use saltern_wire::api::drill::{Direction, Fault};
+use saltern_api_types::ClusterStatus;
+use saltern_api_types::drill::{Direction, Fault};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

@@ -19,7 +19,7 @@ use crate::judge::Findings;
 use crate::note::Note;
 use crate::plan::Plan;
 use crate::scenario::Scenario;
-use saltern_wire::api::Forecast;
+use saltern_api_types::Forecast;
 use saltern_wire::{Decoder, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

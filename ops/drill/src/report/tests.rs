@@ -158,7 +158,7 @@ fn a_written_report_is_read_back_as_the_previous_run() {
 fn the_summary_for_masters_has_a_valid_name_and_the_figures_of_the_report() {
     let report = report(None);
     assert_eq!(report.name(), "20261123-180000-leader-crash-012345");
-    assert!(report.name().parse::<saltern_wire::api::drill_reports::ReportName>().is_ok());
+    assert!(report.name().parse::<saltern_api_types::drill_reports::ReportName>().is_ok());
 
     let summary = report.summary_json();
     assert_eq!(summary["verdict"], "pass");
@@ -169,7 +169,7 @@ fn the_summary_for_masters_has_a_valid_name_and_the_figures_of_the_report() {
 
 #[test]
 fn the_forecast_is_compared_with_the_measurements() {
-    use saltern_wire::api::Outlook;
+    use saltern_api_types::Outlook;
 
     let outlook =
         || Outlook { quorum: true, failure_tolerance: 0, leader: None, candidates: vec![] };

@@ -4,7 +4,7 @@
 //! Nothing in a scenario is silently ignored. An unknown key is an error that names the file and
 //! the line, and so is a key that does not apply to its action. Numbers are checked against limits.
 
-use saltern_wire::api::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, DiskLevel, FAULT_MS_MAX};
+use saltern_api_types::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, DiskLevel, FAULT_MS_MAX};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;

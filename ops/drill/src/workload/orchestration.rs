@@ -3,11 +3,11 @@
 
 use super::{GRACE_PERIOD, Workload, value_of};
 use crate::note::{Task, WorkloadOutcome};
-use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::automation::orchestration::{
+use saltern_model::automation::orchestration::{
     ORCHESTRATE, OrchestrationStatus, OrchestrationView,
 };
-use saltern_wire::automation::runner::RunnerCall;
+use saltern_model::automation::runner_response::RunnerResponse;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, Map, Value};
 use serde_json::json;
 

@@ -7,7 +7,7 @@ use super::{GRACE_PERIOD, REQUEST_TIMEOUT, Workload, value_of};
 use crate::clients::with_request_timeout;
 use crate::note::{Task, WorkloadOutcome};
 use saltern_lab::fleet::jobs;
-use saltern_wire::automation::rollout::{
+use saltern_model::automation::rollout::{
     RolloutPreview, RolloutRequest, RolloutStatus, RolloutView, StopReason,
 };
 use saltern_wire::batch::BatchSize;

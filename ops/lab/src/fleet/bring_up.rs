@@ -5,15 +5,15 @@
 //! with its log, or the condition that never became true.
 
 use crate::fleet::{Fleet, FleetError, FleetPlan};
-use saltern_client::Client;
-use saltern_client::server::Server;
-use saltern_system::clock::SystemEntropy;
-use saltern_wire::api::{
+use saltern_api_types::{
     ClusterStatus, JoinTokenRequest, JoinTokenView, KeyChanges, KeyDecision, KeySelection, KeyView,
     MinionList, Presence,
 };
+use saltern_client::Client;
+use saltern_client::server::Server;
+use saltern_model::key::KeyState;
+use saltern_system::clock::SystemEntropy;
 use saltern_wire::cast;
-use saltern_wire::key::KeyState;
 use saltern_wire::master::MasterState;
 use std::sync::Arc;
 use std::time::Duration;
@@ -298,7 +298,7 @@ impl Cluster {
     pub async fn wait_for_grains(&mut self, number: usize) -> Result<(), BringUpError> {
         for minion in 0..self.fleet.minions.len() {
             let id = self.fleet.minions[minion].id.clone();
-            let known = |view: &saltern_wire::api::MinionView| {
+            let known = |view: &saltern_api_types::MinionView| {
                 view.grains.as_ref().is_some_and(|map| map.contains_key("os"))
             };
             self.wait(

@@ -5,8 +5,8 @@
 
 use crate::fleet::jobs;
 use crate::fleet::process::MEMBER_VARIABLE;
+use saltern_api_types::{JobState, JobView, SubmittedJob};
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::{JobState, JobView, SubmittedJob};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{MinionId, Value};
 use std::collections::BTreeMap;
@@ -137,7 +137,7 @@ impl Burst {
             tally.targeted += submitted.targeted.len();
             tally.returned += view.returns.len();
             tally.open += usize::from(view.summary.state == JobState::Open);
-            let interrupted = |returned: &&saltern_wire::api::ReturnView| {
+            let interrupted = |returned: &&saltern_api_types::ReturnView| {
                 returned.state == saltern_wire::job::Progress::Interrupted
             };
             tally.interrupted += view.returns.values().filter(interrupted).count();

@@ -1,8 +1,8 @@
 //! Helpers that submit jobs to a [`Cluster`](super::bring_up::Cluster), wait for them and look them
 //! up.
 
+use saltern_api_types::{JobState, JobView, SubmitJobRequest, SubmittedJob};
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::{JobState, JobView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Checks where foreign text has ended up in a state or a call.
 //!
-//! Most arguments are data, and may hold anything. The [`Role`] of the others follows from the names
-//! that Salt's functions use for them, so it also holds for functions that are not built in.
+//! Most arguments are data, and may hold anything. The [`Role`] of the others follows from the
+//! names that Salt's functions use for them, so it also holds for functions that are not built in.
 
 use super::derive::visit_scalars;
 use super::shell::{self, Word};
@@ -275,8 +275,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Checks the calls that a minion makes because they are in its `pillar`, and returns the pillar
-    /// with its marks. The minion's own grains do not count.
+    /// Checks the calls that a minion makes because they are in its `pillar`, and returns the
+    /// pillar with its marks. The minion's own grains do not count.
     pub(crate) fn prepare_pillar(&self, pillar: &Value) -> Result<Value, Refusal> {
         let exported = self.export_to_same_minion(pillar);
         if get(&exported, MARKS_KEY).is_none() {
@@ -544,8 +544,8 @@ impl Guard {
         Ok(true)
     }
 
-    /// Checks the call of `function` with the remaining arguments of the `outer` call, in any of the
-    /// forms in which Salt's functions pass them on.
+    /// Checks the call of `function` with the remaining arguments of the `outer` call, in any of
+    /// the forms in which Salt's functions pass them on.
     fn check_inner_call(&self, function: &Value, mut outer: Call) -> Checked {
         self.forbid(function, Harm::Function)?;
 
@@ -689,7 +689,8 @@ impl Guard {
         })
     }
 
-    /// Puts the marks into each map among the arguments of `call` whose entries a later template gets.
+    /// Puts the marks into each map among the arguments of `call` whose entries a later template
+    /// gets.
     fn export_variables(&self, call: &mut Call) {
         for value in &mut call.positional {
             *value = self.with_exported_variables(None, value).unwrap_or_else(|| value.clone());

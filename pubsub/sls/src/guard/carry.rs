@@ -1,7 +1,8 @@
 //! Carries marks to a template in another process.
 //!
 //! Data reaches another template as its pillar or its `context`. So the marks travel inside that
-//! map, under [`MARKS_KEY`], wherever it is stored or sent. The renderer that gets it takes them out.
+//! map, under [`MARKS_KEY`], wherever it is stored or sent. The renderer that gets it takes them
+//! out.
 //!
 //! A mark names its value by a hash of the value and of the keys that lead to it. It therefore
 //! survives the merging of pillars. A forged mark can only make more text foreign.
@@ -165,8 +166,8 @@ impl Guard {
         });
     }
 
-    /// Returns `value`, which is below the keys `path`, with `marks` applied, or `None` if no string
-    /// had to be replaced.
+    /// Returns `value`, which is below the keys `path`, with `marks` applied, or `None` if no
+    /// string had to be replaced.
     fn apply(&self, value: &Value, path: &str, marks: &Carried) -> Option<Value> {
         if is_collection(value) && super::has_text(value) {
             return map_children(value, &mut |key, child| {

@@ -1,7 +1,8 @@
 //! Decrypts data in SLS files, for the `gpg` renderer and for files that sops encrypted.
 //!
 //! **Invariants.** A value that cannot be decrypted is an error, so ciphertext is never used as the
-//! value. Only messages that are written in the tree are decrypted, and foreign text is left as it is.
+//! value. Only messages that are written in the tree are decrypted, and foreign text is left as it
+//! is.
 
 use super::document::RenderedText;
 use super::{Document, Renderer, provenance};

@@ -8,8 +8,8 @@ use crate::error::{Error, Feature, SourceLocation};
 use crate::guard::SourceKind;
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
-use saltern_wire::automation::MASTER_ID;
 use saltern_wire::function::Invocation;
+use saltern_wire::id::MASTER_ID;
 
 /// The names of Salt's Jinja filters that are not built in. If stock Salt is available, the filter
 /// `x` is called as the execution function `__filter__.x`.

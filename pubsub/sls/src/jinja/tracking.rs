@@ -58,8 +58,8 @@ pub(super) fn with_guard(value: Value, change: impl FnOnce(&Guard, Value) -> Val
     }
 }
 
-/// Runs the filter or method `name` on `inputs` by calling `run`, and marks its result. `run` may be
-/// called again with other inputs.
+/// Runs the filter or method `name` on `inputs` by calling `run`, and marks its result. `run` may
+/// be called again with other inputs.
 pub(super) fn derive(
     name: &str,
     inputs: Vec<Value>,

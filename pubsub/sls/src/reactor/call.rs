@@ -5,16 +5,15 @@
 
 use crate::data::{from_json, to_json};
 use crate::guard::{Call, Guard, Harm};
-use saltern_wire::api::SubmitJobRequest;
-use saltern_wire::automation::reaction::Request;
-use saltern_wire::automation::returner;
-use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::function::Invocation;
 use saltern_wire::lowstate::{
     LowstateError, add_all, take_arguments, take_count, take_target, text_of,
 };
-use saltern_wire::{Map, Value};
+use saltern_wire::reaction::Request;
+use saltern_wire::runner::{Client, RunnerCall};
+use saltern_wire::submission::SubmitJobRequest;
+use saltern_wire::{Map, Value, returner};
 
 /// The sort key of a call without `order`. As in Salt, such calls come after the numbered ones.
 pub(super) const UNORDERED: i64 = i64::MAX - 1;

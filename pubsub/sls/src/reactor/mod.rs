@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorKind, Feature, SourceLocation};
 use crate::guard::{Guard, SourceKind};
 use crate::{BASE, Renderer};
 use call::{Declaration, UNORDERED};
-use saltern_wire::automation::reaction::{REACTION_ACTIONS_MAX, RenderedCall};
+use saltern_wire::reaction::{REACTION_ACTIONS_MAX, RenderedCall};
 use saltern_wire::{Map, Value as Json};
 
 /// The maximum number of characters that are kept of a call's ID, which may contain event data.

@@ -4,7 +4,7 @@ use super::renderer;
 use saltern_sls::BASE;
 use saltern_sls::reactor::{self, Trigger};
 use saltern_wire::Map;
-use saltern_wire::automation::reaction::{RenderedCall, Request};
+use saltern_wire::reaction::{RenderedCall, Request};
 use saltern_wire::testing::fuzz::Limits;
 use serde_json::{Value, json};
 use std::process::Command;

@@ -62,7 +62,7 @@ impl CallPattern {
     ///
     /// Fails if the glob is empty or too long, or if the patterns are too many, are not valid
     /// regular expressions, or are too expensive to compile within `budget`.
-    pub(crate) fn check(&self, budget: &mut Budget) -> Result<(), AccessError> {
+    pub fn check(&self, budget: &mut Budget) -> Result<(), AccessError> {
         if !(1..=FUNCTION_NAME_BYTES_MAX).contains(&self.function.len()) {
             return Err(AccessError::Pattern(
                 excerpt(&self.function),
@@ -96,7 +96,7 @@ impl CallPattern {
     /// checked that the function matches.
     ///
     /// Fails if compiling or matching the patterns exceeds `budget`.
-    pub(crate) fn allows(
+    pub fn allows(
         &self,
         described: &DescribedCall,
         budget: &mut Budget,
@@ -151,7 +151,7 @@ impl CallPattern {
 
     /// Returns the names of the arguments whose values these patterns spell out. The patterns must
     /// [allow](Self::allows) the call.
-    pub(crate) fn pinned(&self, described: &DescribedCall) -> Vec<String> {
+    pub fn pinned(&self, described: &DescribedCall) -> Vec<String> {
         let DescribedCall { call, parameters, .. } = described;
         let patterns = key_by_parameter(parameters, &self.args, &self.kwargs);
 
@@ -183,7 +183,7 @@ fn matched_text(value: &Value) -> String {
 
 /// Returns whether the regular expression `pattern`, read without its escapes, is `text` or has
 /// `text` as one of its alternatives. Its author has then chosen that text, and not a caller.
-pub(crate) fn spells_out(pattern: &str, text: &str) -> bool {
+pub fn spells_out(pattern: &str, text: &str) -> bool {
     let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
     let mut characters = pattern.strip_suffix('$').unwrap_or(pattern).chars();
 
@@ -275,7 +275,7 @@ fn key_by_parameter<'a, T>(
 /// worst-case number of steps per input byte, or `None` if the pattern is invalid or too large.
 ///
 /// Fails if compiling exceeds `budget`.
-pub(crate) fn compile_anchored(
+pub fn compile_anchored(
     pattern: &str,
     budget: &mut Budget,
 ) -> Result<Option<(Regex, u64)>, OverBudget> {

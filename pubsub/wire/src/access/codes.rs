@@ -1,5 +1,5 @@
 //! The codes that stand for phrases in the errors of this module. The state machine stores those
-//! errors, so they cannot hold the phrases themselves ([`crate::refusal`]).
+//! errors, so they cannot hold the phrases themselves.
 
 #![expect(missing_docs, reason = "the phrase of a variant documents it")]
 

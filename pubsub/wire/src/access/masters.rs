@@ -257,10 +257,6 @@ mod tests {
     #[test]
     fn creating_and_destroying_machines_are_separate_permissions() {
         let [web, db] = ["web-1", "db-1"].map(|name| MinionId::new(name).expect("an id"));
-        let of_rule = crate::automation::default_grant();
-        assert!(of_rule.may_create_machine("rule", &web).is_err());
-        assert!(of_rule.may_destroy_machine("rule", &web).is_err());
-
         let creates =
             Grant { create_machines: vec!["web-*".into()], ..Grant::from_role(Role::Operator) };
         assert_eq!(creates.check(), Ok(()));

@@ -28,8 +28,9 @@ mod push;
 mod rules;
 mod union;
 
+pub(crate) use call::match_sealed;
 pub use call::{CallPattern, CallPatternError};
-pub(crate) use call::{compile_anchored, match_sealed, spells_out};
+pub use call::{compile_anchored, spells_out};
 pub use codes::{MasterAction, NameKind, PatternList};
 pub use identity::{Identity, Provider, user_token_id};
 pub(crate) use masters::masked_url;
@@ -373,7 +374,7 @@ impl Denied {
     }
 
     /// Returns the message without its remedy, for a caller that has a better one.
-    pub(crate) fn problem(&self) -> String {
+    pub fn problem(&self) -> String {
         let message = self.to_string();
         message.rsplit_once("; ").map_or(message.as_str(), |(problem, _)| problem).to_owned()
     }

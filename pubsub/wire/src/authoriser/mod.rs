@@ -57,7 +57,7 @@ pub enum Excess {
 }
 
 /// One of a caller's permissions that matches a call.
-pub(crate) struct Permit<T> {
+pub struct Permit<T> {
     /// Whether the permission spells out the function's name, instead of matching it by a pattern.
     pub names_function: bool,
     /// The arguments whose values the permission spells out, so that an admin has chosen them.
@@ -67,7 +67,7 @@ pub(crate) struct Permit<T> {
 }
 
 /// The minions on which a caller may make a call.
-pub(crate) struct Verdict<'a, T> {
+pub struct Verdict<'a, T> {
     /// The targets of the permissions for the call. A minion must be in one of them.
     pub targets: Vec<T>,
     /// A further condition, if one of those permissions does not cover an excess. It consists of
@@ -98,7 +98,7 @@ pub fn excesses(calls: &[&Invocation], kind: MinionKind) -> Vec<Vec<Excess>> {
 /// returns the targets on which that caller may run any command.
 ///
 /// Fails only if `full_control` does.
-pub(crate) fn authorise<T: Clone, E>(
+pub fn authorise<T: Clone, E>(
     excesses: &[Excess],
     permits: Vec<Permit<T>>,
     full_control: impl FnOnce() -> Result<Vec<T>, E>,
@@ -222,7 +222,7 @@ impl<T> Permit<T> {
 impl Excess {
     /// Describes this excess of a call of `function`, and its remedy. The text continues a sentence
     /// that ends with "is not allowed to".
-    pub(crate) fn explain(&self, function: &str) -> String {
+    pub fn explain(&self, function: &str) -> String {
         const UNLESS: &str = "without the permission for cmd.run with any arguments";
 
         match self {

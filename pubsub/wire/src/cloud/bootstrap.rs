@@ -10,7 +10,7 @@
 //! Equal values give equal text, because a provider compares the user data of a repeated request.
 //! The text contains the enrolment token, and must stay out of logs and command lines.
 
-use crate::binary::{Architecture, BinaryId, BinaryRecord};
+use crate::binary::{Architecture, BinaryId};
 use crate::crypto::Fingerprint;
 use crate::enrolment::EnrolmentSecret;
 use crate::io::Address;
@@ -128,12 +128,12 @@ impl Bootstrap {
     pub fn new(
         masters: Vec<Address>,
         ca_fingerprint: Fingerprint,
-        uploaded: impl IntoIterator<Item = BinaryRecord>,
+        uploaded: impl IntoIterator<Item = (Architecture, BinaryId)>,
     ) -> Self {
         let mut binaries: Vec<(Architecture, BinaryId)> = Vec::new();
-        for binary in uploaded {
-            if binaries.iter().all(|(architecture, _)| *architecture != binary.architecture) {
-                binaries.push((binary.architecture, binary.sha256));
+        for (architecture, binary) in uploaded {
+            if binaries.iter().all(|(known, _)| *known != architecture) {
+                binaries.push((architecture, binary));
             }
         }
         Self { masters, ca_fingerprint, binaries }

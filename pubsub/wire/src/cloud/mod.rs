@@ -15,31 +15,22 @@
 
 pub mod bootstrap;
 pub mod driver;
-pub mod map;
-pub mod operation;
-mod salt;
 
 pub use crate::id::MachineId;
-pub use operation::{MachineRequest, MachineSpec, Operation};
-pub(crate) use salt::NOT_ATTEMPTED;
 
-use crate::message::Message;
-use crate::{ClusterId, LogicalTime, MinionId};
+use crate::{ClusterId, Map, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::time::Duration;
 
-/// The maximum number of machines of a cluster. All rows are held in memory, and one response lists
-/// them.
-pub const MACHINES_MAX: usize = 10_000;
-
-/// The time after its creation at which a machine that has not enrolled counts as an orphan.
-pub const ENROL_WITHIN: Duration = Duration::from_secs(15 * 60);
-
-/// The time for which a provider may leave a new instance out of its listings. AWS recommends
-/// retrying for up to five minutes ("Eventual consistency in the Amazon EC2 API").
-pub const LISTING_LAG_MAX: Duration = Duration::from_secs(5 * 60);
+/// The error for the name of a machine that is not a host name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(transparent)]
+#[error(
+    "the machine name {0:?} is not a host name; use at most {NAME_LEN_MAX} letters, digits, \
+     hyphens and dots, and begin and end each part with a letter or digit"
+)]
+pub struct NameError(String);
 
 /// The mark on an instance that says which cluster has created it, and for which machine. It is
 /// written as `CLUSTER/MACHINE`, in 65 characters.
@@ -63,90 +54,6 @@ impl fmt::Display for Tag {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}/{}", self.cluster, self.machine)
     }
-}
-
-/// A machine that the cluster has created, or has tried to create.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Machine {
-    /// The name of the machine, which is also its host name and its minion id.
-    pub name: MinionId,
-    /// The id in the tag of the machine's instance. A later machine of the same name has another.
-    pub id: MachineId,
-    /// The profile from which the machine was created.
-    pub profile: String,
-    /// The provider of the machine.
-    pub provider: ProviderRef,
-    /// The label that the machine shares with the others of its environment, if it has one.
-    pub island: Option<String>,
-    /// The stage of the machine's life.
-    pub phase: MachinePhase,
-    /// The cluster time at which the machine entered its phase.
-    pub since: LogicalTime,
-    /// The cause of the failure, if the phase is a failed one.
-    pub error: Option<Message>,
-    /// The instances with the machine's tag, as the provider last reported them. There is normally
-    /// one.
-    pub instances: Vec<Instance>,
-}
-
-/// The stage of a machine's life.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-pub enum MachinePhase {
-    /// The name is claimed, and the provider has not confirmed an instance yet.
-    Creating,
-    /// The instance exists, and its minion has not enrolled yet.
-    Enrolling,
-    /// The instance exists. Its minion has enrolled, or its profile installs none.
-    Created,
-    /// The provider is being asked to destroy the instance.
-    Destroying,
-    /// The creation has failed. The machine can be applied again or destroyed.
-    CreateFailed,
-    /// The destruction has failed. The machine can be destroyed again.
-    DestroyFailed,
-}
-
-impl MachinePhase {
-    /// All phases.
-    pub const ALL: [Self; 6] = [
-        Self::Creating,
-        Self::Enrolling,
-        Self::Created,
-        Self::Destroying,
-        Self::CreateFailed,
-        Self::DestroyFailed,
-    ];
-
-    /// Returns the name of the phase, as in JSON.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Creating => "creating",
-            Self::Enrolling => "enrolling",
-            Self::Created => "created",
-            Self::Destroying => "destroying",
-            Self::CreateFailed => "create_failed",
-            Self::DestroyFailed => "destroy_failed",
-        }
-    }
-
-    /// Returns whether the creation or the destruction has failed.
-    pub fn is_failed(self) -> bool {
-        matches!(self, Self::CreateFailed | Self::DestroyFailed)
-    }
-}
-
-/// The name of a provider, together with the cloud minion that serves it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub struct ProviderRef {
-    /// The name of the provider in the configuration of its cloud minion.
-    pub name: String,
-    /// The provider's driver, such as `ec2`.
-    pub driver: String,
-    /// The cloud minion that runs the driver.
-    pub target: MinionId,
 }
 
 /// A cloud instance, virtual machine or container that has the tag of this cluster, as its provider
@@ -181,107 +88,57 @@ pub struct Instance {
     pub public_ips: Vec<String>,
 }
 
-/// The cluster's machines, and the results of the last listings of their providers.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct MachineList {
-    /// The machines, sorted by name.
-    pub machines: Vec<Machine>,
-    /// The providers that the cloud minions have reported.
-    pub providers: Vec<ProviderStatus>,
-    /// The machines and instances on which the cluster and a provider disagree.
-    pub orphans: Vec<Orphan>,
-    /// One message for each cloud minion or provider whose last listing failed. The other lists may
-    /// then be out of date.
-    pub errors: Vec<String>,
-}
+/// The maximum length of the name of a machine or an island. A label in DNS has the same limit
+/// (RFC 1035), and a host name on Linux has 64 bytes.
+pub const NAME_LEN_MAX: usize = 63;
 
-/// A provider and the result of its last listing.
+/// The description of a machine in a map.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct ProviderStatus {
-    /// The provider.
-    pub provider: ProviderRef,
-    /// The names of the profiles that use the provider.
-    pub profiles: Vec<String>,
-    /// The cluster time of the last listing that succeeded, if there was one.
-    pub listed: Option<LogicalTime>,
-    /// The error of the last listing, if it failed.
-    pub error: Option<String>,
-}
-
-/// A machine or an instance on which the cluster and its provider disagree.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Orphan {
-    /// The kind of disagreement.
-    pub kind: OrphanKind,
-    /// The name of the machine.
+#[serde(deny_unknown_fields)]
+pub struct MachineSpec {
+    /// The name of the machine. It must be a host name.
     pub name: MinionId,
-    /// The id in the tag, by which the orphan is pruned or adopted.
-    pub id: MachineId,
-    /// The provider of the machine.
-    pub provider: ProviderRef,
-    /// The instances with that tag.
-    pub instances: Vec<Instance>,
+    /// The profile from which the machine is created.
+    pub profile: String,
+    /// The keys of the profile that differ for this machine, such as `size`, `grains` or `minion`.
+    /// They are stored unencrypted, and viewers can read them.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub overrides: Map,
+    /// The machines of the same request that have to be created first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub requires: Vec<MinionId>,
 }
 
-/// The way in which the cluster and a provider disagree about a machine.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-pub enum OrphanKind {
-    /// An instance has the cluster's tag, but the cluster has no such machine. Pruning destroys the
-    /// instance, and adopting records it as a machine.
-    Unrecorded,
-    /// The provider no longer lists the machine. Pruning removes the machine and its key.
-    Missing,
-    /// The machine has not enrolled within 15 minutes. Pruning destroys it.
-    NotEnrolled,
-    /// The provider has created the machine more than once. Pruning destroys the instances on which
-    /// the enrolled minion does not run.
-    Duplicate,
+/// Parses the name of a machine. Names reach command lines and paths on the cloud minion.
+///
+/// Fails unless `text` is a host name (RFC 1123) of at most 63 characters.
+pub fn parse_name(text: &str) -> Result<MinionId, NameError> {
+    let name = MinionId::new(text).ok().filter(|_| is_host_name(text));
+    name.ok_or_else(|| NameError(text.chars().take(80).collect()))
 }
 
-impl OrphanKind {
-    /// All kinds of orphans.
-    pub const ALL: [Self; 4] =
-        [Self::Unrecorded, Self::Missing, Self::NotEnrolled, Self::Duplicate];
+/// Returns whether `text` is a host name of at most [`NAME_LEN_MAX`] bytes.
+pub fn is_host_name(text: &str) -> bool {
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    text.len() <= NAME_LEN_MAX && text.split('.').all(is_label)
+}
 
-    /// Returns the name of the kind, as in JSON.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Unrecorded => "unrecorded",
-            Self::Missing => "missing",
-            Self::NotEnrolled => "not_enrolled",
-            Self::Duplicate => "duplicate",
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_name_must_be_a_host_name() {
+        for name in ["web-1", "Web1.example.org", "7"] {
+            assert!(parse_name(name).is_ok(), "{name}");
         }
-    }
-}
-
-impl fmt::Display for Orphan {
-    /// Writes a sentence that names the orphan and says what is wrong with it.
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = &self.name;
-        let provider = &self.provider.name;
-        let ids: Vec<&str> = self.instances.iter().map(|instance| instance.id.as_str()).collect();
-        let ids = ids.join(", ");
-
-        match self.kind {
-            OrphanKind::Unrecorded => write!(
-                out,
-                "{name} ({ids}) at provider {provider} has this cluster's tag, but the cluster has \
-                 no record of it"
-            ),
-            OrphanKind::Missing => write!(out, "{name} no longer exists at provider {provider}"),
-            OrphanKind::NotEnrolled => {
-                write!(
-                    out,
-                    "{name} has not enrolled within {} minutes",
-                    ENROL_WITHIN.as_secs() / 60
-                )
-            }
-            OrphanKind::Duplicate => {
-                write!(out, "{name} exists more than once at provider {provider} ({ids})")
-            }
+        for name in ["", "-rf", "a_b", "a..b", "../a", "a-", "a b", &"a".repeat(64)] {
+            assert_eq!(parse_name(name), Err(NameError(name.into())));
         }
     }
 }

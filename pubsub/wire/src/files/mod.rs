@@ -17,11 +17,13 @@
 
 mod name;
 mod object;
+mod source;
 mod tree;
 mod url;
 
 pub use name::{Environment, TreeKind, check_name, entries_below, split_path};
 pub use object::{Commit, Object, ObjectHasher, ObjectId, ObjectKind};
+pub use source::{SourceKind, TopFileRule};
 pub use tree::{Entry, EntryKind, Modes, Root, Tree};
 pub use url::SaltUrl;
 

@@ -8,9 +8,7 @@
 //! Both need the feature `planted`, which no release has.
 
 #[cfg(feature = "planted")]
-pub(crate) use switched::mark;
-#[cfg(feature = "planted")]
-pub use switched::{MARK, forbidden, reworded};
+pub use switched::{MARK, forbidden, mark, reworded};
 
 /// Runs `work`. This build does not check it.
 #[cfg(not(feature = "planted"))]
@@ -20,7 +18,7 @@ pub fn forbidden<T>(work: impl FnOnce() -> T) -> T {
 
 /// Writes nothing, because this build cannot reword messages.
 #[cfg(not(feature = "planted"))]
-pub(crate) fn mark(_: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+pub fn mark(_: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
     Ok(())
 }
 
@@ -60,7 +58,7 @@ mod switched {
     }
 
     /// Begins a message, with [`MARK`] if messages are reworded.
-    pub(crate) fn mark(out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    pub fn mark(out: &mut fmt::Formatter<'_>) -> fmt::Result {
         assert!(!IS_FORBIDDEN.get(), "the state machine must store a code, not its text");
         if IS_REWORDED.get() { out.write_str(MARK) } else { Ok(()) }
     }

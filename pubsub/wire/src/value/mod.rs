@@ -73,6 +73,14 @@ pub fn is_hidden(character: char) -> bool {
         )
 }
 
+/// Replaces every invisible character in `text`, except tabs, with `?`. This keeps a minion's
+/// return from controlling the operator's terminal or disguising itself as other text.
+pub fn sanitize(text: &str) -> String {
+    text.chars()
+        .map(|character| if is_hidden(character) && character != '\t' { '?' } else { character })
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

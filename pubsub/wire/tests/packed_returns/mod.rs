@@ -5,9 +5,8 @@ use flate2::Compression;
 use flate2::read::{DeflateDecoder, DeflateEncoder};
 use proptest::prelude::*;
 use proptest::sample::select;
-use saltern_wire::api::{JobEvent, ReturnView};
 use saltern_wire::failure::{first_reason, reasons};
-use saltern_wire::job::{Outcome, OutcomeKind, Progress, Unexpanded, body_weight, expanded_bytes};
+use saltern_wire::job::{Outcome, OutcomeKind, Unexpanded, body_weight, expanded_bytes};
 use saltern_wire::limits::{
     PACKED_RETURN_BYTES_MAX, RETURN_BYTES_MAX, RETURN_DEPTH_MAX, RETURN_WINDOW_BYTES,
 };
@@ -81,22 +80,9 @@ fn is_packed_and_consistent(body: &[u8]) -> bool {
     assert_eq!(packed.was_not_attempted(), was_not_attempted(&outcome));
     assert_eq!(first_reason(packed.states.as_ref().expect("packed")), reasons(&outcome.value)[0]);
 
-    let event = |value| JobEvent::Return {
-        minion: "web".parse().expect("an id"),
-        view: ReturnView {
-            value,
-            retcode: 0,
-            success: true,
-            state: Progress::Returned,
-            master: "m1".into(),
-            duration_ms: 1,
-            output_dropped: false,
-        },
-    };
-    let streamed = Unexpanded { head: event(Value::Null), states: packed.states };
     assert_eq!(
-        serde_json::to_string(&streamed).expect("JSON"),
-        serde_json::to_string(&event(outcome.value)).expect("JSON")
+        serde_json::to_string(&packed.states).expect("JSON"),
+        serde_json::to_string(&outcome.value).expect("JSON")
     );
     true
 }

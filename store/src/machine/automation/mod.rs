@@ -43,15 +43,15 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::names;
 use crate::table::automation::{self, AutomationRow};
-use saltern_wire::LogicalTime;
-use saltern_wire::access::{Actor, Denied, Grant, Role};
-use saltern_wire::audit::AuditTarget;
-use saltern_wire::automation::{
+use saltern_model::audit::AuditTarget;
+use saltern_model::automation::{
     Automation, AutomationId, Counts, Definition, DefinitionKind, Pause, PauseReason,
     check_definitions,
 };
+use saltern_model::refusal::AutomationRefusal;
+use saltern_wire::LogicalTime;
+use saltern_wire::access::{Actor, Denied, Grant, Role};
 use saltern_wire::event::Cursor;
-use saltern_wire::refusal::AutomationRefusal;
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 

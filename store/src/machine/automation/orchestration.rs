@@ -17,21 +17,22 @@ use crate::command::Effect;
 use crate::error::StoreError;
 use crate::machine::{ApplyError, Transaction, batch, files, names};
 use crate::table::orchestration as table;
-use saltern_wire::JobId;
-use saltern_wire::automation::orchestration::{
+use saltern_model::automation::orchestration::{
     DEPTH_MAX, Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest,
     OrchestrationStart, OrchestrationStatus, OrchestrationSummary, SealedPart, StateEntry,
     StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
 };
-use saltern_wire::automation::reaction::ActionOutcome;
-use saltern_wire::automation::runner::StartedRunner;
-use saltern_wire::automation::step::Action;
-use saltern_wire::automation::workflow::{Starter, Workflow, WorkflowKind};
-use saltern_wire::event::{Cursor, Origin, SentEvent};
+use saltern_model::automation::reaction::ActionOutcome;
+use saltern_model::automation::runner::StartedRunner;
+use saltern_model::automation::step::Action;
+use saltern_model::automation::workflow::{Starter, Workflow, WorkflowKind};
+use saltern_model::event::SentEvent;
+use saltern_model::reason::{Interruption, Message, Reason};
+use saltern_model::refusal::AutomationRefusal;
+use saltern_wire::JobId;
+use saltern_wire::event::{Cursor, Origin};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::ObjectId;
-use saltern_wire::reason::{Interruption, Message, Reason};
-use saltern_wire::refusal::AutomationRefusal;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -9,13 +9,13 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, job};
 use crate::table::automation::AutomationRow;
+use saltern_model::automation::reaction::ReactionRecord;
+use saltern_model::automation::schedule::Occurrences;
+use saltern_model::automation::step::Decision;
+use saltern_model::automation::{AutomationId, DefinitionKind};
+use saltern_model::refusal::AutomationRefusal;
 use saltern_wire::JobId;
-use saltern_wire::automation::reaction::ReactionRecord;
-use saltern_wire::automation::schedule::Occurrences;
-use saltern_wire::automation::step::Decision;
-use saltern_wire::automation::{AutomationId, DefinitionKind};
 use saltern_wire::event::{Cause, Cursor};
-use saltern_wire::refusal::AutomationRefusal;
 
 /// Carries out and records a decision about `occurrences` of the schedule in `row`. `position` is
 /// the number of earlier decisions in the same log entry.

@@ -6,8 +6,8 @@
 
 use super::workflow;
 use crate::index::Index;
-use saltern_wire::automation::workflow::{Starter, WORKFLOWS_MAX};
-use saltern_wire::automation::{AutomationId, DefinitionKind};
+use saltern_model::automation::workflow::{Starter, WORKFLOWS_MAX};
+use saltern_model::automation::{AutomationId, DefinitionKind};
 
 /// The maximum number of runner calls in progress. All are held in memory, and the leader runs a
 /// task for each.

@@ -15,25 +15,26 @@ use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, audit, job, names, quota};
 use crate::table::automation::{self, AutomationRow};
 use crate::table::overlay::Read;
-use saltern_wire::access::Denied;
-use saltern_wire::audit::{AuditOutcome, AuditTarget};
-use saltern_wire::automation::reaction::{
+use saltern_model::audit::{AuditOutcome, AuditTarget};
+use saltern_model::automation::reaction::{
     ActionOutcome, ActionRecord, ActionSource, ReactionRecord, SkipReason,
 };
-use saltern_wire::automation::runner::{RunnerAction, RunnerWork};
-use saltern_wire::automation::step::{Action, Decision, STEP_ACTIONS_MAX};
-use saltern_wire::automation::workflow::Starter;
-use saltern_wire::automation::{
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::automation::step::{Action, Decision, STEP_ACTIONS_MAX};
+use saltern_model::automation::workflow::Starter;
+use saltern_model::automation::{
     AutomationId, Definition, DefinitionKind, LastError, Pause, PauseReason, Step,
 };
+use saltern_model::event::SentEvent;
+use saltern_model::reason::{Message, Reason};
+use saltern_model::refusal::{AutomationRefusal, RefusalKind};
+use saltern_wire::access::Denied;
 use saltern_wire::batch::BatchPolicy;
 use saltern_wire::crypto::Signed;
-use saltern_wire::event::{Cause, Cursor, Origin, SentEvent};
+use saltern_wire::event::{Cause, Cursor, Origin};
 use saltern_wire::job::Job;
 use saltern_wire::limits::JOB_BYTES_MAX;
 use saltern_wire::plan::APPLY_PLAN;
-use saltern_wire::reason::{Message, Reason};
-use saltern_wire::refusal::{AutomationRefusal, RefusalKind};
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -17,10 +17,10 @@ use crate::command::{CommandError, Effect};
 use crate::index::Index;
 use crate::machine::{Transaction, batch};
 use crate::table::automation::AutomationRow;
-use saltern_wire::automation::window::WindowState;
-use saltern_wire::automation::{AutomationId, Definition, DefinitionKind, Step};
+use saltern_model::automation::window::WindowState;
+use saltern_model::automation::{AutomationId, Definition, DefinitionKind, Step};
+use saltern_model::refusal::AutomationRefusal;
 use saltern_wire::job::Job;
-use saltern_wire::refusal::AutomationRefusal;
 use saltern_wire::{JobId, LogicalTime};
 
 /// Checks that the window `name` is defined.

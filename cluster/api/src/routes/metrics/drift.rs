@@ -3,11 +3,11 @@
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use saltern_api_types::automation::{AutomationStatus, ScheduleStatus};
 use saltern_delivery::watch::changes::DriftTally;
+use saltern_model::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_store::{StoreError, Tables};
 use saltern_system::lock::Mutex;
-use saltern_wire::api::automation::{AutomationStatus, ScheduleStatus};
-use saltern_wire::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_wire::cast;
 use saltern_wire::plan::PLAN;
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 use super::register_gauge;
 use crate::routes::Api;
 use prometheus_client::registry::Registry;
-use saltern_wire::api::GatewayState;
+use saltern_api_types::GatewayState;
 
 /// Registers whether the gateway's ports are closed, and the numbers of stock minions.
 pub(super) fn register(registry: &mut Registry, api: &Api) {

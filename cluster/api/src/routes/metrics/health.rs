@@ -9,7 +9,7 @@ use crate::routes::host::HostReader;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use saltern_wire::api::host::{Condition, HostCounts};
+use saltern_api_types::host::{Condition, HostCounts};
 use std::sync::Arc;
 use std::time::Duration;
 

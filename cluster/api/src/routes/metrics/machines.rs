@@ -7,8 +7,8 @@ use crate::routes::Api;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use saltern_model::cloud::{MachinePhase, OrphanKind};
 use saltern_wire::cast;
-use saltern_wire::cloud::{MachinePhase, OrphanKind};
 use std::collections::BTreeMap;
 
 /// Registers the numbers of machines, of orphans and of failed listings.

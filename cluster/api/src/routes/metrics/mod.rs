@@ -47,9 +47,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
+use saltern_api_types::automation::AutomationStatus;
+use saltern_model::automation::AutomationId;
 use saltern_wire::access::ReadScope;
-use saltern_wire::api::automation::AutomationStatus;
-use saltern_wire::automation::AutomationId;
 use saltern_wire::cast;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -137,7 +137,7 @@ impl Metrics {
         api: &Api,
         scope: &ReadScope,
         statuses: &BTreeMap<AutomationId, AutomationStatus>,
-        hosts: Option<saltern_wire::api::host::HostCounts>,
+        hosts: Option<saltern_api_types::host::HostCounts>,
     ) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("saltern");
         registry.register(

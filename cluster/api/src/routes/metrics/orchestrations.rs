@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
-use saltern_wire::automation::orchestration::OrchestrationStatus;
+use saltern_model::automation::orchestration::OrchestrationStatus;
 use saltern_wire::cast;
 use std::collections::BTreeSet;
 

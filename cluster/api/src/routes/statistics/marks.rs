@@ -2,10 +2,10 @@
 
 use crate::http::HttpError;
 use crate::routes::Api;
+use saltern_api_types::statistics::{Mark, MarkKind};
+use saltern_model::host::StateRun;
 use saltern_statistics::graphs::Span;
 use saltern_store::Tables;
-use saltern_wire::api::host::StateRun;
-use saltern_wire::api::statistics::{Mark, MarkKind};
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::cmp::Reverse;

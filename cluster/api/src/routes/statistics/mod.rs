@@ -14,11 +14,11 @@ use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use axum::Extension;
 use axum::extract::State;
-use saltern_statistics::graphs;
-use saltern_statistics::summary::{REFRESH_INTERVAL, badness};
-use saltern_wire::api::statistics::{
+use saltern_api_types::statistics::{
     GroupStatistics, HostStatistics, HostSummary, RankBy, RankedHost, Ranking, Sparklines,
 };
+use saltern_statistics::graphs;
+use saltern_statistics::summary::{REFRESH_INTERVAL, badness};
 use saltern_wire::target::Target;
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! The query parameters of the statistics routes, and the requests into which they are parsed.
 
 use crate::http::HttpError;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::statistics::{Graph, RankBy};
 use saltern_statistics::graphs::{self, Span};
 use saltern_statistics::{Resolution, Statistics, StatisticsError};
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::statistics::{Graph, RankBy};
 use saltern_wire::statistics::Selector;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogicalTime, Ordinal, cast, duration};

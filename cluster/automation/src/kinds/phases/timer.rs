@@ -3,7 +3,7 @@
 use super::Position;
 use super::values::Values;
 use crate::context::{Blocked, Renderer};
-use saltern_wire::automation::definition::{PhasedRule, Trigger};
+use saltern_model::automation::definition::{PhasedRule, Trigger};
 use saltern_wire::{LogicalTime, Map};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,9 +5,10 @@
 use crate::context::Blocked;
 use crate::filter::{EventFilter, sender_name};
 use crate::kinds::read_page;
+use saltern_model::automation::definition::PhasedRule;
+use saltern_model::event::Event;
 use saltern_store::Tables;
-use saltern_wire::automation::definition::PhasedRule;
-use saltern_wire::event::{Cursor, Event};
+use saltern_wire::event::Cursor;
 use saltern_wire::{LogicalTime, Map, Value, cast};
 use serde_json::Number;
 use std::collections::BTreeMap;

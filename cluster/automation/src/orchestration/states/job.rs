@@ -3,16 +3,17 @@
 use super::results::{Absence, JobResults, MinionResult};
 use super::size::{CHANGES_BYTES_MAX, list};
 use super::{Task, would};
+use saltern_api_types::SubmitJobRequest;
 use saltern_sls::compile::State;
 use saltern_sls::run::StateCall;
-use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::args::{Args, ArgumentError};
-use saltern_wire::automation::{returner, salt_states};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::function::{Invocation, check_name};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::value::repr;
-use saltern_wire::{JobId, Map, OMITTED, StateResult, Value, cast, omitted_returns};
+use saltern_wire::{
+    JobId, Map, OMITTED, StateResult, Value, cast, omitted_returns, returner, salt_states,
+};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -28,16 +28,15 @@ pub(crate) use size::RESULT_BYTES_MAX;
 pub(crate) use wait::EventWait;
 
 use job::JobStep;
+use saltern_api_types::SubmitJobRequest;
 use saltern_sls::compile::{CHECKED_PILLAR, Low, State, is_global_argument};
 use saltern_sls::run::{COMMAND_OPTIONS, Call, Outcome, StateCall, called_functions};
-use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::args::{Args, ArgumentError};
-use saltern_wire::automation::runner::{Client, RunnerCall};
-use saltern_wire::automation::salt_states;
 use saltern_wire::catalog::Parameter;
+use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::test_states::{self, Inputs, TestState};
 use saltern_wire::text::{plural, truncate_bytes};
-use saltern_wire::{JobId, Map, StateResult, Value};
+use saltern_wire::{JobId, Map, StateResult, Value, salt_states};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 use super::size::list;
 use super::{Task, would};
 use crate::filter::TagPattern;
+use saltern_model::automation::is_outside_log;
+use saltern_model::event::Event;
 use saltern_sls::run::StateCall;
 use saltern_wire::args::{Args, ArgumentError};
-use saltern_wire::automation::is_outside_log;
-use saltern_wire::event::Event;
 use saltern_wire::limits::EVENT_TAG_BYTES_MAX;
 use saltern_wire::{StateResult, Value};
 use serde::{Deserialize, Serialize};

@@ -9,8 +9,8 @@ mod statement;
 mod tls;
 
 use super::{Batch, Destination, Record, Setup, WriteError};
+use saltern_model::automation::returner::postgres::{Columns, Options, SslMode};
 use saltern_wire::Value;
-use saltern_wire::automation::returner::postgres::{Columns, Options, SslMode};
 use saltern_wire::event::Cursor;
 use saltern_wire::io::Io;
 use saltern_wire::testing::planted::{self, Planted};

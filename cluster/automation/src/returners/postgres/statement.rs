@@ -5,9 +5,9 @@
 
 use super::OWN_ROW;
 use crate::returners::Batch;
+use saltern_model::automation::returner::postgres::Columns;
+use saltern_model::event::Event;
 use saltern_wire::Value;
-use saltern_wire::automation::returner::postgres::Columns;
-use saltern_wire::event::Event;
 
 /// The number of parameters before the arrays: four for the key of the returner's row, the expected
 /// position (`$5`), the new position (`$6`) and the master's name (`$7`).

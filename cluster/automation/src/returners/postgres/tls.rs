@@ -12,7 +12,7 @@ use rustls::pki_types::{
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
-use saltern_wire::automation::returner::postgres::{Options, SslMode};
+use saltern_model::automation::returner::postgres::{Options, SslMode};
 use saltern_wire::io::Disk;
 use std::fmt::Display;
 use std::path::Path;

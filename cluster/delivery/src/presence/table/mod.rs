@@ -8,12 +8,12 @@
 //!
 //! Departures are remembered only for accepted minions. [`PresenceTable::forget`] drops the others.
 
+use saltern_api_types::Presence as Presentness;
 use saltern_consensus::mesh::presence::{
     AttachCapacity, AttachedMinion, Departure, PresenceAck, PresenceUpdate,
 };
 use saltern_wire::agent::IgnoreCause;
 use saltern_wire::agent::{AgentReport, MinionProblems};
-use saltern_wire::api::Presence as Presentness;
 use saltern_wire::cast;
 use saltern_wire::io::TransportStatus;
 use saltern_wire::stock::StockReport;
@@ -86,7 +86,7 @@ pub struct Coverage {
     pub all: u32,
 }
 
-impl From<Coverage> for saltern_wire::api::Coverage {
+impl From<Coverage> for saltern_api_types::Coverage {
     fn from(coverage: Coverage) -> Self {
         Self { masters_heard: coverage.responsive, masters_all: coverage.all }
     }

@@ -3,8 +3,8 @@
 
 use super::*;
 use futures::StreamExt;
+use saltern_api_types::{JobEvent, JobState};
 use saltern_wire::Value;
-use saltern_wire::api::{JobEvent, JobState};
 use saltern_wire::fanout::Broadcast;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 
@@ -248,7 +248,7 @@ async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused
         .expect_err("no minions yet");
     assert_eq!(
         (error.code, error.message.as_str()),
-        (saltern_wire::api::ApiErrorCode::NoMatch, crate::submit::NO_MATCH)
+        (saltern_api_types::ApiErrorCode::NoMatch, crate::submit::NO_MATCH)
     );
 
     // With a matching minion, the same request succeeds.

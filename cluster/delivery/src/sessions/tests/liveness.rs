@@ -2,8 +2,8 @@
 //! returns.
 
 use super::*;
+use saltern_api_types::Presence as Presentness;
 use saltern_store::command::{Command, FreezeAction, FreezeCommand};
-use saltern_wire::api::Presence as Presentness;
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_minion_is_dropped_and_one_that_pings_stays() {

@@ -28,14 +28,15 @@ use crate::presence::PeerChannel;
 use crate::publish;
 use crate::submit::Jobs;
 use crate::watch::Watch;
+use saltern_api_types::SubmitJobRequest;
 use saltern_consensus::mesh::presence::{PresenceAck, PresenceUpdate};
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, ca, certificate, master_key};
+use saltern_model::settings::Settings;
 use saltern_pubsub::call::{MinionCredentials, Session as Dialled};
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::subscriber::Subscriber;
 use saltern_system::clock::SystemEntropy;
 use saltern_system::disk::SystemDisk;
-use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::crypto::Identity;
 use saltern_wire::enrolment::EnrolmentProof;
 use saltern_wire::fanout::Offer;
@@ -43,7 +44,6 @@ use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::io::{Fanout, Transport};
 use saltern_wire::session::ToMaster;
 use saltern_wire::session::{Call, CallError, CallResponse, FanoutGrant, SessionRole};
-use saltern_wire::settings::Settings;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogIndex, MasterId, RequestId};
 use std::collections::BTreeMap;
@@ -191,7 +191,7 @@ impl SessionTestCluster {
     pub(super) fn presence_of(
         &self,
         name: &str,
-    ) -> Vec<(saltern_wire::api::Presence, Option<MasterId>)> {
+    ) -> Vec<(saltern_api_types::Presence, Option<MasterId>)> {
         let whereabouts = self.masters.iter().map(|master| master.presence.where_is(&id(name)));
         whereabouts.map(|presence| (presence.presence, presence.master)).collect()
     }

@@ -4,16 +4,16 @@ use super::jobs::send_return;
 use super::*;
 use crate::sessions::peers::AUDITED_BURST;
 use futures::future::BoxFuture;
+use saltern_api_types::ApiError;
 use saltern_consensus::admission::rejections::Reason;
+use saltern_model::automation::{AutomationId, parse};
 use saltern_store::command::{AutomationCommand, Command, JobCommand};
 use saltern_wire::Value;
 use saltern_wire::access::Grant;
-use saltern_wire::api::ApiError;
-use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::automation::{AutomationId, parse};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::peer::{OPEN_JOBS_MAX, PeerCallId, PeerRequest, PeerResponse};
+use saltern_wire::runner::RunnerCall;
 use serde_json::json;
 
 /// Runners that return the name of the function.

@@ -38,7 +38,7 @@ async fn a_standby_session_gets_no_jobs_and_is_not_in_presence_until_promoted() 
     assert!(standby.receives_none(Duration::from_secs(10), is_for_primary_only).await);
     assert!(standby.ping().await);
 
-    let at_m1 = (saltern_wire::api::Presence::Connected, Some(MasterId(1)));
+    let at_m1 = (saltern_api_types::Presence::Connected, Some(MasterId(1)));
     eventually("all masters show the minion at m1", || {
         cluster.presence_of("web-1") == [at_m1, at_m1]
     })
@@ -60,7 +60,7 @@ async fn a_standby_session_gets_no_jobs_and_is_not_in_presence_until_promoted() 
     );
     assert_eq!(standby.call(Call::Accept(vec![jid])).await.1, Ok(CallResponse::Done));
 
-    let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
+    let at_m2 = (saltern_api_types::Presence::Connected, Some(MasterId(2)));
     eventually("all masters show the minion at m2", || {
         cluster.presence_of("web-1") == [at_m2, at_m2]
     })
@@ -83,7 +83,7 @@ async fn a_standby_session_that_replaces_a_dead_primary_is_not_in_presence() {
     let (_primary, _) = cluster.join(1, "web-1").await;
     let mut standby = cluster.open_standby(0, "web-1", 2).await;
     standby.key_status().await;
-    let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
+    let at_m2 = (saltern_api_types::Presence::Connected, Some(MasterId(2)));
     eventually("all masters show the minion at m2", || {
         cluster.presence_of("web-1") == [at_m2, at_m2]
     })
@@ -230,7 +230,7 @@ async fn a_requested_move_is_sent_once_and_reported_without_a_disconnect() {
         Minion::attach_as(&cluster.network, 1, "web-1", key_of("web-1"), incarnation, role).await;
     new_session.wait_for_grant().await;
     drop(minion);
-    let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
+    let at_m2 = (saltern_api_types::Presence::Connected, Some(MasterId(2)));
     eventually("all masters show the minion at m2", || {
         cluster.presence_of("web-1") == [at_m2, at_m2]
     })

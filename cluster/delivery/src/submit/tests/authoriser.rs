@@ -5,35 +5,36 @@
 
 use crate::submit::{JobOrigin, JobSpec, Jobs, PreparedJob};
 use roaring::RoaringBitmap;
+use saltern_api_types::ApiErrorCode;
 use saltern_consensus::handle::PROPOSE_TIMEOUT;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
+use saltern_model::automation::orchestration::{
+    OrchestrationChange, OrchestrationStart, OrchestrationStep, SealedPart, StepRecord, StepStatus,
+    StepUpdate, Wait,
+};
+use saltern_model::automation::reaction::ActionSource;
+use saltern_model::automation::rollout::record::{RolloutExcerpt, Wave};
+use saltern_model::automation::rollout::view::JobPurpose;
+use saltern_model::automation::rollout::{Rollout, RolloutAction, RolloutRequest, RolloutSpec};
+use saltern_model::automation::runner::{RunnerAction, RunnerWork, StartedRunner};
+use saltern_model::automation::step::Decision;
+use saltern_model::automation::workflow::{Workflow, WorkflowChange};
+use saltern_model::automation::{self, AutomationId, DefinitionKind, Step};
+use saltern_model::cloud::MachineRequest;
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, LoginOwner, MinionCommand, SettingsCommand,
 };
 use saltern_wire::access::{self, AccessRules, Actor, Grant, Provider, Role, TokenId};
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::authoriser::check_for_stock;
-use saltern_wire::automation::orchestration::{
-    Form, OrchestrationChange, OrchestrationStart, OrchestrationStep, SealedPart, StepRecord,
-    StepStatus, StepUpdate, Wait,
-};
-use saltern_wire::automation::reaction::ActionSource;
-use saltern_wire::automation::rollout::record::{RolloutExcerpt, Wave};
-use saltern_wire::automation::rollout::view::JobPurpose;
-use saltern_wire::automation::rollout::{Rollout, RolloutAction, RolloutRequest, RolloutSpec};
-use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork, StartedRunner};
-use saltern_wire::automation::step::Decision;
-use saltern_wire::automation::workflow::{Workflow, WorkflowChange};
-use saltern_wire::automation::{self, AutomationId, DefinitionKind, Step};
 use saltern_wire::catalog::{self, Entry, Runner};
-use saltern_wire::cloud::MachineRequest;
 use saltern_wire::crypto::{Identity, PublicKey};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::ScheduledRun;
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
+use saltern_wire::runner::{Form, RunnerCall};
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, RequestId, parameters};
 use serde_json::json;

@@ -5,21 +5,22 @@ mod authoriser;
 use super::*;
 use roaring::RoaringBitmap;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
+use saltern_model::automation::AutomationId;
+use saltern_model::automation::rollout::record::RolloutExcerpt;
+use saltern_model::automation::rollout::view::JobPurpose;
+use saltern_model::automation::rollout::{Rollout, RolloutRequest, RolloutSpec};
+use saltern_model::automation::runner::StartedRunner;
+use saltern_model::automation::workflow::{Starter, Workflow, WorkflowKind};
 use saltern_store::command::AccessCommand;
 use saltern_wire::Map;
 use saltern_wire::access::{Grant, TokenId};
-use saltern_wire::automation::AutomationId;
-use saltern_wire::automation::rollout::record::RolloutExcerpt;
-use saltern_wire::automation::rollout::view::JobPurpose;
-use saltern_wire::automation::rollout::{Rollout, RolloutRequest, RolloutSpec};
-use saltern_wire::automation::runner::{RunnerCall, StartedRunner};
-use saltern_wire::automation::workflow::{Starter, Workflow, WorkflowKind};
 use saltern_wire::event::Cause;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, ScheduledRun};
 use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::target::Target;
 
 /// A master with the minions web-1 and web-2, and the parts of every origin. All permissions come

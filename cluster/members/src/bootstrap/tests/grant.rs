@@ -10,6 +10,10 @@ use axum::routing::post;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
+use saltern_api_types::{
+    Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret,
+    JoinTokenRequest, Joiner, REQUEST_HEADER,
+};
 use saltern_config::Config;
 use saltern_consensus::ca::CaSigningError;
 use saltern_consensus::ca::root_key::RootKey;
@@ -23,10 +27,6 @@ use saltern_store::{AppliedEntry, CommittedEntry, Payload, StoreHealth, Tables};
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_system::disk::SystemDisk;
 use saltern_system::lock::Mutex;
-use saltern_wire::api::{
-    Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret,
-    JoinTokenRequest, Joiner, REQUEST_HEADER,
-};
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, Signature};
 use saltern_wire::io::Address;

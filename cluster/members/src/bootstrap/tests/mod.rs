@@ -2,12 +2,12 @@
 //! machines join it with a token. Neither step leaves any files behind when it fails.
 
 use super::*;
+use saltern_api_types::{JoinSecret, JoinToken};
 use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_store::command::{Command, MasterCommand};
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_system::disk::SystemDisk;
-use saltern_wire::api::{JoinSecret, JoinToken};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::io::Address;

@@ -4,6 +4,7 @@
 use super::config;
 use super::grant::{FirstMaster, join_as, serve as serve_api};
 use crate::bootstrap::{RejoinError, Rejoined, grant, rejoin};
+use saltern_api_types::{ApiErrorCode, Joiner};
 use saltern_config::Config;
 use saltern_consensus::mesh::message::{Granted, RejoinRequest, Request, Response};
 use saltern_consensus::mesh::server::{MeshService, PeerRejection, serve};
@@ -12,7 +13,6 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine};
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_system::disk::SystemDisk;
-use saltern_wire::api::{ApiErrorCode, Joiner};
 use saltern_wire::io::{Address, Clock, Disk, Link};
 use saltern_wire::{LogicalTime, MasterId};
 use std::io::{Error, ErrorKind, Result as IoResult};

@@ -3,9 +3,9 @@
 use super::super::Drill;
 use super::wrap_link;
 use bytes::Bytes;
+use saltern_api_types::drill::{Direction, Fault};
 use saltern_system::clock::SystemClock;
 use saltern_wire::MasterId;
-use saltern_wire::api::drill::{Direction, Fault};
 use saltern_wire::io::{Link, LinkReceiver, LinkSender, TransportError};
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,10 +6,10 @@
 
 use super::LAG_MAX;
 use super::reconcile::MembershipView;
+use saltern_model::settings::Settings;
 use saltern_wire::MasterId;
 use saltern_wire::cast;
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, majority};
-use saltern_wire::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

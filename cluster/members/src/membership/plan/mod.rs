@@ -2,8 +2,8 @@
 //! same plan is shown to the operator and decides whether the master refuses the change.
 
 use super::{LAG_MAX, minion_count};
+use saltern_api_types::member::{MemberChange, MemberPlan};
 use saltern_wire::MasterId;
-use saltern_wire::api::member::{MemberChange, MemberPlan};
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, VOTERS_MAX, majority};
 use std::collections::{BTreeMap, BTreeSet};
 

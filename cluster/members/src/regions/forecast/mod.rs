@@ -10,11 +10,11 @@
 //! random. It also cannot tell whether the leader will die at once or just go silent. The result
 //! states these limits.
 
+use saltern_api_types::{Forecast, LeaderCandidate, Outlook, RoundTrip};
 use saltern_consensus::mesh::latency::pair;
+use saltern_model::profile::Timing;
 use saltern_wire::MasterId;
-use saltern_wire::api::{Forecast, LeaderCandidate, Outlook, RoundTrip};
 use saltern_wire::cast;
-use saltern_wire::profile::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A master of the cluster, as input for forecasting the effect of losing masters.

@@ -1,7 +1,7 @@
 //! Tests of the forecast of losing masters, on clusters that span three regions.
 
 use super::*;
-use saltern_wire::profile::Profile;
+use saltern_model::profile::Profile;
 
 /// Parses a comma-separated list of masters such as `eu1 eu voter 10`: the name, region, role and
 /// number of minions. A `!` after the role marks the master as unreachable.

@@ -32,12 +32,12 @@ use changes::Describer;
 use files::{Differences, StateFiles};
 use highstate::{Highstate, HighstateRenderer};
 use host::StateHost;
+use saltern_api_types::preview::PreviewChange;
 use saltern_sls::data::{from_json, unpack};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Error, ErrorKind, Minion, TemplateCache, Tree, check_syntax};
 use saltern_system::lock::Mutex;
 use saltern_wire::Value;
-use saltern_wire::api::preview::PreviewChange;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The messages between a master and a worker that compares the states of a minion.
 
 use crate::placeholder::Frozen;
-use saltern_wire::api::preview::PreviewChange;
+use saltern_api_types::preview::PreviewChange;
 use saltern_wire::files::ObjectId;
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, MinionId, Value};

@@ -12,7 +12,8 @@
 use super::Violation;
 use crate::history::machines::{Fact, Records, Report};
 use crate::history::{Op, Operation};
-use saltern_wire::cloud::{MachineId, OrphanKind};
+use saltern_model::cloud::OrphanKind;
+use saltern_wire::cloud::MachineId;
 use std::collections::BTreeMap;
 
 /// An instance that the cluster has created. Times are line numbers of the history.

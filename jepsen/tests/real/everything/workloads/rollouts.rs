@@ -12,7 +12,7 @@ use anyhow::ensure;
 use async_trait::async_trait;
 use rand::RngExt;
 use saltern_jepsen::real::{describe_output, eventually_within};
-use saltern_wire::automation::rollout::{MinionState, RolloutStatus, RolloutView};
+use saltern_model::automation::rollout::{MinionState, RolloutStatus, RolloutView};
 use saltern_wire::job::Progress;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

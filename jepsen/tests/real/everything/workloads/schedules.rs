@@ -10,11 +10,11 @@ use crate::everything::fleet::{MINIONS, NATIVES, STOCK};
 use crate::everything::operator::{END_TIMEOUT, Operator, Outcome, TTL_SECONDS, job, now_ms};
 use anyhow::{bail, ensure};
 use async_trait::async_trait;
+use saltern_api_types::SubmittedJob;
 use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
 use saltern_jepsen::real::eventually_within;
-use saltern_wire::api::SubmittedJob;
 use saltern_wire::job::Progress;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -5,8 +5,8 @@
 
 use anyhow::{Context, ensure};
 use rand::{Rng, SeedableRng};
+use saltern_api_types::files::{EnvironmentView, PushResult};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
-use saltern_wire::api::files::{EnvironmentView, PushResult};
 use saltern_wire::files::ObjectId;
 use std::fs;
 use std::path::PathBuf;

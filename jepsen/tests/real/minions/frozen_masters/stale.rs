@@ -2,14 +2,14 @@
 //! master does not mark as stale must include the changes that were committed while it was frozen.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::{Answer, JobPage, KeyView};
 use saltern_client::Client;
 use saltern_client::server::Server;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
+use saltern_model::key::KeyState;
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::JobId;
-use saltern_wire::api::{Answer, JobPage, KeyView};
 use saltern_wire::io::Clock;
-use saltern_wire::key::KeyState;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Tests with Debian's HAProxy in front of the masters, using the configurations from the documentation.
+//! Tests with Debian's HAProxy in front of the masters, using the configurations from the
+//! documentation.
 //!
 //! Each master, each minion and the proxy has its own network namespace. The bridge drops all
 //! packets between the masters and the outside hosts. These include the test itself, which acts as
@@ -7,6 +8,7 @@
 use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::KeyView;
 use saltern_jepsen::real::net::grudge::Grudge;
 use saltern_jepsen::real::net::{self, LinkKind, Net};
 use saltern_jepsen::real::{RealCluster, SLOW_ELECTIONS, assert_exact, eventually};
@@ -14,7 +16,6 @@ use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::process::Process;
-use saltern_wire::api::KeyView;
 use std::path::Path;
 use std::time::Duration;
 

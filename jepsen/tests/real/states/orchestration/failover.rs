@@ -6,7 +6,7 @@ use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::Context;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
-use saltern_wire::automation::orchestration::{OrchestrationStatus, StepStatus};
+use saltern_model::automation::orchestration::{OrchestrationStatus, StepStatus};
 use std::process::Stdio;
 
 /// Twenty steps that take turns on two minions.

@@ -6,7 +6,7 @@ mod templates;
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_wire::automation::orchestration::{OrchestrationView, StepStatus};
+use saltern_model::automation::orchestration::{OrchestrationView, StepStatus};
 
 /// An orchestration of three steps, each of which appends its number to the file `$LAB/NAME`.
 /// `NAME` is the pillar key `name`. The second step then waits until `$LAB/NAME.go` exists.

@@ -4,10 +4,10 @@ use super::{GATED, check_ran, check_reason, push, show, start_gated, statuses};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{RealCluster, eventually};
-use saltern_wire::automation::orchestration::StepStatus::{
+use saltern_model::automation::orchestration::StepStatus::{
     Failed, Interrupted, Pending, Running, Skipped, Succeeded,
 };
-use saltern_wire::automation::orchestration::{OrchestrationStatus, OrchestrationView};
+use saltern_model::automation::orchestration::{OrchestrationStatus, OrchestrationView};
 
 /// An orchestration whose first step is valid, but whose included file does not render.
 const BROKEN: &str = "\

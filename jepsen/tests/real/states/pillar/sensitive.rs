@@ -1,5 +1,5 @@
-//! Pillar arguments, passwords, URLs, and decrypted and external pillar reach their destination, and
-//! appear in no data directory, backup or response to a viewer (ADR 121).
+//! Pillar arguments, passwords, URLs, and decrypted and external pillar reach their destination,
+//! and appear in no data directory, backup or response to a viewer (ADR 121).
 //!
 //! Every planted value contains `Zebra7`.
 

@@ -3,8 +3,8 @@
 
 use super::StateLab;
 use anyhow::{Context, ensure};
+use saltern_api_types::JobView;
 use saltern_jepsen::real::{SETTLE_TIMEOUT, swarm};
-use saltern_wire::api::JobView;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::Duration;

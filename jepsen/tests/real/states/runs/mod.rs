@@ -7,9 +7,9 @@ mod kept;
 pub mod reboot;
 
 use crate::support::shell::Shell;
+use saltern_api_types::{JobState, JobView};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{JobState, JobView};
 use std::fs;
 use std::path::PathBuf;
 

@@ -4,8 +4,8 @@ use super::patterns::{call_pattern, exact_name, may_overlap, target_globs, to_gl
 use crate::read::items;
 use saltern_wire::Value;
 use saltern_wire::access::{CallPattern, Grant, Role};
-use saltern_wire::automation::catalog::{RUNNERS, Runner};
 use saltern_wire::catalog;
+use saltern_wire::runner::catalog::{RUNNERS, Runner};
 use saltern_wire::target::Glob;
 use std::collections::BTreeMap;
 

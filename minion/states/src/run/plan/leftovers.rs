@@ -15,7 +15,7 @@ use saltern_sls::compile::{Low, State};
 use saltern_sls::data::{fnmatch, pairs, python_str};
 use saltern_sls::run::Run;
 use saltern_wire::Value;
-use saltern_wire::api::changes::{Leftover, ResourceKind};
+use saltern_wire::plan::{Leftover, ResourceKind};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

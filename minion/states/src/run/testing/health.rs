@@ -9,7 +9,7 @@ use super::on_host::CheckResults;
 use crate::run::engine::Engine;
 use saltern_modules::{Args, FunctionError, FunctionOutput};
 use saltern_sls::Host;
-use saltern_wire::automation::rollout::{HEALTH_KEYWORD, HEALTH_TAG, UNCHECKED_KEY};
+use saltern_wire::health_check::{HEALTH_KEYWORD, HEALTH_TAG, UNCHECKED_KEY};
 use saltern_wire::text::plural;
 use saltern_wire::time::human;
 use saltern_wire::{Value, cast};

@@ -8,7 +8,7 @@ use super::{TEST_SUFFIX, sls_of};
 use crate::run::engine::{Engine, failed};
 use saltern_modules::{Args, FunctionError, FunctionOutput, FunctionResult};
 use saltern_wire::Value;
-use saltern_wire::automation::rollout::HEALTH_KEYWORD;
+use saltern_wire::health_check::HEALTH_KEYWORD;
 use saltern_wire::target::Glob;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,10 +11,10 @@ use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session, lookup};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
-use saltern_wire::api::wording::{
+use saltern_api_types::wording::{
     field_text, millis_text, minion_schedule_state, minion_schedule_timing,
 };
-use saltern_wire::api::{SubmitJobRequest, SubmittedJob};
+use saltern_api_types::{SubmitJobRequest, SubmittedJob};
 use saltern_wire::target::Target;
 use saltern_wire::{Map, MinionId, Value, cast};
 use schemars::JsonSchema;

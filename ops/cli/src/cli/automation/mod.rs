@@ -16,14 +16,14 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use crate::output::{Format, text};
 use pages::{AutomationPage, AutomationsPage, ConfigPage, HistoryPage, TrialsPage};
-use saltern_client::{query, segment};
-use saltern_wire::api::automation::Trial;
-use saltern_wire::api::reactor::{
+use saltern_api_types::automation::Trial;
+use saltern_api_types::reactor::{
     AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
     RetryReactionRequest, TryRuleRequest, is_rule, kind_word,
 };
-use saltern_wire::automation::AutomationId;
-use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_client::{query, segment};
+use saltern_model::automation::AutomationId;
+use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::event::Cursor;
 use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, Value};

@@ -6,14 +6,15 @@ use crate::output::style::{self, BAD, HEAD, KEY, PLAIN, TEXT};
 use crate::output::table::Table;
 use crate::output::{Printable, document, yaml};
 use anstyle::Style;
-use saltern_wire::api::automation::{Trial, TrialAction};
-use saltern_wire::api::reactor::{
+use saltern_api_types::automation::{Trial, TrialAction};
+use saltern_api_types::reactor::{
     AutomationChange, AutomationChanges, AutomationView, EventReport, failure_text, is_failing,
     kind_word, outcome_text, skip_text, source_text,
 };
-use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord, Request};
-use saltern_wire::automation::to_config;
+use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_model::automation::to_config;
 use saltern_wire::freeze::name_some;
+use saltern_wire::reaction::Request;
 use saltern_wire::{LogicalTime, Value};
 use serde::Serialize;
 use similar::{ChangeTag, TextDiff};

@@ -4,7 +4,7 @@ use super::fetch_all;
 use super::pages::ListPage;
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
-use saltern_wire::api::wording::PeerPermissionView;
+use saltern_api_types::wording::PeerPermissionView;
 
 /// The subcommands of `saltern peer`.
 #[derive(Debug, clap::Subcommand)]

@@ -4,7 +4,7 @@ use super::pages::{ListPage, state_text};
 use super::{fetch_all, fetch_one};
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
-use saltern_wire::api::wording::selection_text;
+use saltern_api_types::wording::selection_text;
 
 /// The subcommands of `saltern returner`.
 #[derive(Debug, clap::Subcommand)]

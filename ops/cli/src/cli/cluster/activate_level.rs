@@ -3,8 +3,8 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::member::{LevelChange, LevelRequest};
 use saltern_wire::Value;
-use saltern_wire::api::member::{LevelChange, LevelRequest};
 
 /// Activates the feature level `level`, and returns the exit code 0.
 ///

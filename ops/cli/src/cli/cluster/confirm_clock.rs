@@ -3,9 +3,9 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::ClusterStatus;
+use saltern_api_types::clock::{ClockStatus, ConfirmClockRequest};
 use saltern_wire::Value;
-use saltern_wire::api::ClusterStatus;
-use saltern_wire::api::clock::{ClockStatus, ConfirmClockRequest};
 use saltern_wire::time::human_millis;
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::member::DiscardRow;
 use saltern_wire::Value;
-use saltern_wire::api::member::DiscardRow;
 
 /// Discards `row`, and returns the exit code 0. Unless `yes` is set, first asks the operator.
 pub(super) async fn run(row: String, yes: bool, session: &mut Session) -> Result<u8, CliError> {

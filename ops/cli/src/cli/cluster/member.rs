@@ -8,9 +8,9 @@
 use super::{CliError, Session};
 use crate::output::Printable;
 use crate::output::table::Table;
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::member::{MemberChange, MemberPlan, MemberRequest, MemberResponse};
 use saltern_wire::Value;
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::member::{MemberChange, MemberPlan, MemberRequest, MemberResponse};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Write as _;

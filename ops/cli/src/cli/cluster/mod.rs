@@ -14,7 +14,7 @@ mod transfer_leader;
 use super::duration::parse as parse_duration;
 use super::{CliError, Session};
 use member::MemberArguments;
-use saltern_wire::api::member::MemberChange;
+use saltern_api_types::member::MemberChange;
 use std::time::Duration;
 
 /// The subcommands of `saltern cluster`.

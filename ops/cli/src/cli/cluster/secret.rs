@@ -4,8 +4,8 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::member::{SecretsView, WrongDealer};
 use saltern_wire::Value;
-use saltern_wire::api::member::{SecretsView, WrongDealer};
 
 /// Requests the masters to replace the state secret, the key material that they all share. With
 /// `show`, only prints which secret is current and which masters hold it. `yes` skips the

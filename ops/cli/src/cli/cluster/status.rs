@@ -5,8 +5,8 @@ use super::{CliError, Session};
 use crate::output::style::{self, BAD, HEAD, TEXT};
 use crate::output::table::Table;
 use crate::output::{Printable, nested};
+use saltern_api_types::{BackupStatus, ClusterStatus, MemberStatus, TimingStatus};
 use saltern_wire::Value;
-use saltern_wire::api::{BackupStatus, ClusterStatus, MemberStatus, TimingStatus};
 use saltern_wire::master::MasterState;
 use saltern_wire::time::{human_millis, latency};
 use schemars::JsonSchema;
@@ -292,11 +292,11 @@ fn member_fields(member: &MemberStatus) -> Value {
 mod tests {
     use super::*;
     use crate::output::{Format, text};
-    use saltern_wire::api::{Coverage, RoundTrip};
+    use saltern_api_types::{Coverage, RoundTrip};
+    use saltern_model::profile::{Profile, ProfileChoice};
     use saltern_wire::crypto::Fingerprint;
     use saltern_wire::io::Address;
     use saltern_wire::master::Endpoints;
-    use saltern_wire::profile::{Profile, ProfileChoice};
     use saltern_wire::{ClusterId, MasterId};
 
     fn member(name: &str, reachable: bool) -> MemberStatus {

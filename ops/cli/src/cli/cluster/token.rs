@@ -3,8 +3,8 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document};
+use saltern_api_types::{JoinTokenRequest, JoinTokenView};
 use saltern_wire::Value;
-use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
 use saltern_wire::cast;
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::member::{TransferRequest, TransferResponse};
 use saltern_wire::Value;
-use saltern_wire::api::member::{TransferRequest, TransferResponse};
 
 /// Transfers leadership to the master `to`, or to a master that the leader chooses, and returns the
 /// exit code 0.

@@ -18,13 +18,13 @@ use super::{CliError, GlobalOptions};
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document, json as json_format, nested};
 use redact::{redact_text, redact_value};
+use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_api_types::reactor::{AutomationList, AutomationView, kind_word};
+use saltern_api_types::{ClusterStatus, JobPage, MinionList, Presence};
 use saltern_client::Client;
+use saltern_model::automation::orchestration::OrchestrationSummary;
+use saltern_model::automation::rollout::RolloutSummary;
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::orchestration::OrchestrationPage;
-use saltern_wire::api::reactor::{AutomationList, AutomationView, kind_word};
-use saltern_wire::api::{ClusterStatus, JobPage, MinionList, Presence};
-use saltern_wire::automation::orchestration::OrchestrationSummary;
-use saltern_wire::automation::rollout::RolloutSummary;
 use saltern_wire::io::{Clock, Entropy};
 use saltern_wire::{LogicalTime, Map, Value};
 use schemars::JsonSchema;
@@ -317,7 +317,7 @@ fn rollouts_without_messages(rollouts: &[RolloutSummary]) -> Value {
 
 /// Lists each job's function, user and progress, but not its arguments.
 fn jobs_without_arguments(page: &JobPage) -> Value {
-    let job = |job: &saltern_wire::api::JobSummary| {
+    let job = |job: &saltern_api_types::JobSummary| {
         json!({
             "jid": job.jid,
             "fun": job.function,

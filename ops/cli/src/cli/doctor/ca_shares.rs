@@ -1,7 +1,7 @@
 //! Findings about masters that are reported to have handed out a wrong share of the CA's key.
 
 use super::Finding;
-use saltern_wire::api::member::WrongDealer;
+use saltern_api_types::member::WrongDealer;
 
 /// Returns the error finding for a report that the master `dealer` gave the master `witness` a
 /// wrong share of the CA's private key, which is split among the masters.

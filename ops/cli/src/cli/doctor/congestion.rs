@@ -2,7 +2,7 @@
 
 use super::Finding;
 use super::hosts::warn_by_problem;
-use saltern_wire::api::{MemberStatus, MinionView};
+use saltern_api_types::{MemberStatus, MinionView};
 
 const REMEDY: &str = "until this is fixed, transfers over long-distance or lossy links may be \
                       much slower; to keep the system's congestion control instead, set \

@@ -4,7 +4,7 @@
 //! whichever minions its token is limited to.
 
 use super::Finding;
-use saltern_wire::api::statistics::Ranking;
+use saltern_api_types::statistics::Ranking;
 use saltern_wire::text::plural;
 
 /// The maximum number of hosts that get a warning of their own.

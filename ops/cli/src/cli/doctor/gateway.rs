@@ -2,7 +2,7 @@
 
 use super::Finding;
 use super::hosts::warn_by_problem;
-use saltern_wire::api::{GatewayState, MemberStatus, MinionView};
+use saltern_api_types::{GatewayState, MemberStatus, MinionView};
 use saltern_wire::stock::MinionKind;
 use saltern_wire::text::plural;
 

@@ -1,9 +1,9 @@
 //! Reports freezes and rollbacks that operators may have forgotten, without any I/O.
 
 use super::Finding;
-use saltern_wire::api::files::EnvironmentView;
+use saltern_api_types::files::EnvironmentView;
+use saltern_model::rollback::hold_notice;
 use saltern_wire::freeze::FreezeView;
-use saltern_wire::rollback::hold_notice;
 use saltern_wire::time::human_millis;
 
 /// The age from which a freeze gets a warning, in milliseconds. Few incidents outlast a day.

@@ -3,9 +3,9 @@
 //! A finding states the measured value, the limit if there is one, and the recommended fix.
 
 use super::{DEFAULT_DATA_DIR, Finding};
-use saltern_wire::api::{ClusterStatus, ClusterWarning, MemberStatus, MinionView};
-use saltern_wire::key::{CLONED, remedy_for_clone};
-use saltern_wire::profile::{Profile, ProfileChoice};
+use saltern_api_types::{ClusterStatus, ClusterWarning, MemberStatus, MinionView};
+use saltern_model::profile::{Profile, ProfileChoice};
+use saltern_wire::agent::{CLONED, remedy_for_clone};
 use saltern_wire::text::plural;
 use saltern_wire::time::{human, latency};
 use std::collections::BTreeMap;

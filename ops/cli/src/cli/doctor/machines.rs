@@ -3,8 +3,8 @@
 //! The findings rest on the last listings of the providers, because `doctor` starts no job.
 
 use super::Finding;
+use saltern_model::cloud::{MachineList, MachinePhase, OrphanKind};
 use saltern_wire::LogicalTime;
-use saltern_wire::cloud::{MachineList, MachinePhase, OrphanKind};
 use saltern_wire::text::plural;
 use saltern_wire::time::human;
 

@@ -2,7 +2,7 @@
 //! own schedules or beacons do not work.
 
 use super::Finding;
-use saltern_wire::api::MinionView;
+use saltern_api_types::MinionView;
 
 /// The maximum number of minions named in one finding.
 const NAMES_MAX: usize = 5;

@@ -28,8 +28,8 @@ use super::{CliError, GlobalOptions};
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
+use saltern_api_types::orchestration::OrchestrationPage;
 use saltern_wire::Value;
-use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::io::Entropy;
 use saltern_wire::text::plural;
 use schemars::JsonSchema;
@@ -177,12 +177,12 @@ pub(super) async fn examine(
 ) -> Result<Vec<Finding>, CliError> {
     screen.progress("fetching the cluster status …")?;
     let mut client = global.client(entropy)?;
-    let response = client.get::<saltern_wire::api::ClusterStatus>("/v1/cluster/status", "").await?;
+    let response = client.get::<saltern_api_types::ClusterStatus>("/v1/cluster/status", "").await?;
     let status = response.value;
     let mut findings = judge_cluster(&status, &response.master, env!("CARGO_PKG_VERSION"));
 
     let minions =
-        client.get::<saltern_wire::api::MinionList>("/v1/minions", "").await?.value.minions;
+        client.get::<saltern_api_types::MinionList>("/v1/minions", "").await?.value.minions;
     findings.extend(minions.iter().filter_map(judge::judge_minion));
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(minion_events::judge(&minions));
@@ -199,12 +199,12 @@ pub(super) async fn examine(
 
     let freezes: Vec<saltern_wire::freeze::FreezeView> = client.get("/v1/freezes", "").await?.value;
     findings.extend(freezes.iter().map(holds::judge_freeze));
-    let environments: Vec<saltern_wire::api::files::EnvironmentView> =
+    let environments: Vec<saltern_api_types::files::EnvironmentView> =
         client.get("/v1/files/environments", "").await?.value;
     findings.extend(environments.iter().filter_map(holds::judge_hold));
 
     // An error is ignored, because a token that is limited to some minions may not read the rules.
-    let rules = client.get::<saltern_wire::api::reactor::AutomationList>("/v1/automations", "");
+    let rules = client.get::<saltern_api_types::reactor::AutomationList>("/v1/automations", "");
     if let Ok(rules) = rules.await {
         let views = rules.value.automations;
         findings.extend(views.iter().filter_map(reactor::judge_lag));
@@ -212,13 +212,13 @@ pub(super) async fn examine(
 
         // Only the runs of minions' own schedules can name a returner that is not defined.
         let query = format!("user={}", saltern_wire::run_report::USER);
-        if let Ok(runs) = client.get::<saltern_wire::api::JobPage>("/v1/jobs", &query).await {
+        if let Ok(runs) = client.get::<saltern_api_types::JobPage>("/v1/jobs", &query).await {
             findings.extend(reactor::judge_returners(&runs.value.jobs, &views));
         }
     }
 
     // An error is ignored, because only admins may learn what the reaction files do.
-    let warnings = client.get::<Vec<saltern_wire::api::ClusterWarning>>("/v1/reactor/warnings", "");
+    let warnings = client.get::<Vec<saltern_api_types::ClusterWarning>>("/v1/reactor/warnings", "");
     if let Ok(warnings) = warnings.await {
         findings.extend(warnings.value.iter().map(judge::judge_warning));
     }
@@ -236,7 +236,7 @@ pub(super) async fn examine(
 
     // Report masters that handed out a wrong share of the CA's key. An error is ignored.
     if let Ok(secrets) =
-        client.get::<saltern_wire::api::member::SecretsView>("/v1/cluster/secrets", "").await
+        client.get::<saltern_api_types::member::SecretsView>("/v1/cluster/secrets", "").await
     {
         findings.extend(secrets.value.wrong_dealers.iter().map(ca_shares::judge_dealer));
     }

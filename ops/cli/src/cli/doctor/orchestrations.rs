@@ -2,8 +2,8 @@
 //! themselves report paused and blocked orchestrations, as warnings in the cluster's status.
 
 use super::Finding;
+use saltern_model::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
 use saltern_wire::LogicalTime;
-use saltern_wire::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
 use saltern_wire::time::human;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -4,9 +4,9 @@
 use super::judge::{LocalMeasurements, MasterProbe};
 use procfs::process::{LimitValue, Process, all_processes};
 use rustls::pki_types::ServerName;
+use saltern_api_types::{ClusterStatus, MemberStatus};
 use saltern_client::tls::{self, Trust};
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::{ClusterStatus, MemberStatus};
 use saltern_wire::cast;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::{Address, Clock};

@@ -3,8 +3,8 @@
 //! warnings in the cluster's status.
 
 use super::Finding;
-use saltern_wire::api::JobSummary;
-use saltern_wire::api::reactor::AutomationView;
+use saltern_api_types::JobSummary;
+use saltern_api_types::reactor::AutomationView;
 use std::collections::BTreeMap;
 
 /// The maximum number of undefined returners that get a warning. Minions choose their names.
@@ -76,7 +76,7 @@ pub fn judge_returners(jobs: &[JobSummary], views: &[AutomationView]) -> Vec<Fin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::api::reactor::BEHIND_MS;
+    use saltern_api_types::reactor::BEHIND_MS;
     use serde_json::{Value, json};
 
     #[test]
@@ -101,7 +101,7 @@ mod tests {
 
     /// Judges the only automation in `config`, which has this `status`.
     fn judge_defined(config: &Value, status: &Value) -> Option<Finding> {
-        let definitions = saltern_wire::automation::parse(config).expect("a definition");
+        let definitions = saltern_model::automation::parse(config).expect("a definition");
         let view = json!({
             "automation": {
                 "definition": definitions[0], "version": 1, "began": "1.0", "cursor": "1.0",

@@ -2,7 +2,7 @@
 
 use super::Finding;
 use super::hosts::warn_by_problem;
-use saltern_wire::api::{MinionView, Presence};
+use saltern_api_types::{MinionView, Presence};
 use saltern_wire::io::TransportKind;
 use saltern_wire::text::plural;
 

@@ -3,12 +3,12 @@
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::Forecast;
 use saltern_drill::judge::Verdict;
 use saltern_drill::plan::Plan;
 use saltern_drill::report::Report;
 use saltern_drill::scenario::Scenario;
 use saltern_wire::Value;
-use saltern_wire::api::Forecast;
 use saltern_wire::text::plural;
 use saltern_wire::time::human_millis;
 use schemars::JsonSchema;

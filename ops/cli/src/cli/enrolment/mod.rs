@@ -9,16 +9,16 @@ use super::duration::parse as parse_duration;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::{ApiErrorCode, KeyView};
 use saltern_client::Client;
+use saltern_model::key::KeyState;
 use saltern_wire::access::TokenId;
-use saltern_wire::api::{ApiErrorCode, KeyView};
 use saltern_wire::cast;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::enrolment::{
     Enrolment, EnrolmentRequest, EnrolmentSecret, SECRETS_PER_REQUEST_MAX, secret_id_of,
 };
 use saltern_wire::io::{Address, AddressError};
-use saltern_wire::key::KeyState;
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 use std::path::{Path, PathBuf};

@@ -10,11 +10,11 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pages::{Environments, FileDiffOutput, FileListOutput, FileLogOutput};
+use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult, RemoveSources};
 use saltern_client::query;
-use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult, RemoveSources};
-use saltern_wire::environment::{FileRevision, SourceKind};
-use saltern_wire::files::{Environment, TreeKind};
-use saltern_wire::rollback::hold_notice;
+use saltern_model::environment::FileRevision;
+use saltern_model::rollback::hold_notice;
+use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use serde::de::DeserializeOwned;
 
 /// The minimum number of entries in a full page of a listing. A shorter page is the last one.

@@ -3,10 +3,11 @@
 use crate::output::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult};
+use saltern_model::environment::{FileRevision, Source};
+use saltern_model::rollback::hold_notice;
 use saltern_wire::Value;
-use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult};
-use saltern_wire::environment::{FileRevision, Source, StaleSource};
-use saltern_wire::rollback::hold_notice;
+use saltern_wire::stale::StaleSource;
 
 /// The output of `files environments`.
 pub(super) struct Environments(pub(super) Vec<EnvironmentView>);

@@ -5,11 +5,11 @@
 
 use super::EnvironmentOptions;
 use crate::cli::{CliError, Session};
+use saltern_api_types::ApiErrorCode;
+use saltern_api_types::files::{PushNeeds, PushOffer, PushResult};
 use saltern_repository::RepositoryError;
 use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::{Directory, Hashed};
-use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::files::{PushNeeds, PushOffer, PushResult};
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
@@ -87,7 +87,7 @@ pub(super) async fn run(
         dir,
         hashed,
         which,
-        subject: saltern_wire::audit::truncate_audit_text(&subject),
+        subject: saltern_model::audit::truncate_audit_text(&subject),
     });
 
     // Every attempt names the same previous revision, so that a delayed attempt cannot undo another

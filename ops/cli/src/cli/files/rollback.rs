@@ -6,11 +6,11 @@ use super::{EnvironmentOptions, get_files_resource, read_pages, reread_sources, 
 use crate::cli::{CliError, Session};
 use crate::output::Printable;
 use crate::output::style::sanitize;
+use saltern_api_types::files::{FileChange, PushResult, ResumeRequest, RollbackRequest};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_client::ClientError;
-use saltern_wire::api::files::{FileChange, PushResult, ResumeRequest, RollbackRequest};
-use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::FileRevision;
-use saltern_wire::rollback::History;
+use saltern_model::environment::FileRevision;
+use saltern_model::rollback::History;
 
 /// Shows what restoring the revision `to` changes, asks for confirmation unless `yes` is set, and
 /// rolls the environment back. `to` defaults to the previous revision with other files.

@@ -6,9 +6,10 @@
 
 use super::{Report, operation};
 use crate::cli::{CliError, Session};
+use saltern_model::cloud::MachineRequest;
+use saltern_model::cloud::operation::{Apply, TaskStatus, UNCONFIRMED_MACHINES_MAX};
 use saltern_wire::MinionId;
-use saltern_wire::cloud::operation::{Apply, TaskStatus, UNCONFIRMED_MACHINES_MAX};
-use saltern_wire::cloud::{MachineRequest, MachineSpec};
+use saltern_wire::cloud::MachineSpec;
 use saltern_wire::text::plural;
 use std::time::Duration;
 

@@ -4,11 +4,11 @@
 //! pillar and no functions that use a host.
 
 use crate::cli::CliError;
+use saltern_model::cloud::map::parse_map;
 use saltern_sls::data::to_json;
 use saltern_ssh::template::{self, TemplateHost};
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::cloud::MachineSpec;
-use saltern_wire::cloud::map::parse_map;
 use saltern_wire::{Map, MinionId};
 use std::path::Path;
 use std::sync::Arc;

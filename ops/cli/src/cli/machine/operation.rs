@@ -4,9 +4,9 @@ use super::pages::result_word;
 use crate::cli::progress::{self, Ending, Followed};
 use crate::cli::{CliError, Session};
 use crate::output::progress::{Frame, Mark, Row};
+use saltern_model::cloud::operation::{MachineTask, OperationStage, TaskStatus};
+use saltern_model::cloud::{MachineList, MachineRequest, Operation};
 use saltern_system::clock::SystemEntropy;
-use saltern_wire::cloud::operation::{MachineTask, OperationStage, TaskStatus};
-use saltern_wire::cloud::{MachineList, MachineRequest, Operation};
 use saltern_wire::io::draw;
 use saltern_wire::{JobId, LogicalTime, RequestId};
 

@@ -6,7 +6,8 @@
 
 use super::{one_line, operation, show_errors, show_report};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
-use saltern_wire::cloud::{MachineId, MachineRequest, Orphan, OrphanKind};
+use saltern_model::cloud::{MachineRequest, Orphan, OrphanKind};
+use saltern_wire::cloud::MachineId;
 use saltern_wire::text::plural;
 use std::io::IsTerminal;
 

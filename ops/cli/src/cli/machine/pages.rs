@@ -2,8 +2,9 @@
 
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_wire::cloud::operation::{MachineTask, TaskStatus};
-use saltern_wire::cloud::{Instance, MachineList, MachineRequest, Operation, ProviderStatus};
+use saltern_model::cloud::operation::{MachineTask, TaskStatus};
+use saltern_model::cloud::{MachineList, MachineRequest, Operation, ProviderStatus};
+use saltern_wire::cloud::Instance;
 use saltern_wire::{MinionId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -5,14 +5,14 @@ use crate::cli::{CliError, Session};
 use crate::output::style::{self, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::{Answer, ApiError, ApiErrorCode, WhoAmI};
 use saltern_client::ClientError;
+use saltern_model::audit::truncate_audit_text;
+use saltern_model::binary::{BinaryRecord, BinaryView};
 use saltern_wire::Value;
 use saltern_wire::access::Role;
-use saltern_wire::api::{Answer, ApiError, ApiErrorCode, WhoAmI};
-use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::binary::{
-    Architecture, BINARY_BYTES_MAX, BinaryError, BinaryId, BinaryRecord, BinaryView,
-    ELF_HEADER_BYTES,
+    Architecture, BINARY_BYTES_MAX, BinaryError, BinaryId, ELF_HEADER_BYTES,
 };
 use std::fs::File;
 use std::io::{self, Read};

@@ -5,10 +5,9 @@ use crate::cli::target::{TargetOptions, kind_name};
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document};
+use saltern_api_types::host::{Condition, HostCounts, HostOrder, HostPage, HostView};
 use saltern_client::{query, segment};
-use saltern_wire::api::host::{
-    Condition, GrainChange, HostCounts, HostOrder, HostPage, HostView, StateRun,
-};
+use saltern_model::host::{GrainChange, StateRun};
 use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, MinionId, Value};
 

@@ -13,10 +13,10 @@ use super::{CliError, Session};
 use crate::output::style::{self, BAD, TEXT, WARN};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::host::Condition;
+use saltern_api_types::{MinionList, MinionView, Presence};
 use saltern_client::segment;
-use saltern_wire::api::host::Condition;
-use saltern_wire::api::{MinionList, MinionView, Presence};
-use saltern_wire::key::CLONED;
+use saltern_wire::agent::CLONED;
 use saltern_wire::time::latency;
 use saltern_wire::{Map, MinionId, Value};
 
@@ -418,8 +418,8 @@ impl Printable for MinionOutput {
 mod tests {
     use super::*;
     use crate::output::{Format, text};
+    use saltern_api_types::Coverage;
     use saltern_wire::Ordinal;
-    use saltern_wire::api::Coverage;
 
     fn minion(id: &str, presence: Presence) -> MinionView {
         MinionView {

@@ -9,11 +9,11 @@ use crate::cli::lookup;
 use crate::output::style::{self, BAD};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_client::ClientError;
-use saltern_wire::api::moves::{
+use saltern_api_types::moves::{
     MOVE_WITHIN_MS, MOVES_MAX, MoveRequest, MoveResponse, UnmovedMinion,
 };
-use saltern_wire::api::{ApiError, ApiErrorCode, MinionList, MinionView};
+use saltern_api_types::{ApiError, ApiErrorCode, MinionList, MinionView};
+use saltern_client::ClientError;
 use saltern_wire::target::glob::Glob;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{MinionId, Value};
@@ -237,8 +237,8 @@ impl Printable for MoveReport {
 mod tests {
     use super::*;
     use crate::output::{Format, text};
+    use saltern_api_types::Presence;
     use saltern_wire::Ordinal;
-    use saltern_wire::api::Presence;
 
     fn id(name: &str) -> MinionId {
         MinionId::new(name).expect("an id")

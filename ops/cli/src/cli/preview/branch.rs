@@ -8,15 +8,15 @@ use crate::cli::files::{get_files_resource, link_rules, read_pages};
 use crate::cli::{CliError, Session};
 use crate::output::style::sanitize;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use saltern_config::sources::RefMapping;
-use saltern_repository::RepositoryError;
-use saltern_repository::dir::Directory;
-use saltern_wire::api::branch::{
+use saltern_api_types::branch::{
     BRANCH_BYTES_MAX, BranchContent, BranchTree, BranchUpload, PreviewRequest, replaced_source,
 };
-use saltern_wire::api::files::{EnvironmentView, FileView};
-use saltern_wire::environment::{FileRevision, SourceKind};
-use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
+use saltern_api_types::files::{EnvironmentView, FileView};
+use saltern_config::sources::RefMapping;
+use saltern_model::environment::FileRevision;
+use saltern_repository::RepositoryError;
+use saltern_repository::dir::Directory;
+use saltern_wire::files::{Environment, ObjectId, Root, SourceKind, TreeKind};
 use saltern_wire::target::{Glob, Target};
 use std::collections::BTreeSet;
 use std::path::Path;

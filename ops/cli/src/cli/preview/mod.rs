@@ -14,12 +14,12 @@ use crate::output::Format;
 use crate::output::style::sanitize;
 use branch::BranchOptions;
 use report::Report;
+use saltern_api_types::branch::{PreviewEvent, PreviewReport, PreviewRequest};
+use saltern_api_types::preview::PreviewProgress;
+use saltern_api_types::{ApiError, ApiErrorCode, WhoAmI};
 use saltern_client::ClientError;
 use saltern_wire::Decoder;
 use saltern_wire::access::Role;
-use saltern_wire::api::branch::{PreviewEvent, PreviewReport, PreviewRequest};
-use saltern_wire::api::preview::PreviewProgress;
-use saltern_wire::api::{ApiError, ApiErrorCode, WhoAmI};
 
 /// The arguments of `saltern preview`.
 #[derive(Debug, clap::Args)]

@@ -7,8 +7,8 @@ use crate::output::changes::{format_detail_line, format_minion_list};
 use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize, strip_colors};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_wire::api::branch::PreviewReport;
-use saltern_wire::api::preview::{PreviewChange, PreviewChangeKind, PreviewReason};
+use saltern_api_types::branch::PreviewReport;
+use saltern_api_types::preview::{PreviewChange, PreviewChangeKind, PreviewReason};
 use saltern_wire::files::TreeKind;
 use saltern_wire::text::plural;
 use saltern_wire::{MinionId, Value};
@@ -277,7 +277,7 @@ fn code_block(lines: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::api::preview::{Preview, PreviewDetail, PreviewGroup};
+    use saltern_api_types::preview::{Preview, PreviewDetail, PreviewGroup};
 
     /// Returns a report with `groups` groups, in which every text is `text`.
     fn report_of(text: &str, groups: usize) -> Report {

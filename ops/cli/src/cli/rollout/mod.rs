@@ -9,8 +9,8 @@ use super::progress::{self, Ending};
 use super::{CliError, EXIT_MISSING, Session};
 use pages::{Outcome, RolloutList, RolloutPage};
 use saltern_client::ClientError;
-use saltern_wire::automation::AutomationId;
-use saltern_wire::automation::rollout::{
+use saltern_model::automation::AutomationId;
+use saltern_model::automation::rollout::{
     RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutView,
 };
 use saltern_wire::batch::BatchSize;

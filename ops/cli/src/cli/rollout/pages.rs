@@ -5,7 +5,7 @@ use crate::output::progress::{Frame, Mark, Row};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_wire::automation::rollout::{
+use saltern_model::automation::rollout::{
     MinionState, RolloutMinion, RolloutPreview, RolloutSummary, RolloutView, RolloutWait,
     WaveStatus, WaveView,
 };

@@ -124,7 +124,7 @@ fn rendering_options(settings: &SaltSettings) -> Result<Map, CliError> {
 
     let config = load_master(&conversion.to_yaml())
         .map_err(|cause| settings.invalid_setting("nodegroups", cause))?;
-    let mut converted = master_options::of(&config.seeds);
+    let mut converted = config.seeds.master_options();
     if let Some(groups) = conversion.keys.get("nodegroups") {
         converted.insert("nodegroups".into(), groups.clone());
     }

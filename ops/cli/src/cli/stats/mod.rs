@@ -10,8 +10,8 @@ use super::{CliError, EXIT_NO_MATCH, Session, lookup};
 use crate::output::Format;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pages::{GroupPage, HostPage, RankingPage};
+use saltern_api_types::statistics::{GroupStatistics, HostStatistics, RankBy, Ranking};
 use saltern_wire::MinionId;
-use saltern_wire::api::statistics::{GroupStatistics, HostStatistics, RankBy, Ranking};
 use saltern_wire::statistics::Selector;
 use saltern_wire::target::{Target, TargetKind};
 

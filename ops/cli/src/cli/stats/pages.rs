@@ -4,12 +4,12 @@
 use crate::output::style::{self, BAD, HEAD, WARN};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::statistics::{
+    Graph, GroupStatistics, HostStatistics, HostSummary, Mark, RankBy, Ranking, Unit,
+};
 use saltern_charts::terminal::{self, Size};
 use saltern_charts::{format_time, format_value};
 use saltern_wire::Value;
-use saltern_wire::api::statistics::{
-    Graph, GroupStatistics, HostStatistics, HostSummary, Mark, RankBy, Ranking, Unit,
-};
 use saltern_wire::text::plural;
 
 /// The graphs of a host that are drawn unless others are asked for.

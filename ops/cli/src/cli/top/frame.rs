@@ -2,8 +2,8 @@
 //! width, and their number is fitted to its height.
 
 use crate::output::style::{self, BAD, HEAD, KEY, TEXT, WARN};
+use saltern_api_types::{ClusterStatus, JobSummary, MemberStatus};
 use saltern_wire::LogicalTime;
-use saltern_wire::api::{ClusterStatus, JobSummary, MemberStatus};
 use saltern_wire::text::fit_width;
 use saltern_wire::time::{human, latency};
 use std::time::Duration;

@@ -8,7 +8,7 @@ use crate::cli::{CliError, Session};
 use crate::compat::form::{SaltFormat, json};
 use crate::output::style;
 use crate::termination::termination_signal;
-use saltern_wire::event::Event;
+use saltern_model::event::Event;
 use saltern_wire::target::glob::Glob;
 use saltern_wire::{Map, Value};
 

@@ -7,8 +7,8 @@ mod event;
 use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::runner::Waiting;
 use crate::cli::{CliError, Session, files, runner};
-use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::automation::catalog::{Callee, RUNNERS, Runner, Work};
+use saltern_model::automation::runner_response::RunnerResponse;
+use saltern_wire::runner::catalog::{Callee, RUNNERS, Runner, Work};
 use saltern_wire::{Map, Value};
 
 /// The flags of Salt's `salt-run` that are not supported, each with a hint for the user.

@@ -6,8 +6,8 @@
 
 use super::testbed::{MASTERS, Testbed};
 use anyhow::Context;
+use saltern_api_types::drill::{Direction, DrillRequest, DrillView, Fault, LEASE_MS_MAX};
 use saltern_wire::Value;
-use saltern_wire::api::drill::{Direction, DrillRequest, DrillView, Fault, LEASE_MS_MAX};
 
 /// The id of the drill (a fault-injection session on a master) that the benchmark starts.
 const DRILL: &str = "bench";

@@ -12,10 +12,10 @@
 use super::testbed::{FLEET_TIMEOUT, MASTERS, MinionMove, Testbed};
 use super::{Arguments, black_hole};
 use anyhow::{Context, ensure};
+use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_lab::fleet::jobs;
 use saltern_lab::measure::percentile;
 use saltern_wire::JobId;
-use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::time::Duration;

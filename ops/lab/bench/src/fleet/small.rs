@@ -5,11 +5,11 @@
 use super::testbed::metric;
 use super::{Arguments, work};
 use anyhow::{Context, ensure};
+use saltern_api_types::{MinionList, Presence};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{FleetPlan, jobs};
 use saltern_lab::measure::percentile;
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::{MinionList, Presence};
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -4,12 +4,12 @@
 use super::Arguments;
 use crate::raft::group::process_cpu_us;
 use anyhow::{Context, ensure};
+use saltern_api_types::ClusterStatus;
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_lab::fleet::{DEFAULT_REGION, FleetPlan};
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::ClusterStatus;
 use saltern_wire::io::Clock;
 use saltern_wire::testing::swarm::SwarmStats;
 use std::collections::BTreeMap;

@@ -7,13 +7,13 @@
 use super::Arguments;
 use super::testbed::{FLEET_TIMEOUT, MASTERS, Testbed};
 use anyhow::{Context, bail, ensure};
+use saltern_api_types::{JobPage, JobState, SubmitJobRequest};
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::jobs;
 use saltern_lab::measure::percentile;
 use saltern_system::clock::SystemClock;
 use saltern_wire::JobId;
-use saltern_wire::api::{JobPage, JobState, SubmitJobRequest};
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
 use std::time::Duration;

@@ -5,6 +5,7 @@
 //! The masters reach each other without delay, and every route defaults to CUBIC.
 
 use anyhow::{Context, anyhow, ensure};
+use saltern_api_types::{JobState, SubmitJobRequest};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::process::Process;
@@ -16,7 +17,6 @@ use saltern_lab::net::{AddressChange, LinkKind, Net, write_launcher};
 use saltern_pubsub::congestion::Congestion;
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::Value;
-use saltern_wire::api::{JobState, SubmitJobRequest};
 use saltern_wire::io::{Clock, Entropy, TransportKind};
 use std::fs;
 use std::num::NonZeroU64;

@@ -46,8 +46,8 @@ pub struct Arguments {
     /// Time for which the idle fleet is measured, in seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
     idle_seconds: u64,
-    /// Turn off statistics, and make pings and keepalives rare, so that they do not hide the cost of
-    /// the highstate
+    /// Turn off statistics, and make pings and keepalives rare, so that they do not hide the cost
+    /// of the highstate
     #[arg(long)]
     low_upkeep: bool,
     #[command(flatten)]

@@ -11,12 +11,12 @@ use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::{FLEET_TIMEOUT, Layout, STATISTICS_OFF, Testbed};
 use crate::fleet::work::submit_and_wait;
 use anyhow::ensure;
+use saltern_api_types::{JobPage, SubmitJobRequest};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::web_session::WebSession;
 use saltern_lab::measure::percentile;
 use saltern_system::clock::SystemClock;
-use saltern_wire::api::{JobPage, SubmitJobRequest};
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
 

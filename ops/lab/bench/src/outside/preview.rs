@@ -8,8 +8,8 @@ use super::{Directories, SwarmArguments, meter, saltern, stop_swarm};
 use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::{Layout, STATISTICS_OFF, Testbed};
 use anyhow::{bail, ensure};
-use saltern_wire::api::MinionView;
-use saltern_wire::api::preview::Preview;
+use saltern_api_types::MinionView;
+use saltern_api_types::preview::Preview;
 use std::collections::BTreeSet;
 
 /// The command-line arguments of `ops/bench preview`.

@@ -57,7 +57,8 @@ struct Scanner<'a> {
     position: usize,
     frame: Frame<'a>,
     outer_frames: Vec<Frame<'a>>,
-    /// The delimiters of the here-documents that begin on the next line, and whether each is quoted.
+    /// The delimiters of the here-documents that begin on the next line, and whether each is
+    /// quoted.
     here_documents: Vec<(String, bool)>,
     /// Whether the line so far starts a shell that reads commands from its standard input.
     feeds_shell: bool,

@@ -128,8 +128,8 @@ impl<'a> Expressions<'a> {
         operands
     }
 
-    /// Returns the index after the operand at `start`, with its signs, attributes, subscripts, calls,
-    /// filters and tests. Returns `None` if there is no complete operand.
+    /// Returns the index after the operand at `start`, with its signs, attributes, subscripts,
+    /// calls, filters and tests. Returns `None` if there is no complete operand.
     fn end_of_operand(&self, mut start: usize) -> Option<usize> {
         while ["+", "-"].contains(&self.text(start)) {
             start += 1;

@@ -40,8 +40,8 @@ impl Host for Sender {
     fn log(&self, _: &str, _: &str) {}
 }
 
-/// Builds a renderer for the tree in which `a.sls` is `source`. `data` is the minion's grains, pillar
-/// and options, and `sent` is what `web-5` has written.
+/// Builds a renderer for the tree in which `a.sls` is `source`. `data` is the minion's grains,
+/// pillar and options, and `sent` is what `web-5` has written.
 fn renderer(source: &str, data: [Value; 3], sent: &Value) -> Renderer {
     let files = [(TOP_FILE, "base: {'*': [a]}"), ("a.sls", source)];
     let files =

@@ -6,7 +6,7 @@ use saltern_sls::data::{Value as Data, to_json};
 use saltern_sls::orchestration::{self, Source};
 use saltern_sls::reactor::{self, Trigger};
 use saltern_sls::{BASE, SourceKind, pillar};
-use saltern_wire::automation::reaction::Request;
+use saltern_wire::reaction::Request;
 use saltern_wire::{Map, catalog};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

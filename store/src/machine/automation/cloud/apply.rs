@@ -9,13 +9,12 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::{Transaction, key};
 use crate::table::cloud::{MachineRow, OpenOperation};
+use saltern_model::cloud::operation::{Apply, TaskStatus};
+use saltern_model::cloud::{MACHINES_MAX, Machine, MachinePhase, Orphan, OrphanKind, ProviderRef};
+use saltern_model::key::KeyState;
+use saltern_model::reason::{CloudReason, Message, Reason};
 use saltern_wire::cloud::driver::{Change, Validated};
-use saltern_wire::cloud::operation::{Apply, TaskStatus};
-use saltern_wire::cloud::{
-    MACHINES_MAX, Machine, MachineId, MachinePhase, MachineSpec, Orphan, OrphanKind, ProviderRef,
-};
-use saltern_wire::key::KeyState;
-use saltern_wire::reason::{CloudReason, Message, Reason};
+use saltern_wire::cloud::{MachineId, MachineSpec};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 

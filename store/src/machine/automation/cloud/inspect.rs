@@ -9,13 +9,12 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::Transaction;
 use crate::table::cloud::{DriverJob, ListingsRow, MachineRow, OpenOperation, ProviderListing};
-use saltern_wire::automation::AutomationId;
+use saltern_model::automation::AutomationId;
+use saltern_model::cloud::operation::{MachineTask, OperationStage, TaskStatus};
+use saltern_model::cloud::{MachineRequest, ProviderRef, ProviderStatus};
+use saltern_model::reason::{Message, Reason};
 use saltern_wire::cloud::driver::InspectReply;
-use saltern_wire::cloud::operation::{MachineTask, OperationStage, TaskStatus};
-use saltern_wire::cloud::{
-    Instance, MachineId, MachineRequest, MachineSpec, ProviderRef, ProviderStatus,
-};
-use saltern_wire::reason::{Message, Reason};
+use saltern_wire::cloud::{Instance, MachineId, MachineSpec};
 use saltern_wire::{LogicalTime, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 

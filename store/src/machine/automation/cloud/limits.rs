@@ -4,9 +4,9 @@
 //! return could exhaust the memory of all masters, and do so again when they replay the log.
 
 use crate::returns::DriverReply;
+use saltern_model::reason::CloudReason;
 use saltern_wire::cloud::driver::{ChangeReply, InspectReply, Outcome};
 use saltern_wire::cloud::{Instance, MachineId};
-use saltern_wire::reason::CloudReason;
 use serde_json::json;
 use std::collections::BTreeMap;
 

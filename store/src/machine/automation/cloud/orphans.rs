@@ -8,15 +8,16 @@ use crate::index::Index;
 use crate::machine::Transaction;
 use crate::table::cloud::{ListingsRow, MachineRow, OpenOperation};
 use crate::table::facts;
+use saltern_model::cloud::operation::TaskStatus;
+use saltern_model::cloud::{
+    ENROL_WITHIN, MACHINES_MAX, Machine, MachinePhase, MachineRequest, Orphan, OrphanKind,
+    ProviderRef,
+};
+use saltern_model::reason::{CloudReason, Reason};
+use saltern_model::refusal::CloudRefusal;
 use saltern_wire::LogicalTime;
 use saltern_wire::cloud::driver::Change;
-use saltern_wire::cloud::operation::{TaskStatus, parse_name};
-use saltern_wire::cloud::{
-    ENROL_WITHIN, Instance, MACHINES_MAX, Machine, MachineId, MachinePhase, MachineRequest, Orphan,
-    OrphanKind, ProviderRef,
-};
-use saltern_wire::reason::{CloudReason, Reason};
-use saltern_wire::refusal::CloudRefusal;
+use saltern_wire::cloud::{Instance, MachineId, parse_name};
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -180,7 +181,8 @@ fn pruning_change(
 ///
 /// Fails if its name is taken or invalid, or if the cluster has too many machines.
 fn adopt(tx: &mut Transaction<'_>, orphan: &Orphan) -> Result<Option<Reason>, Reason> {
-    let name = parse_name(orphan.name.as_str()).map_err(CloudRefusal::InvalidRequest)?;
+    let name = parse_name(orphan.name.as_str())
+        .map_err(|error| CloudRefusal::InvalidRequest(error.into()))?;
     let machines = &tx.index.automations.cloud.machines;
     if machines.contains_key(&name) {
         return Err(CloudReason::AdoptedNameTaken.into());

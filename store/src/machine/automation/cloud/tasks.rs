@@ -12,11 +12,12 @@ use super::{inspect, jobs, next, rows};
 use crate::error::StoreError;
 use crate::machine::{Transaction, key};
 use crate::table::cloud::{Attempts, DriverJob, OpenOperation, PendingChange};
+use saltern_model::cloud::operation::{MachineTask, OperationStage, TaskStatus};
+use saltern_model::cloud::{Machine, MachinePhase};
+use saltern_model::key::KeyState;
+use saltern_model::reason::{CloudReason, Message, Reason};
+use saltern_wire::cloud::Instance;
 use saltern_wire::cloud::driver::{Change, ChangeReply, Outcome};
-use saltern_wire::cloud::operation::{MachineTask, OperationStage, TaskStatus};
-use saltern_wire::cloud::{Instance, Machine, MachinePhase};
-use saltern_wire::key::KeyState;
-use saltern_wire::reason::{CloudReason, Message, Reason};
 use std::time::Duration;
 
 /// The number of attempts after which a task fails. The pauses between them add up to a minute and

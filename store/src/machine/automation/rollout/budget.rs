@@ -8,11 +8,11 @@
 
 use crate::index::{Index, OpenJob};
 use roaring::RoaringBitmap;
+use saltern_model::automation::rollout::record::RolloutJob;
+use saltern_model::automation::rollout::view::JobPurpose;
+use saltern_model::automation::rollout::{Rollout, StopReason};
+use saltern_model::automation::workflow::WorkflowKind;
 use saltern_wire::JobId;
-use saltern_wire::automation::rollout::record::RolloutJob;
-use saltern_wire::automation::rollout::view::JobPurpose;
-use saltern_wire::automation::rollout::{Rollout, StopReason};
-use saltern_wire::automation::workflow::WorkflowKind;
 use saltern_wire::job::Job;
 use saltern_wire::plan::APPLY_PLAN;
 use saltern_wire::testing::planted::{self, Planted};

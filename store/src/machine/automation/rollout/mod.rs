@@ -34,18 +34,19 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, batch, hold, job};
 use crate::table;
-use saltern_wire::access::{Actor, Grant};
-use saltern_wire::audit::AuditTarget;
-use saltern_wire::automation::reaction::ActionOutcome;
-use saltern_wire::automation::rollout::record::{Stage, Wave};
-use saltern_wire::automation::rollout::view::JobPurpose;
-use saltern_wire::automation::rollout::{
+use saltern_model::audit::AuditTarget;
+use saltern_model::automation::reaction::ActionOutcome;
+use saltern_model::automation::rollout::record::{Stage, Wave};
+use saltern_model::automation::rollout::view::JobPurpose;
+use saltern_model::automation::rollout::{
     Rollout, RolloutControl, RolloutSpec, StopReason, WAVES_MAX,
 };
-use saltern_wire::automation::workflow::{Starter, Workflow, WorkflowKind};
-use saltern_wire::event::{Origin, SentEvent};
-use saltern_wire::reason::{Interruption, Reason};
-use saltern_wire::refusal::RolloutRefusal;
+use saltern_model::automation::workflow::{Starter, Workflow, WorkflowKind};
+use saltern_model::event::SentEvent;
+use saltern_model::reason::{Interruption, Reason};
+use saltern_model::refusal::RolloutRefusal;
+use saltern_wire::access::{Actor, Grant};
+use saltern_wire::event::Origin;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
 use std::time::Duration;

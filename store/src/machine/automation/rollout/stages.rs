@@ -21,11 +21,11 @@ use crate::machine::automation::workflow::{self, CLUSTER_USER};
 use crate::machine::{Transaction, batch, hold, job, names};
 use crate::table;
 use roaring::RoaringBitmap;
-use saltern_wire::automation::rollout::record::Stage;
-use saltern_wire::automation::rollout::view::JobPurpose;
-use saltern_wire::automation::rollout::{Rollout, RolloutStatus, Stop, StopReason};
+use saltern_model::automation::rollout::record::Stage;
+use saltern_model::automation::rollout::view::JobPurpose;
+use saltern_model::automation::rollout::{Rollout, RolloutStatus, Stop, StopReason};
+use saltern_model::reason::Reason;
 use saltern_wire::job::Progress;
-use saltern_wire::reason::Reason;
 use saltern_wire::{JobId, Ordinal, cast};
 
 /// The maximum number of jobs of one rollout. A wave needs a further job only if minions had to

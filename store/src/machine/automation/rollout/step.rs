@@ -6,15 +6,15 @@ use crate::command::CommandError;
 use crate::machine::automation::workflow;
 use crate::machine::{ApplyError, Transaction, job};
 use roaring::RoaringBitmap;
-use saltern_wire::automation::reaction::ActionOutcome;
-use saltern_wire::automation::rollout::record::{RolloutJob, Stage};
-use saltern_wire::automation::rollout::view::JobPurpose;
-use saltern_wire::automation::rollout::{Rollout, RolloutAction, StopReason};
-use saltern_wire::automation::step::Action;
-use saltern_wire::automation::workflow::Workflow;
+use saltern_model::automation::reaction::ActionOutcome;
+use saltern_model::automation::rollout::record::{RolloutJob, Stage};
+use saltern_model::automation::rollout::view::JobPurpose;
+use saltern_model::automation::rollout::{Rollout, RolloutAction, StopReason};
+use saltern_model::automation::step::Action;
+use saltern_model::automation::workflow::Workflow;
+use saltern_model::refusal::RolloutRefusal;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
-use saltern_wire::refusal::RolloutRefusal;
 use saltern_wire::{Ordinal, cast};
 
 /// The maximum length of a stored error message, in characters.

@@ -18,10 +18,10 @@ use crate::termination::termination_signal;
 use futures::StreamExt;
 use host::Installer;
 use report::{InstallReport, Stage};
+use saltern_api_types::ClusterStatus;
+use saltern_model::binary::BinaryView;
 use saltern_ssh::login::Programs;
 use saltern_ssh::roster::Host;
-use saltern_wire::api::ClusterStatus;
-use saltern_wire::binary::BinaryView;
 use saltern_wire::cloud::bootstrap::Bootstrap;
 use saltern_wire::duration;
 use saltern_wire::io::Address;
@@ -177,6 +177,7 @@ pub(in crate::cli) async fn fetch_bootstrap(session: &Session) -> Result<Bootstr
     let binaries: Vec<BinaryView> = client.get("/v1/binaries", "").await?.value;
     let status: ClusterStatus = client.get("/v1/cluster/status", "").await?.value;
     let binaries = binaries.into_iter().map(|view| view.binary);
+    let binaries = binaries.map(|binary| (binary.architecture, binary.sha256));
     Ok(Bootstrap::new(advertised_masters(&status), status.ca_fingerprint, binaries))
 }
 

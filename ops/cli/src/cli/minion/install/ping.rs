@@ -1,10 +1,10 @@
 //! Waits until a minion that has just started is accepted, connects and answers a ping.
 
 use crate::cli::CliError;
-use saltern_client::{Client, segment};
-use saltern_wire::api::{
+use saltern_api_types::{
     ApiErrorCode, JobView, MinionView, Presence, SubmitJobRequest, SubmittedJob,
 };
+use saltern_client::{Client, segment};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::time::human;
 use saltern_wire::{JobId, Map, MinionId, cast};

@@ -2,12 +2,12 @@
 //! know, and whether a host has open jobs.
 
 use crate::cli::CliError;
+use saltern_api_types::{
+    ApiErrorCode, ClusterStatus, JobHistory, JobPage, JobSummary, KeyView, MinionView,
+};
 use saltern_client::{Client, ClientError, query, segment};
 use saltern_tunnel::relay::MasterAddresses;
 use saltern_wire::MinionId;
-use saltern_wire::api::{
-    ApiErrorCode, ClusterStatus, JobHistory, JobPage, JobSummary, KeyView, MinionView,
-};
 use saltern_wire::io::Address;
 use saltern_wire::job::Progress;
 use std::convert::Infallible;

@@ -8,6 +8,7 @@ use super::event::{AttachEvent, AttachState, Output};
 use super::{Context, cluster};
 use crate::cli::CliError;
 use crate::cli::enrolment::{KeyConflict, MinionToken, needs_token};
+use saltern_api_types::ApiErrorCode;
 use saltern_client::Client;
 use saltern_ssh::login::{self, LoginError};
 use saltern_ssh::roster::Host;
@@ -16,7 +17,6 @@ use saltern_tunnel::attach::{
 };
 use saltern_tunnel::{Start, Stream, Tunnel, TunnelError, relay};
 use saltern_wire::MinionId;
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::session::KeyStatus;
 use std::time::Duration;

@@ -1,0 +1,203 @@
+//! The results of a plan or a state run across all of its minions, grouped so that each distinct
+//! change appears once.
+
+use super::MissingMinion;
+use saltern_wire::fetch::Revisions;
+use saltern_wire::plan::Leftover;
+use saltern_wire::plan::{ChangeCause, PlanId};
+use saltern_wire::stale::Staleness;
+use saltern_wire::state_run::StateStatus;
+use saltern_wire::{JobId, LogicalTime, MinionId, Value};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The changes that the states of one job made or would make, grouped across all minions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct JobChanges {
+    /// The job id.
+    pub jid: JobId,
+    /// The plan id that applies exactly the results shown here. Null unless the job is a plan.
+    pub plan: Option<PlanId>,
+    /// The revisions of files and pillar that the job uses.
+    pub revisions: Revisions,
+    /// The stale environments that at least one minion used.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<Staleness>,
+    /// The distinct changes, in the order in which the states run.
+    pub changes: Vec<GroupedChange>,
+    /// The distinct leftovers, sorted by kind and name. Only a plan with `leftovers=True` has any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leftovers: Vec<GroupedLeftover>,
+    /// The minions on which no state needs a change.
+    pub unchanged: Vec<MinionId>,
+    /// The minions that were left alone, because an earlier job had applied the plan there. They
+    /// were not checked, so they may have changed since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub applied_before: Vec<MinionId>,
+    /// The errors that prevented any state from running, each with the affected minions.
+    pub errors: BTreeMap<String, Vec<MinionId>>,
+    /// The commands that the state tree executed even though the job was a dry run, each with the
+    /// minions that ran it.
+    pub commands: BTreeMap<String, Vec<MinionId>>,
+    /// The minions that have not returned.
+    pub missing: Vec<MissingMinion>,
+    /// Conditions that affect the job or its plan, such as minions that are frozen now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<String>,
+}
+
+/// The configuration drift on one minion, according to its newest plan (a `state.plan` dry run). A
+/// Salt state has drifted if the host has changed since the state was last applied.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Drift {
+    /// The id of the minion.
+    pub minion: MinionId,
+    /// The id of the job that made the plan.
+    pub jid: JobId,
+    /// The cluster time at which the minion returned its result for the plan.
+    pub checked: LogicalTime,
+    /// The states that had drifted and that no later run has fixed.
+    pub states: Vec<StateSummary>,
+    /// The number of further drifted states that are not listed, because the plan is no longer in
+    /// the job cache or has found very many. A new plan shows them.
+    #[serde(default)]
+    pub unlisted: u32,
+    /// The leftovers that the plan found, if it was made with `leftovers=True`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leftovers: Vec<Leftover>,
+    /// The stale environments that the plan used.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<Staleness>,
+}
+
+/// One distinct leftover, and the minions that have it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct GroupedLeftover {
+    /// The leftover.
+    #[serde(flatten)]
+    pub leftover: Leftover,
+    /// The ids of the minions with this leftover, sorted.
+    pub minions: Vec<MinionId>,
+}
+
+/// One distinct state result, and the minions that reported it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct GroupedChange {
+    /// The result of the state.
+    #[serde(flatten)]
+    pub state: StateSummary,
+    /// The ids of the minions with this result, sorted.
+    pub minions: Vec<MinionId>,
+}
+
+/// The result of one state, without the details that vary between runs.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct StateSummary {
+    /// The ID of the state's declaration.
+    pub id: String,
+    /// The state function, as `module.function`.
+    pub function: String,
+    /// The state's `name` argument, which identifies the managed resource.
+    pub name: String,
+    /// The location of the state's declaration, as `FILE:LINE`.
+    pub source: String,
+    /// The outcome of the state.
+    pub status: StateStatus,
+    /// The reason why the state would make a change. Set only in a plan.
+    pub cause: Option<ChangeCause>,
+    /// The state's human-readable comment.
+    pub comment: String,
+    /// The changes that the state made or would make, in the format of Salt's `changes`.
+    pub changes: Value,
+}
+
+impl Drift {
+    /// Returns whether any state is still drifted, whether or not it is listed.
+    pub fn has_drift(&self) -> bool {
+        !self.states.is_empty() || self.unlisted > 0
+    }
+}
+
+impl JobChanges {
+    /// Returns the id of the plan, or `None` unless the job is a plan that would change something.
+    pub fn plan_with_changes(&self) -> Option<PlanId> {
+        self.plan.filter(|_| !self.changes.is_empty())
+    }
+
+    /// Returns the minions that have at least one of the changes.
+    pub fn changed_minions(&self) -> BTreeSet<&MinionId> {
+        self.changes.iter().flat_map(|change| &change.minions).collect()
+    }
+}
+
+impl StateSummary {
+    /// Returns a short label for this Salt state's result: the cause of the change if it is known
+    /// (only `state.plan` reports it), and otherwise the status.
+    pub fn label(&self) -> &'static str {
+        self.cause.map_or(self.status.as_str(), ChangeCause::as_str)
+    }
+
+    /// Returns whether the state would make a change because the host was modified since the state
+    /// was last applied, or because the state owes a reaction.
+    pub fn is_drift(&self) -> bool {
+        self.cause.is_some_and(ChangeCause::is_drift)
+    }
+
+    /// Returns at most `lines_max` lines that describe the result: first the comment, then the
+    /// changes.
+    ///
+    /// The comment is omitted if the state did not fail and its changes contain a diff or a new
+    /// file. Diff lines keep their `+` and `-` signs.
+    pub fn details(&self, lines_max: usize) -> Vec<String> {
+        let omit_comment = !self.status.is_failure()
+            && ["diff", "newfile"].iter().any(|key| self.changes.get(key).is_some());
+        let comment = if omit_comment { "" } else { self.comment.as_str() };
+
+        let comment_lines = comment.lines().map(str::to_owned);
+        comment_lines
+            .chain(flatten_to_lines(String::new(), &self.changes))
+            .take(lines_max)
+            .collect()
+    }
+}
+
+impl JobChanges {
+    /// Formats the job's revisions as a comma-separated list with entries like
+    /// `files/base 1a2b3c4d5e6f`.
+    pub fn format_revisions(&self) -> String {
+        let mut entries = Vec::new();
+        for (tree, revisions) in
+            [("files", &self.revisions.files), ("pillar", &self.revisions.pillar)]
+        {
+            for (name, id) in revisions {
+                entries.push(format!("{tree}/{name} {:.12}", id.to_string()));
+            }
+        }
+        entries.join(", ")
+    }
+}
+
+/// Turns a nested mapping of changes into lines of the form `key: key: value`. `path` is the prefix
+/// built from the keys so far.
+///
+/// A multi-line string gets its keys on a line of their own, followed by its lines. A top-level
+/// `diff` is shown without its key and its empty header. Empty strings are skipped.
+fn flatten_to_lines(path: String, value: &Value) -> Box<dyn Iterator<Item = String> + '_> {
+    match value {
+        Value::Object(map) => Box::new(map.iter().flat_map(move |(key, value)| {
+            flatten_to_lines(format!("{path:.200}{key:.200}: "), value)
+        })),
+        Value::String(text) if path == "diff: " || text.contains('\n') => {
+            let head = (path != "diff: ").then(|| path.trim_end().to_owned());
+            Box::new(
+                head.into_iter()
+                    .chain(text.trim_start_matches("--- \n+++ \n").lines().map(str::to_owned)),
+            )
+        }
+        Value::String(text) => Box::new((!text.is_empty()).then(|| path + text).into_iter()),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) => {
+            Box::new([format!("{path}{value}")].into_iter())
+        }
+    }
+}

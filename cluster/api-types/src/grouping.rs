@@ -1,0 +1,277 @@
+//! Groups the returns of a plan or a state run, so that equal results from many minions become one
+//! entry. Masters use it for jobs, and `saltern ssh plan` for hosts without an agent.
+//!
+//! A minion may return anything. A return that is not shaped like state results counts as an error
+//! of that minion.
+
+use super::MissingMinion;
+use super::changes::{GroupedChange, GroupedLeftover, JobChanges, StateSummary};
+use saltern_wire::fetch::Revisions;
+use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::job::Outcome;
+use saltern_wire::plan::Leftover;
+use saltern_wire::plan::{APPLIED_BY_KEY, ChangeCause, LEFTOVERS_KEY, RUN_WARNINGS_KEY};
+use saltern_wire::stale::{STALE_KEY, Staleness};
+use saltern_wire::state_run::StateStatus;
+use saltern_wire::{JobId, MinionId, Value};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The maximum total size of the distinct state results in one response, in bytes.
+pub const DISTINCT_BYTES_MAX: usize = 32 << 20;
+
+/// The maximum number of characters shown of a return that contains no state results.
+const ERROR_CHARS_MAX: usize = 4000;
+
+/// The maximum number of states in a return that is parsed as state results. A parsed state takes
+/// far more memory than it does in the return.
+const STATES_MAX: usize = 50_000;
+
+/// The maximum number of distinct warnings of minions that a summary shows.
+const WARNINGS_MAX: usize = 20;
+
+/// An accumulator that groups equal state results from many minions into one summary.
+#[derive(Debug)]
+pub struct ChangesBuilder {
+    changes: JobChanges,
+    /// The distinct results, keyed by their JSON text. Each has its highest position in any
+    /// minion's run order, and its entry in the summary.
+    distinct: BTreeMap<String, (usize, GroupedChange)>,
+    /// The stale environments that the minions have reported as used.
+    used_stale: BTreeSet<(TreeKind, Environment)>,
+    /// The minions that have each distinct leftover.
+    leftovers: BTreeMap<Leftover, Vec<MinionId>>,
+    /// The distinct warnings about whole runs, each with the first minion that reported it.
+    warnings: BTreeMap<String, MinionId>,
+    /// The approximate size of the summary so far.
+    bytes: usize,
+}
+
+/// Parses the state results in a return's `value`, in the order in which they ran. Returns `None`
+/// if the value is not a map of state results, or has too many.
+pub fn parse_state_results(value: &Value) -> Option<Vec<StateSummary>> {
+    let mut entries: Vec<_> =
+        value.as_object().filter(|states| states.len() <= STATES_MAX)?.iter().collect();
+    entries.sort_by_key(|(_, entry)| entry["__run_num__"].as_u64());
+    entries.into_iter().map(|(tag, entry)| parse_state_result(tag, entry)).collect()
+}
+
+/// Returns the stale environments of a job's `revisions` that the state results `value` report as
+/// used. Only the names are taken from the return, so a minion cannot invent a problem.
+pub fn used_stale(revisions: &Revisions, value: &Value) -> Vec<Staleness> {
+    let mut entries = value.as_object().into_iter().flat_map(|states| states.values());
+    let Some(reported) = entries.find_map(|entry| entry.get(STALE_KEY)) else { return Vec::new() };
+    let reported: Vec<Staleness> = serde_json::from_value(reported.clone()).unwrap_or_default();
+
+    Staleness::of_used(&revisions.stale, |tree, name| {
+        reported.iter().any(|stale| stale.tree == tree && stale.environments.contains(name))
+    })
+}
+
+/// Parses the leftovers in the state results `value` of a plan. Malformed items are skipped.
+pub fn parse_leftovers(value: &Value) -> Vec<Leftover> {
+    let entries = value.as_object().into_iter().flat_map(|states| states.values());
+    let items = entries.filter_map(|entry| entry[LEFTOVERS_KEY].as_array()).flatten();
+    items.take(STATES_MAX).filter_map(|item| serde_json::from_value(item.clone()).ok()).collect()
+}
+
+impl ChangesBuilder {
+    /// Starts an empty summary of the job `jid`.
+    pub fn new(jid: JobId, revisions: Revisions, notices: Vec<String>) -> Self {
+        let changes = JobChanges {
+            jid,
+            notices,
+            plan: None,
+            revisions,
+            stale: Default::default(),
+            changes: Default::default(),
+            leftovers: Default::default(),
+            unchanged: Default::default(),
+            applied_before: Default::default(),
+            errors: Default::default(),
+            commands: Default::default(),
+            missing: Default::default(),
+        };
+        Self {
+            changes,
+            distinct: BTreeMap::new(),
+            leftovers: BTreeMap::new(),
+            used_stale: BTreeSet::new(),
+            warnings: BTreeMap::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Returns the approximate size of the summary so far, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Lists a minion that has not returned.
+    pub fn add_missing(&mut self, missing: MissingMinion) {
+        self.changes.missing.push(missing);
+    }
+
+    /// Adds one minion's return to the summary, in which minions with equal results are grouped.
+    /// [`Self::bytes`] tracks the size of the summary, so that the caller can limit it.
+    pub fn add(&mut self, minion: &MinionId, outcome: &Outcome) {
+        let Some(states) = parse_state_results(&outcome.value) else {
+            // The return has no state results, so list its text as an error of this minion. The
+            // value is either one message or an array of messages.
+            let messages = outcome
+                .value
+                .as_array()
+                .map_or(std::slice::from_ref(&outcome.value), Vec::as_slice);
+            let message = messages
+                .iter()
+                .take(ERROR_CHARS_MAX)
+                .map(value_to_text)
+                .collect::<Vec<_>>()
+                .join("\n");
+            let truncated = format!("{message:.ERROR_CHARS_MAX$}");
+            self.bytes += list_under(&mut self.changes.errors, truncated, minion);
+            return;
+        };
+
+        for Staleness { tree, environments, .. } in
+            used_stale(&self.changes.revisions, &outcome.value)
+        {
+            self.used_stale.extend(environments.into_iter().map(|name| (tree, name)));
+        }
+
+        let mut entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
+        let warnings = entries.find_map(|entry| entry[RUN_WARNINGS_KEY].as_array());
+        for warning in warnings.into_iter().flatten().filter_map(Value::as_str) {
+            if self.warnings.len() >= WARNINGS_MAX {
+                break;
+            }
+            let truncated = format!("{warning:.ERROR_CHARS_MAX$}");
+            self.warnings.entry(truncated).or_insert_with(|| minion.clone());
+        }
+
+        // Collect the commands that the minion's templates and states ran.
+        let entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
+        let lists =
+            entries.flat_map(|entry| [&entry["__template_commands__"], &entry["__commands__"]]);
+        for command in lists.filter_map(Value::as_array).flatten().take(STATES_MAX) {
+            self.bytes += list_under(&mut self.changes.commands, value_to_text(command), minion);
+        }
+
+        for leftover in parse_leftovers(&outcome.value) {
+            let minions = self.leftovers.entry(leftover).or_insert_with_key(|leftover| {
+                self.bytes += json!(leftover).to_string().len();
+                Vec::new()
+            });
+            if minions.last() != Some(minion) {
+                self.bytes += minion.as_str().len();
+                minions.push(minion.clone());
+            }
+        }
+
+        if states.iter().all(|state| state.status == StateStatus::Unchanged) {
+            let mut entries = outcome.value.as_object().into_iter().flatten();
+            if entries.any(|(_, entry)| entry.get(APPLIED_BY_KEY).is_some()) {
+                self.changes.applied_before.push(minion.clone());
+            } else {
+                self.changes.unchanged.push(minion.clone());
+            }
+        }
+
+        // Merge every state that is not unchanged with the equal results of other minions. A
+        // result's JSON text is its key. Each group remembers the highest position at which its
+        // state ran on any minion.
+        for (position, state) in states
+            .into_iter()
+            .enumerate()
+            .filter(|(_, summary)| summary.status != StateStatus::Unchanged)
+        {
+            let (last_position, change) =
+                self.distinct.entry(json!(state).to_string()).or_insert_with_key(|text| {
+                    self.bytes += text.len();
+                    (position, GroupedChange { state, minions: Vec::new() })
+                });
+            *last_position = position.max(*last_position);
+            self.bytes += minion.as_str().len();
+            change.minions.push(minion.clone());
+        }
+    }
+
+    /// Returns the summary, with its entries in run order. At equal positions, the entry with more
+    /// minions comes first.
+    pub fn finish(mut self) -> JobChanges {
+        for (warning, minion) in &self.warnings {
+            self.changes.notices.push(format!("{warning} (first reported by {minion})"));
+        }
+
+        let mut distinct: Vec<_> = self.distinct.into_values().collect();
+        distinct
+            .sort_by_key(|(position, change)| (*position, std::cmp::Reverse(change.minions.len())));
+        let stale = Staleness::of_used(&self.changes.revisions.stale, |tree, name| {
+            self.used_stale.contains(&(tree, name.clone()))
+        });
+        let leftovers = self.leftovers.into_iter();
+        JobChanges {
+            stale,
+            leftovers: leftovers
+                .map(|(leftover, minions)| GroupedLeftover { leftover, minions })
+                .collect(),
+            changes: distinct.into_iter().map(|(_, change)| change).collect(),
+            ..self.changes
+        }
+    }
+}
+
+/// Adds `minion` to the list stored under the key `text`, and returns the approximate number of
+/// bytes added.
+fn list_under(
+    lists: &mut BTreeMap<String, Vec<MinionId>>,
+    text: String,
+    minion: &MinionId,
+) -> usize {
+    let bytes = if lists.contains_key(&text) { 0 } else { text.len() };
+    let list = lists.entry(text).or_default();
+    if list.last() != Some(minion) {
+        list.push(minion.clone());
+    }
+    bytes + minion.as_str().len()
+}
+
+/// Parses one entry of a state return, whose `tag` has Salt's form `module_|-id_|-name_|-function`.
+/// Returns `None` if the entry is malformed.
+fn parse_state_result(tag: &str, entry: &Value) -> Option<StateSummary> {
+    let module = tag.split_once("_|-")?.0;
+    let function = tag.rsplit_once("_|-")?.1;
+
+    let [id, name, source, comment] =
+        ["__id__", "name", "__source__", "comment"].map(|key| value_to_text(&entry[key]));
+    let mut changes = entry.get("changes")?.clone();
+    let cause = ChangeCause::of(entry);
+    let status = StateStatus::of(entry)?;
+
+    // Drop the details of a command that would keep equal results of different minions from
+    // merging.
+    if let Some(changes) = changes.as_object_mut().filter(|_| module == "cmd") {
+        changes.shift_remove("pid");
+        changes.shift_remove("cmd");
+    }
+
+    Some(StateSummary {
+        id,
+        function: format!("{module}.{function}"),
+        name,
+        source,
+        status,
+        cause,
+        comment,
+        changes,
+    })
+}
+
+/// Converts a JSON value to text. A string has no quotes, and `null` becomes an empty string.
+fn value_to_text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
+    }
+}

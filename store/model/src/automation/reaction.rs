@@ -1,0 +1,104 @@
+//! The records of reactions: what came of the calls that a reaction file asked for.
+
+use super::AutomationId;
+use super::schedule::Occurrences;
+use crate::message::Message;
+use saltern_wire::event::Cursor;
+use saltern_wire::opaque::Opaque;
+use saltern_wire::{JobId, LogicalTime};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The place in a reaction file that an action comes from.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ActionSource {
+    /// The reaction file. It is empty for an action that no file asked for.
+    pub file: String,
+    /// The ID of the call in the file, or `None` if the whole file failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The function, such as `local.state.apply`, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub function: Option<String>,
+}
+
+/// The reason why a rule skipped an event whose tag it matches, or a schedule an occurrence.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum SkipReason {
+    /// The sender does not match the rule's `from`.
+    Sender,
+    /// The rule has already reacted to this sender within `once_within`.
+    OnceWithin,
+    /// The event is older than `max_age`.
+    MaxAge,
+    /// The rule caused the event itself, and is not `recursive`.
+    OwnCause,
+    /// The chain of rules that caused the event has reached its maximum length.
+    ChainTooLong,
+    /// Events were deleted before the rule had read them. This counts once for the whole gap.
+    Gap,
+    /// An occurrence of a schedule could not run on time, and its policy `missed` dropped it.
+    Missed,
+    /// The earlier runs of a schedule had reached its `maxrunning`.
+    MaxRunning,
+    /// An occurrence of a schedule was due while its maintenance window was closed.
+    WindowClosed,
+    /// The minion, token or webhook behind the event had used up its quota of stored bytes.
+    OverQuota,
+}
+
+/// The stored record of what one rule did about one event.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ReactionRecord {
+    /// The rule.
+    pub rule: AutomationId,
+    /// The id of the event.
+    pub event: Cursor,
+    /// The tag of the event.
+    pub tag: String,
+    /// The cluster time of the reaction.
+    pub time: LogicalTime,
+    /// The reason why the rule skipped the event, if it did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<SkipReason>,
+    /// The actions and their outcomes. It is empty if the files rendered to nothing.
+    #[serde(default)]
+    pub actions: Vec<ActionRecord>,
+    /// The occurrences that the record is about, if the automation is a schedule. `event` is then
+    /// only the id of the record, and `tag` is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub occurrences: Option<Occurrences>,
+}
+
+/// One action of a reaction, with its outcome.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ActionRecord {
+    /// The place that the action comes from.
+    pub source: ActionSource,
+    /// The outcome of the action.
+    pub outcome: ActionOutcome,
+}
+
+/// The outcome of an action.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ActionOutcome {
+    /// The job with this id was opened.
+    Opened(JobId),
+    /// The runner call with this id was started, and has no result yet.
+    Started(JobId),
+    /// A runner or wheel function has returned.
+    Returned {
+        /// The id of the call.
+        jid: JobId,
+        /// The function's return value.
+        value: Opaque,
+    },
+    /// An event was sent.
+    Sent,
+    /// The action failed, with this error message.
+    Failed(Message),
+}

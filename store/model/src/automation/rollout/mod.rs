@@ -1,0 +1,281 @@
+//! Rollouts, which apply a plan in waves and stop at a failure budget (ADR 84).
+//!
+//! ```text
+//!   ┌─▶ apply a wave ─▶ soak ─▶ check all changed minions ─▶ check the URL ─▶ approval ─┐
+//!   └──────────────────────────── the next wave ◀───────────────────────────────────────┘
+//!
+//!   the budget is used up ─▶ minions in progress finish ─▶ roll back, if that was asked for
+//! ```
+//!
+//! This module has the operator's request. [`record`] has the replicated state of a rollout, and
+//! [`view`] has what operators see of it.
+
+pub mod record;
+pub mod view;
+mod wording;
+
+pub use record::{Rollout, RolloutAction, RolloutSpec};
+pub use view::{
+    MinionState, RolloutMinion, RolloutPreview, RolloutStatus, RolloutSummary, RolloutView,
+    RolloutWait, Stop, StopReason, WaveStatus, WaveView,
+};
+
+use super::AutomationId;
+use super::runner::is_http_url;
+use saltern_wire::JobId;
+use saltern_wire::batch::BatchSize;
+use saltern_wire::plan::PlanId;
+use saltern_wire::time::human_millis;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The value of `back_to` that selects the revision before the plan's.
+pub const PREVIOUS: &str = "previous";
+
+/// The maximum number of waves of one rollout.
+pub const WAVES_MAX: usize = 32;
+
+/// The default of [`RolloutRequest::timeout_ms`]. It outlasts the loss of a master and the restart
+/// of a minion.
+pub const TIMEOUT_MS_DEFAULT: u64 = 120_000;
+
+/// The maximum of a rollout's soak time, health period and timeout, in milliseconds (one day).
+const DURATION_MS_MAX: u64 = 24 * 3600 * 1000;
+
+/// The maximum length of the URL of a check, in bytes.
+const URL_BYTES_MAX: usize = 2048;
+
+/// A request to apply a plan in waves.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RolloutRequest {
+    /// The plan to apply, as `saltern plan` printed it.
+    pub plan: PlanId,
+    /// The number or percentage of the plan's minions that have the change after each wave. The
+    /// last wave must include all of them. The default is `1`, `10%`, `100%`.
+    #[serde(default = "default_waves")]
+    pub waves: Vec<BatchSize>,
+    /// The number or percentage of failed minions at which the rollout stops. It also limits the
+    /// number of minions that are changed at the same time. The default is 1.
+    #[serde(default = "default_budget")]
+    pub budget: BatchSize,
+    /// The time for which a minion's health checks must keep passing after its states have been
+    /// applied, in milliseconds. With 0, the checks run once.
+    #[serde(default)]
+    pub healthy_for_ms: u64,
+    /// The time between the end of a wave and the second check of all changed minions, in
+    /// milliseconds.
+    #[serde(default)]
+    pub soak_ms: u64,
+    /// The time after which a changed minion that is offline counts as failed, in milliseconds. The
+    /// default is two minutes.
+    #[serde(default = "default_timeout_ms")]
+    pub timeout_ms: u64,
+    /// A URL that the leader requests after each wave. The rollout stops unless the status is 2xx.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check_url: Option<String>,
+    /// Whether each wave after the first waits for an operator's approval.
+    #[serde(default)]
+    pub approve: bool,
+    /// The maintenance window outside of which no minion starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<AutomationId>,
+    /// The revision of the state tree that the changed minions get if the rollout fails: its number
+    /// in `saltern files log`, a prefix of its id, or `previous`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub back_to: Option<String>,
+}
+
+/// An operator's command to a rollout that has been started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RolloutControl {
+    /// Lets a wave begin. It is refused unless that wave needs an approval now, so an approval that
+    /// comes late cannot let the following wave begin.
+    Approve {
+        /// The number of the wave. The first one is 1.
+        wave: u32,
+    },
+    /// Lets no further minion start until the rollout is resumed.
+    Pause,
+    /// Ends a pause.
+    Resume,
+    /// Ends the rollout without rolling back. Minions that are applying states finish.
+    Kill,
+    /// Releases the hold of a rollout that has ended without success.
+    Dismiss,
+}
+
+impl RolloutControl {
+    /// Returns the name of the command, such as `approve`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Approve { .. } => "approve",
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            Self::Kill => "kill",
+            Self::Dismiss => "dismiss",
+        }
+    }
+
+    /// Returns the command line that sends this command to the rollout `id`.
+    pub fn command_line(self, id: JobId) -> String {
+        let line = format!("saltern rollout {} {id}", self.as_str());
+        if let Self::Approve { wave } = self { format!("{line} --wave {wave}") } else { line }
+    }
+}
+
+impl RolloutRequest {
+    /// Creates a request for `plan` with the default options.
+    pub fn new(plan: PlanId) -> Self {
+        Self {
+            plan,
+            waves: default_waves(),
+            budget: default_budget(),
+            healthy_for_ms: 0,
+            soak_ms: 0,
+            timeout_ms: TIMEOUT_MS_DEFAULT,
+            check_url: None,
+            approve: false,
+            window: None,
+            back_to: None,
+        }
+    }
+
+    /// Checks the options that do not depend on the cluster.
+    ///
+    /// Fails with a message for the operator if one of them is out of range.
+    pub fn check(&self) -> Result<(), String> {
+        if !(1..=WAVES_MAX).contains(&self.waves.len()) {
+            return Err(format!(
+                "a rollout cannot have {} waves; specify 1 to {WAVES_MAX}, as in --waves \
+                 1,10%,100%",
+                self.waves.len()
+            ));
+        }
+
+        // A number and a percentage can be in either order, depending on the size of the plan.
+        for (position, later) in self.waves.iter().enumerate() {
+            let is_not_below = |earlier: &&BatchSize| match (**earlier, *later) {
+                (BatchSize::Minions(earlier), BatchSize::Minions(later))
+                | (BatchSize::Percentage(earlier), BatchSize::Percentage(later)) => {
+                    earlier >= later
+                }
+                _ => false,
+            };
+            if let Some(earlier) = self.waves[..position].iter().find(is_not_below) {
+                return Err(format!(
+                    "the wave {later} cannot follow the wave {earlier}; each wave counts the \
+                     minions of the earlier ones too, so specify rising sizes"
+                ));
+            }
+        }
+
+        for (option, millis, least) in [
+            ("--healthy-for", self.healthy_for_ms, 0),
+            ("--soak", self.soak_ms, 0),
+            ("--timeout", self.timeout_ms, 1000),
+        ] {
+            if !(least..=DURATION_MS_MAX).contains(&millis) {
+                return Err(format!(
+                    "{} is out of range for a rollout's {option}; specify {} to 1 day",
+                    human_millis(millis),
+                    human_millis(least)
+                ));
+            }
+        }
+
+        // The message does not quote the URL, which may contain a password.
+        let is_valid_url = |url: &String| is_http_url(url) && url.len() <= URL_BYTES_MAX;
+        if !self.check_url.iter().all(is_valid_url) {
+            return Err(format!(
+                "invalid URL for a rollout's --check; specify at most {URL_BYTES_MAX} ASCII \
+                 characters that begin with https:// or http://, without spaces or #"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the number of minions in each wave, for a plan with `minion_count` minions. A wave
+    /// that would add no minion is left out.
+    ///
+    /// Fails with a message for the operator if the waves do not include all minions.
+    pub fn wave_sizes(&self, minion_count: u64) -> Result<Vec<u64>, String> {
+        let mut sizes = Vec::new();
+        let mut included = 0;
+        for wave in &self.waves {
+            let total = wave.slot_count(minion_count).min(minion_count);
+            if total > included {
+                sizes.push(total - included);
+                included = total;
+            }
+        }
+
+        if included < minion_count {
+            return Err(format!(
+                "the waves include only {included} of the plan's {minion_count} minions; end \
+                 --waves with 100%, or make a plan for fewer minions"
+            ));
+        }
+        Ok(sizes)
+    }
+}
+
+fn default_waves() -> Vec<BatchSize> {
+    vec![BatchSize::Minions(1), BatchSize::Percentage(1000), BatchSize::Percentage(10_000)]
+}
+
+fn default_budget() -> BatchSize {
+    BatchSize::Minions(1)
+}
+
+fn default_timeout_ms() -> u64 {
+    TIMEOUT_MS_DEFAULT
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::LogicalTime;
+
+    fn request(waves: &str) -> RolloutRequest {
+        let plan = PlanId { jid: JobId::mint(LogicalTime::ZERO, 0), within: None };
+        let waves = waves.split_terminator(',').map(|wave| wave.parse().expect("a size"));
+        RolloutRequest { waves: waves.collect(), ..RolloutRequest::new(plan) }
+    }
+
+    #[test]
+    fn each_wave_counts_the_minions_of_the_earlier_ones() {
+        assert_eq!(request("1,10%,100%").wave_sizes(200), Ok(vec![1, 19, 180]));
+        assert_eq!(request("1,10%,100%").wave_sizes(8), Ok(vec![1, 7]));
+        assert_eq!(request("2,50").wave_sizes(3), Ok(vec![2, 1]));
+
+        let error = request("1,50%").wave_sizes(8).expect_err("half of the minions are left");
+        assert!(error.contains("the waves include only 4 of the plan's 8 minions; end"), "{error}");
+    }
+
+    #[test]
+    fn options_that_are_out_of_range_are_refused() {
+        let valid = request("1,100%");
+        assert_eq!(valid.check(), Ok(()));
+
+        for (request, message) in [
+            (request(""), "a rollout cannot have 0 waves; specify 1 to 32"),
+            (request("5,10%,5"), "each wave counts the minions of the earlier ones too"),
+            (
+                RolloutRequest { soak_ms: u64::MAX, ..valid.clone() },
+                "is out of range for a rollout's --soak",
+            ),
+            (
+                RolloutRequest { timeout_ms: 0, ..valid.clone() },
+                "is out of range for a rollout's --timeout",
+            ),
+            (
+                RolloutRequest { check_url: Some("file:///etc/shadow".into()), ..valid },
+                "invalid URL for a rollout's --check; specify at most",
+            ),
+        ] {
+            let error = request.check().expect_err(message);
+            assert!(error.contains(message), "{error}");
+        }
+    }
+}

@@ -1,0 +1,435 @@
+//! The progress of a rollout, as the API reports it.
+
+use crate::automation::AutomationId;
+use crate::message::Message;
+use saltern_wire::files::{Environment, ObjectId};
+use saltern_wire::freeze::name_some;
+use saltern_wire::plan::PlanId;
+use saltern_wire::{JobId, LogicalTime, MinionId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A rollout as it appears in a list.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RolloutSummary {
+    /// The id of the rollout.
+    pub id: JobId,
+    /// The plan that the rollout applies.
+    pub plan: PlanId,
+    /// The target expression of the plan.
+    pub target: String,
+    /// The operator who started the rollout.
+    pub user: String,
+    /// The cluster time at which the rollout was started.
+    pub started: LogicalTime,
+    /// The cluster time at which the rollout began its current stage, such as the wait for an
+    /// approval.
+    pub since: LogicalTime,
+    /// The cluster time at which the rollout ended. Null while it is in progress.
+    pub ended: Option<LogicalTime>,
+    /// The status of the rollout.
+    pub status: RolloutStatus,
+    /// The number of the current wave, or of the last one that was begun. The first wave is 1.
+    pub wave: u32,
+    /// The number of waves.
+    pub wave_count: u32,
+    /// The number of minions in the rollout.
+    pub minions: u32,
+    /// The number of minions that have started to apply the plan.
+    pub changed: u32,
+    /// The number of minions that count against the budget.
+    pub failed: u32,
+    /// The number of minions that were skipped because they were absent or frozen.
+    pub skipped: u32,
+    /// The number of failed minions at which the rollout stops.
+    pub budget: u32,
+    /// The number of minions from which the rollout keeps automatic state runs away.
+    pub held: u32,
+    /// The reason why the rollout was stopped or killed. Null if it was not.
+    pub stop: Option<Stop>,
+    /// The condition that the rollout waits for. Null once it has ended.
+    pub waiting_for: Option<RolloutWait>,
+}
+
+/// A rollout with its options, waves and minions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RolloutView {
+    /// The status and the totals.
+    #[serde(flatten)]
+    pub summary: RolloutSummary,
+    /// The time for which a minion's health checks must keep passing, in milliseconds.
+    pub healthy_for_ms: u64,
+    /// The time between a wave and the second check of all changed minions, in milliseconds.
+    pub soak_ms: u64,
+    /// The time after which a changed minion that is offline counts as failed, in milliseconds.
+    pub timeout_ms: u64,
+    /// The scheme, host and port of the URL that is checked after each wave. The rest is hidden,
+    /// because it may contain a password.
+    pub check_site: Option<String>,
+    /// Whether each wave after the first waits for an operator's approval.
+    pub approve: bool,
+    /// The maintenance window outside of which no minion starts.
+    pub window: Option<AutomationId>,
+    /// The revision that the changed minions get if the rollout fails.
+    pub back_to: Option<RollbackTarget>,
+    /// The job that applies `back_to`, once it has been opened.
+    pub rollback_jid: Option<JobId>,
+    /// The waves, in order.
+    pub waves: Vec<WaveView>,
+    /// The plan's targets that did not return for it. They are held, but are in no wave.
+    pub unplanned: Vec<MinionId>,
+    /// Conditions that the operator should know about.
+    pub notices: Vec<String>,
+}
+
+/// The waves that a request would have if it were started now.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RolloutPreview {
+    /// The plan that the rollout would apply.
+    pub plan: PlanId,
+    /// The number of failed minions at which the rollout would stop.
+    pub budget: u32,
+    /// The ids of the minions in each wave, sorted.
+    pub waves: Vec<Vec<MinionId>>,
+    /// The plan's targets that did not return for it. They would be held, but are in no wave.
+    pub unplanned: Vec<MinionId>,
+    /// The revision that the changed minions would get if the rollout failed.
+    pub back_to: Option<RollbackTarget>,
+    /// Conditions that the operator should know about, such as minions that are frozen or offline.
+    pub notices: Vec<String>,
+}
+
+/// The revision of the state tree that a failed rollout returns to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RollbackTarget {
+    /// The environment of the state tree.
+    pub environment: Environment,
+    /// The id of the revision.
+    pub commit: ObjectId,
+    /// The one-line summary of the revision.
+    pub subject: String,
+}
+
+/// The status of a rollout.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutStatus {
+    /// The rollout applies a wave, soaks, checks, or waits for its window.
+    Running,
+    /// An operator has paused the rollout.
+    Paused,
+    /// The next wave needs an operator's approval.
+    AwaitingApproval,
+    /// The rollout has stopped, and waits for the minions that are still applying the plan.
+    Stopping,
+    /// The rollout has stopped, and applies the earlier revision to the changed minions.
+    RollingBack,
+    /// All waves are done, and fewer minions have failed than the budget allows.
+    Succeeded,
+    /// The rollout has stopped. The changed minions keep the change.
+    Stopped,
+    /// The rollout has stopped, and every changed minion has applied the earlier revision.
+    RolledBack,
+    /// The rollout has stopped, and at least one changed minion lacks the earlier revision.
+    RollbackFailed,
+    /// An operator has ended the rollout.
+    Killed,
+}
+
+/// The time at which a rollout was stopped, and the reason.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Stop {
+    /// The cluster time from which no further minion could start.
+    pub time: LogicalTime,
+    /// The reason.
+    pub reason: StopReason,
+}
+
+/// The reason why a rollout was stopped.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum StopReason {
+    /// As many minions have failed as the budget allows.
+    Budget,
+    /// A minion has failed or stopped answering after it had passed its health checks.
+    LateFailure,
+    /// The check of the URL has failed with this message.
+    Check(String),
+    /// The named operator has killed the rollout.
+    Killed(String),
+    /// The rollout cannot continue, for example because its token was revoked. The field says why.
+    Error(Message),
+    /// The cluster was restored or recovered.
+    Restored,
+}
+
+/// The condition that a rollout waits for. Each list has at most the first five minions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutWait {
+    /// The leader is about to take the next step.
+    Leader,
+    /// The rollout may not open its next job before other jobs have finished.
+    OpenJobs,
+    /// An operator has to resume the rollout.
+    Resume {
+        /// The operator who paused it.
+        paused_by: String,
+    },
+    /// An operator has to approve the next wave.
+    Approval {
+        /// The number of that wave.
+        wave: u32,
+    },
+    /// The maintenance window is closed.
+    Window {
+        /// The name of the window.
+        name: AutomationId,
+        /// The cluster time at which the window opens, if it is known.
+        opens: Option<LogicalTime>,
+    },
+    /// Minions have not returned for a job.
+    Minions {
+        /// The job.
+        jid: JobId,
+        /// The purpose of the job.
+        purpose: JobPurpose,
+        /// The number of minions that are running the job, or may start it.
+        count: u32,
+        /// The first few of those minions.
+        minions: Vec<MinionId>,
+    },
+    /// An operator has paused the rollout's current job.
+    PausedJob {
+        /// The job.
+        jid: JobId,
+    },
+    /// The soak time is not over.
+    Soak {
+        /// The cluster time at which it ends.
+        until: LogicalTime,
+    },
+    /// The leader is requesting the URL of the check.
+    Url,
+}
+
+/// The purpose of a job that a rollout opens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobPurpose {
+    /// Applies the plan to the minions of one wave, and runs their health checks.
+    Apply,
+    /// Runs the health checks of all changed minions after a wave's soak time.
+    Check,
+    /// Applies the earlier revision to the changed minions, and runs their health checks.
+    Rollback,
+}
+
+/// One wave of a rollout.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct WaveView {
+    /// The number of the wave. The first one is 1.
+    pub number: u32,
+    /// The status of the wave.
+    pub status: WaveStatus,
+    /// The cluster time at which the wave's first job was opened.
+    pub started: Option<LogicalTime>,
+    /// The cluster time at which the wave had passed its checks, or the rollout was stopped in it.
+    pub ended: Option<LogicalTime>,
+    /// The job that applies the plan to the wave.
+    pub jid: Option<JobId>,
+    /// The job that checks all changed minions after the wave's soak time.
+    pub check_jid: Option<JobId>,
+    /// The operator who approved the wave.
+    pub approved_by: Option<String>,
+    /// The minions, sorted by id.
+    pub minions: Vec<RolloutMinion>,
+}
+
+/// The status of one wave.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum WaveStatus {
+    /// The wave has not begun. If the rollout has ended, it never will.
+    Pending,
+    /// The wave's minions are applying the plan.
+    Applying,
+    /// The wave is in its soak time.
+    Soaking,
+    /// The changed minions, or the URL, are being checked.
+    Checking,
+    /// The wave has passed its checks.
+    Done,
+    /// The rollout was stopped or killed in this wave.
+    Stopped,
+}
+
+/// One minion of a rollout.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RolloutMinion {
+    /// The id of the minion.
+    pub minion: MinionId,
+    /// The minion's state.
+    pub state: MinionState,
+    /// Whether the minion counts against the budget. This stays true after a rollback.
+    pub failed: bool,
+    /// The job in which the minion failed, or else the one in which it last applied states.
+    pub jid: Option<JobId>,
+    /// One line about the failure, if the minion has failed or was not rolled back.
+    pub detail: Option<String>,
+}
+
+/// The state of one minion in a rollout.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum MinionState {
+    /// The minion has not started. If the rollout has ended, it never will.
+    Pending,
+    /// The minion is applying the plan, or running its health checks.
+    Applying,
+    /// The minion has applied the plan, and has passed every check so far.
+    Healthy,
+    /// A state or a health check has failed on the minion.
+    Failed,
+    /// The minion stopped answering after it had started. It counts as failed.
+    Lost,
+    /// The minion was skipped, because it was offline at its turn.
+    Absent,
+    /// The minion was skipped, because it was frozen at its turn.
+    Frozen,
+    /// The minion is applying the earlier revision, or waits for its turn to do so.
+    RollingBack,
+    /// The minion has applied the earlier revision, and has passed its health checks.
+    RolledBack,
+    /// The minion failed to apply the earlier revision, or was skipped during the rollback.
+    NotRolledBack,
+}
+
+impl RolloutStatus {
+    /// All statuses.
+    pub const ALL: [Self; 10] = [
+        Self::Running,
+        Self::Paused,
+        Self::AwaitingApproval,
+        Self::Stopping,
+        Self::RollingBack,
+        Self::Succeeded,
+        Self::Stopped,
+        Self::RolledBack,
+        Self::RollbackFailed,
+        Self::Killed,
+    ];
+
+    /// Returns the status as JSON and event tags write it, such as `rolled_back`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::AwaitingApproval => "awaiting_approval",
+            Self::Stopping => "stopping",
+            Self::RollingBack => "rolling_back",
+            Self::Succeeded => "succeeded",
+            Self::Stopped => "stopped",
+            Self::RolledBack => "rolled_back",
+            Self::RollbackFailed => "rollback_failed",
+            Self::Killed => "killed",
+        }
+    }
+
+    /// Returns whether the rollout will take no further step.
+    pub fn has_ended(self) -> bool {
+        matches!(
+            self,
+            Self::Succeeded
+                | Self::Stopped
+                | Self::RolledBack
+                | Self::RollbackFailed
+                | Self::Killed
+        )
+    }
+}
+
+impl fmt::Display for RolloutStatus {
+    /// Formats the status as words, such as `rolled back`.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(&self.as_str().replace('_', " "))
+    }
+}
+
+impl fmt::Display for WaveStatus {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(match self {
+            Self::Pending => "pending",
+            Self::Applying => "applying",
+            Self::Soaking => "soaking",
+            Self::Checking => "checking",
+            Self::Done => "done",
+            Self::Stopped => "stopped",
+        })
+    }
+}
+
+impl fmt::Display for MinionState {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(match self {
+            Self::Pending => "pending",
+            Self::Applying => "applying",
+            Self::Healthy => "healthy",
+            Self::Failed => "failed",
+            Self::Lost => "lost",
+            Self::Absent => "absent",
+            Self::Frozen => "frozen",
+            Self::RollingBack => "rolling back",
+            Self::RolledBack => "rolled back",
+            Self::NotRolledBack => "not rolled back",
+        })
+    }
+}
+
+impl fmt::Display for RollbackTarget {
+    /// Formats the revision as `files/base 1a2b3c4d5e6f (Raise the limit)`.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "files/{} {}", self.environment, self.commit.short())?;
+        if self.subject.is_empty() { Ok(()) } else { write!(out, " ({})", self.subject) }
+    }
+}
+
+impl fmt::Display for RolloutWait {
+    /// Formats the condition as a phrase that can follow "waiting for".
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Leader => write!(out, "the leader to take the next step"),
+            Self::OpenJobs => write!(out, "other jobs to finish, because too many are open"),
+            Self::Resume { paused_by } => {
+                write!(out, "an operator to resume it (paused by {paused_by})")
+            }
+            Self::Approval { wave } => write!(out, "an operator to approve wave {wave}"),
+            Self::Window { name, opens: None } => write!(out, "window {name}"),
+            Self::Window { name, opens: Some(opens) } => {
+                write!(out, "window {name}, which opens at {:.19}Z", opens.to_string())
+            }
+            Self::Minions { purpose, count, minions, .. } => {
+                write!(out, "{}", name_some(minions))?;
+                let others = (*count as usize).saturating_sub(minions.len());
+                if others > 0 {
+                    write!(out, " and {others} more")?;
+                }
+                out.write_str(match purpose {
+                    JobPurpose::Apply => " to apply the plan and pass the health checks",
+                    JobPurpose::Check => " to pass the health checks again",
+                    JobPurpose::Rollback => " to apply the earlier revision",
+                })
+            }
+            Self::PausedJob { jid } => write!(out, "an operator to resume job {jid}"),
+            Self::Soak { until } => {
+                write!(out, "the end of the soak time at {:.19}Z", until.to_string())
+            }
+            Self::Url => write!(out, "the check of its URL"),
+        }
+    }
+}

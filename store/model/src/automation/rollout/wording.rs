@@ -1,0 +1,134 @@
+//! The sentences in which the command line, the web UI and `saltern doctor` describe a rollout.
+
+use super::RolloutControl;
+use super::view::{
+    MinionState, RolloutMinion, RolloutPreview, RolloutStatus, RolloutSummary, WaveView,
+};
+use saltern_wire::MinionId;
+use saltern_wire::freeze::name_some;
+use saltern_wire::text::plural;
+
+impl RolloutPreview {
+    /// Returns the sentence that says when the rollout would stop, and what would happen then.
+    pub fn stop_text(&self) -> String {
+        let budget = plural(self.budget, "failed minion");
+        let afterwards = match &self.back_to {
+            Some(target) => format!("rolls back to {target}"),
+            None => "does not roll back".to_owned(),
+        };
+        format!("The rollout stops at {budget}, and {afterwards}.")
+    }
+}
+
+impl RolloutSummary {
+    /// Returns whether the rollout is in progress or still holds minions.
+    pub fn is_active(&self) -> bool {
+        !self.status.has_ended() || self.held > 0
+    }
+
+    /// Returns whether the rollout has ended, but still keeps automatic state runs off minions.
+    pub fn needs_dismissal(&self) -> bool {
+        self.status.has_ended() && self.held > 0
+    }
+
+    /// Describes the status as words that can follow the rollout's name, such as `has stopped,
+    /// because its failure budget is used up`.
+    pub fn status_text(&self) -> String {
+        let Self { wave, wave_count, .. } = self;
+        let because = match &self.stop {
+            Some(stop) => format!(", because {}", stop.reason),
+            None => String::new(),
+        };
+
+        match self.status {
+            RolloutStatus::Running => format!("is in wave {wave} of {wave_count}"),
+            RolloutStatus::Paused => "is paused".into(),
+            RolloutStatus::AwaitingApproval => "needs an approval for its next wave".into(),
+            RolloutStatus::Stopping => format!("is stopping{because}"),
+            RolloutStatus::RollingBack => format!("is rolling back{because}"),
+            RolloutStatus::Succeeded => "has succeeded".into(),
+            RolloutStatus::Stopped | RolloutStatus::Killed => format!("has stopped{because}"),
+            RolloutStatus::RolledBack => format!("was rolled back{because}"),
+            RolloutStatus::RollbackFailed => {
+                format!("has stopped{because}, and could not roll back all changed minions")
+            }
+        }
+    }
+
+    /// Counts the minions, as in `3 of 8 minions changed, 2 failed (budget 2), 1 skipped`.
+    pub fn counts_text(&self) -> String {
+        let Self { changed, failed, budget, skipped, .. } = self;
+        let minions = plural(self.minions, "minion");
+        let text = format!("{changed} of {minions} changed, {failed} failed (budget {budget})");
+        if *skipped == 0 { text } else { format!("{text}, {skipped} skipped") }
+    }
+
+    /// Returns the command with which an operator has to continue, or `None` if the rollout needs
+    /// no operator.
+    pub fn needed_control(&self) -> Option<RolloutControl> {
+        match self.status {
+            RolloutStatus::AwaitingApproval => Some(RolloutControl::Approve { wave: self.wave }),
+            RolloutStatus::Paused => Some(RolloutControl::Resume),
+            RolloutStatus::Running
+            | RolloutStatus::Stopping
+            | RolloutStatus::RollingBack
+            | RolloutStatus::Succeeded => None,
+            RolloutStatus::Stopped
+            | RolloutStatus::RolledBack
+            | RolloutStatus::RollbackFailed
+            | RolloutStatus::Killed => self.needs_dismissal().then_some(RolloutControl::Dismiss),
+        }
+    }
+
+    /// Explains the hold of a rollout that has ended. Returns `None` if it has no such hold.
+    pub fn hold_text(&self) -> Option<String> {
+        self.needs_dismissal().then(|| {
+            format!(
+                "Schedules and rules apply no states to {} until the rollout is dismissed. Fix or \
+                 revert the change first.",
+                plural(self.held, "minion")
+            )
+        })
+    }
+
+    /// Describes what `control` would do to this rollout, for an operator who has to confirm it.
+    pub fn consequences(&self, control: RolloutControl) -> String {
+        match control {
+            RolloutControl::Approve { wave } => format!("Wave {wave} will get the change."),
+            RolloutControl::Pause => "No further minion will start until the rollout is resumed. \
+                                      Minions that are applying states will finish."
+                .into(),
+            RolloutControl::Resume => "The rollout will continue where it was paused.".into(),
+            RolloutControl::Kill => "No further minion will start, and none will be rolled back. \
+                                     Minions that are applying states will finish."
+                .into(),
+            RolloutControl::Dismiss => format!(
+                "Schedules and rules will apply the current revision to {} again, even if it \
+                 still contains the change.",
+                plural(self.held, "minion")
+            ),
+        }
+    }
+}
+
+impl WaveView {
+    /// Returns the ids of the first few minions, followed by the number of the others.
+    pub fn minions_text(&self) -> String {
+        let ids: Vec<&MinionId> = self.minions.iter().map(|entry| &entry.minion).collect();
+        name_some(&ids)
+    }
+}
+
+impl RolloutMinion {
+    /// Returns the minion's place in a list that begins with the minions that need attention.
+    pub fn rank(&self) -> u8 {
+        match self.state {
+            MinionState::NotRolledBack | MinionState::Lost | MinionState::Failed => 0,
+            _ if self.failed => 0,
+            MinionState::Applying | MinionState::RollingBack => 1,
+            MinionState::Absent | MinionState::Frozen => 2,
+            MinionState::Healthy | MinionState::RolledBack => 3,
+            MinionState::Pending => 4,
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Calls of runner and wheel functions, as the log and the replicated state hold them.
+
+use super::orchestration::OrchestrationStart;
+use crate::cloud::MachineRequest;
+use saltern_wire::access::Actor;
+use saltern_wire::crypto::Fingerprint;
+use saltern_wire::event::Cause;
+use saltern_wire::opaque::Opaque;
+use saltern_wire::runner::{KeyChange, RunnerCall};
+use saltern_wire::{JobId, MinionId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A runner call in a log entry. The state machine sends its `new` and `ret` events.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RunnerAction {
+    /// The id of the call, which appears in the tags of its events.
+    pub jid: JobId,
+    /// The function and its arguments.
+    pub call: RunnerCall,
+    /// The change that the call makes.
+    pub work: RunnerWork,
+}
+
+/// The change that a runner call makes to the replicated state.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum RunnerWork {
+    /// Changes exactly the listed minion keys. A key that has since been replaced is skipped.
+    Keys {
+        /// The change to make.
+        change: KeyChange,
+        /// The minion id and fingerprint of each key.
+        keys: Vec<(MinionId, Fingerprint)>,
+    },
+    /// Sends an event.
+    SendEvent {
+        /// The event's tag.
+        tag: String,
+        /// The event's data.
+        data: Opaque,
+    },
+    /// Starts an automation that runs the function, so that the caller does not wait for it.
+    Start,
+    /// Like [`Self::Start`], for a function that only reads. An orchestration may call it without a
+    /// permission.
+    Read,
+    /// Like [`Self::Start`], for a function that reads the sources of files again. An orchestration
+    /// that has called it continues with the new revisions.
+    UpdateFiles,
+    /// Starts an orchestration.
+    Orchestrate(Box<OrchestrationStart>),
+    /// Starts an operation that creates, changes or lists machines.
+    Machines(Box<MachineRequest>),
+}
+
+impl RunnerWork {
+    /// Returns whether the call counts against the limit on runner calls in progress.
+    pub fn needs_slot(&self) -> bool {
+        matches!(self, Self::Start | Self::Read | Self::UpdateFiles | Self::Machines(_))
+    }
+}
+
+/// A runner call that has been started and has no result yet.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct StartedRunner {
+    /// The id of the call.
+    pub jid: JobId,
+    /// The function and its arguments.
+    pub call: RunnerCall,
+    /// The operator who made the call, or `None` if a rule did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub actor: Option<Actor>,
+    /// The event and rule that caused the call, or `None` if an operator made it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
+    /// Whether the call was started as [`RunnerWork::UpdateFiles`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub updates_files: bool,
+}
+
+impl StartedRunner {
+    /// Returns the name of the user for whom the call runs.
+    pub fn user(&self) -> &str {
+        let automatic = self.cause.as_ref().map_or(super::REACTOR_USER, super::user_of);
+        self.actor.as_ref().map_or(automatic, |actor| actor.name.as_str())
+    }
+}
+
+/// Returns whether `url` is an HTTP or HTTPS URL that a master can request exactly as it is.
+pub fn is_http_url(url: &str) -> bool {
+    let has_scheme = url.starts_with("https://") || url.starts_with("http://");
+    has_scheme && url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
+}
+
+/// Returns whether `url` passes [`is_http_url`], names a host, and has no user name or password.
+pub fn is_http_url_without_login(url: &str) -> bool {
+    let host = url.split('/').nth(2).unwrap_or_default();
+    is_http_url(url) && !host.is_empty() && !host.contains('@')
+}
+
+/// Returns whether a master may send the HTTP header `name` with `value`.
+///
+/// Some headers could make a request reach another site than its URL names. `curl` would read a
+/// header that begins with `@` from a file on the master.
+pub fn is_sendable_header(name: &str, value: &str) -> bool {
+    const ROUTING_HEADERS: [&str; 3] = ["host", "content-length", "transfer-encoding"];
+
+    !name.is_empty()
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        && !ROUTING_HEADERS.contains(&name.to_ascii_lowercase().as_str())
+        && !value.contains(char::is_control)
+}

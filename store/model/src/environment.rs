@@ -1,0 +1,248 @@
+//! The replicated records of Salt environments.
+//!
+//! Each record lists the usable revisions of an environment (git commits that hold all of its
+//! files) and the sources that each revision was built from. The records contain no file content.
+
+use saltern_wire::files::SourceKind;
+use saltern_wire::files::TopFileRule;
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::stale::StaleSource;
+use saltern_wire::{LogicalTime, MasterId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The number of recent revisions (git commits) of a Salt environment that jobs can still use.
+/// Older revisions stay usable only while unfinished work, such as an open job, refers to them.
+pub const REVISIONS_KEPT: usize = 20;
+
+/// The maximum number of environments in the state tree or in the pillar tree. It is limited
+/// because all are held in memory, and a job records a revision for each.
+pub const ENVIRONMENTS_MAX: usize = 256;
+
+/// The maximum number of file sources (pushed branches, directories and git remotes) of a Salt
+/// environment. It is limited because every revision of the environment lists them all.
+pub const SOURCES_MAX: usize = 128;
+
+/// The maximum length of the name of a file source, in bytes.
+pub const SOURCE_NAME_BYTES_MAX: usize = 512;
+
+/// The maximum number of hidden files that the record of an environment lists.
+pub const HIDDEN_FILES_MAX: usize = 20;
+
+/// A Salt environment of the state tree or the pillar tree, with its usable revisions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EnvironmentRecord {
+    /// The tree that the environment belongs to: files, pillar or reactor.
+    pub tree: TreeKind,
+    /// The name of the environment.
+    pub name: Environment,
+    /// The revision that new jobs use.
+    pub current: FileRevision,
+    /// The earlier revisions that are still usable, newest first.
+    pub earlier: Vec<FileRevision>,
+    /// The sources whose changes are not being published.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<StaleSource>,
+    /// Up to 20 files that are not served because another source has the same path.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hidden: Vec<HiddenFile>,
+    /// Whether the environment was rolled back, and ignores its sources until it is resumed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
+}
+
+impl EnvironmentRecord {
+    /// Returns all usable revisions of the environment, newest first.
+    pub fn revisions(&self) -> impl Iterator<Item = &FileRevision> {
+        std::iter::once(&self.current).chain(&self.earlier)
+    }
+}
+
+/// A revision of an environment: a git commit that holds all of the environment's files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FileRevision {
+    /// The commit id. Identical files give the same id, so several revisions may share it.
+    pub commit: ObjectId,
+    /// The index of the Raft log entry that made this revision current.
+    pub version: u64,
+    /// The cluster time at which this revision became current.
+    pub time: LogicalTime,
+    /// The operator who pushed the revision, or the master that detected the change.
+    pub by: String,
+    /// A one-line summary of the change.
+    pub subject: String,
+    /// Whether the change rewrote the history of a source, as a force push does.
+    pub forced: bool,
+    /// The `version` of the earlier revision that this one restores, if it is a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
+    /// The sources that were merged into this revision. If several contain the same file, the first
+    /// source wins.
+    pub sources: Vec<Source>,
+}
+
+/// A source of an environment's files, such as a pushed branch, a directory or a git remote.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Source {
+    /// The way in which the files reach the cluster.
+    pub kind: SourceKind,
+    /// The name of the branch, directory or remote.
+    pub name: String,
+    /// The priority of the source. If several sources contain the same file, the lowest rank wins.
+    pub rank: u32,
+    /// The id of a commit that holds only this source's files, in the same layout as a revision.
+    pub layer: ObjectId,
+    /// The commit in the operator's own git repository, if the source has one.
+    pub commit: Option<ObjectId>,
+    /// The name of the master that watches the source, if the source is a watched directory.
+    pub master: Option<String>,
+    /// The rule for the top file, if the source is a repository of `git_pillar`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_file: Option<TopFileRule>,
+}
+
+/// A file of one source that is not served, because another source has the same path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HiddenFile {
+    /// The path of the file.
+    pub path: String,
+    /// The name of the source whose file is not served.
+    pub source: String,
+    /// The name of the source with the higher priority.
+    pub by: String,
+}
+
+impl fmt::Display for HiddenFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} is hidden by {}", self.path, self.source, self.by)
+    }
+}
+
+/// A proposal to make a new revision (a commit with all files) the current revision of an
+/// environment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Advance {
+    /// The tree that the environment belongs to: files, pillar or reactor.
+    pub tree: TreeKind,
+    /// The environment to update.
+    pub environment: Environment,
+    /// The [`FileRevision::version`] of the revision to replace, or `None` to create the
+    /// environment.
+    pub previous: Option<u64>,
+    /// The commit id of the new revision.
+    pub commit: ObjectId,
+    /// All sources of the new revision. If several contain the same file, the first source wins.
+    pub sources: Vec<Source>,
+    /// A one-line summary of the change.
+    pub subject: String,
+    /// Whether the change rewrites the history of a source, as a force push does.
+    pub forced: bool,
+    /// The files that one of the sources hides from another.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hidden: Vec<HiddenFile>,
+    /// The `version` of the earlier revision that this one restores, if it is a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
+}
+
+/// A Raft command that changes the environments of the state tree or the pillar tree.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FilesCommand {
+    /// Makes a revision current. The command is rejected if another revision has become current in
+    /// the meantime, or if the promise of the `holders` to retain the revision is no longer valid.
+    Advance {
+        /// The new revision and its environment.
+        advance: Advance,
+        /// The masters that have the revision on disk. They must be a majority of the voters.
+        holders: Vec<MasterId>,
+        /// The time until which the `holders` promised to retain the revision even if this command
+        /// is not committed.
+        held_until: LogicalTime,
+    },
+    /// Removes an environment. Its revisions stay usable while unfinished work, such as an open
+    /// job, refers to them.
+    Remove {
+        /// The tree that the environment belongs to: files, pillar or reactor.
+        tree: TreeKind,
+        /// The environment to remove.
+        environment: Environment,
+        /// The [`FileRevision::version`] of the environment's current revision.
+        previous: u64,
+    },
+    /// Replaces an environment's stale sources of one kind. A source that was already stale keeps
+    /// its time, so a repetition changes nothing. Does nothing if the environment does not exist.
+    SetStale {
+        /// The tree that the environment belongs to: files, pillar or reactor.
+        tree: TreeKind,
+        /// The environment to update.
+        environment: Environment,
+        /// The kind of the sources.
+        kind: SourceKind,
+        /// The reason why each source is stale, by the source's name.
+        reasons: BTreeMap<String, String>,
+    },
+    /// Drops revisions that a restored or recovered master does not have. Each environment falls
+    /// back to its newest remaining revision.
+    Forget {
+        /// The tree and commit id of each revision to drop.
+        lost: Vec<(TreeKind, ObjectId)>,
+    },
+    /// Ends the hold that a rollback has put on an environment. Its files stay as they are until a
+    /// source next changes them.
+    Resume {
+        /// The tree that the environment belongs to: files, pillar or reactor.
+        tree: TreeKind,
+        /// The environment to resume.
+        environment: Environment,
+    },
+}
+
+/// A master's status in storing the usable revisions of the state tree and the pillar tree.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FilesStatus {
+    /// The number of usable revisions that are not on this master's disk.
+    pub missing: u64,
+    /// The number of missing revisions that no reachable master has either.
+    pub lost: u64,
+    /// The reason why this master cannot get the missing revisions, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Problems that prevent this master from tracking its configured directories and git remotes,
+    /// each with a suggested fix.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
+}
+
+impl fmt::Display for FilesStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.missing {
+            0 => f.write_str("has every revision")?,
+            1 => f.write_str("is missing 1 revision")?,
+            missing => write!(f, "is missing {missing} revisions")?,
+        }
+        self.error.as_ref().map_or(Ok(()), |error| write!(f, ": {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Replicas compare hashes of their rows, so all builds must write the same names.
+    #[test]
+    fn source_kinds_keep_their_stored_names_and_are_also_read_by_their_displayed_names() {
+        let stored_names = [
+            (SourceKind::Push, "push"),
+            (SourceKind::Directory, "folder"),
+            (SourceKind::Roots, "roots"),
+            (SourceKind::Remote, "remote"),
+        ];
+
+        for (kind, stored_name) in stored_names {
+            assert_eq!(serde_json::to_value(kind).unwrap(), stored_name);
+            assert_eq!(serde_json::from_value::<SourceKind>(kind.as_str().into()).unwrap(), kind);
+        }
+    }
+}
