@@ -8,6 +8,9 @@
 //! earlier time than the former one, so a new generation begins without a floor. No job runs twice
 //! because of that, since the jobs of other generations never start.
 //!
+//! Times and job ids are compared only within one generation. The minion tells its master about
+//! each job that it ignores, except for duplicates and the jobs of other minions (ADR 114).
+//!
 //! **Invariants.** An accepted jid stays in the ledger until, by the cluster's logical time, no
 //! master can offer the job any more. From then on, the job is below the floor. So a job may start
 //! exactly if it is neither in the ledger nor below the floor, and no sequence of offers, restarts

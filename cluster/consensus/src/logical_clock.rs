@@ -8,7 +8,8 @@
 //! ([`saltern_store::clock`]).
 //!
 //! A single wrong clock therefore has no effect. The clocks of two machines are never compared to
-//! order events.
+//! order events. A lease uses one monotonic clock, and a time to live is sent as the remaining
+//! duration.
 
 use saltern_wire::LogicalTime;
 use saltern_wire::cast;

@@ -4,6 +4,8 @@
 //! The revision is offered to all masters in rounds, until a majority confirms it within a single
 //! round. Confirmations from earlier rounds do not count, because their promise to retain the
 //! revision expires earlier and the voters may have changed.
+//!
+//! The content of a revision never enters the log.
 
 use crate::local::{LocalTree, OFFER_LIFETIME};
 use crate::peers::{self, PeerCallError, WORKING_AFTER};

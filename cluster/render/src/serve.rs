@@ -5,6 +5,9 @@
 //!
 //! An older revision is never rendered with grains that the minion reported after its job was
 //! opened, unless these grains make no difference. Labels and secrets are always the current ones.
+//!
+//! A grain that a template prints is a foreign value, so it cannot add keys or includes to the
+//! pillar (ADR 51).
 
 use crate::cache::EncodedPillar;
 use crate::error::RenderError;

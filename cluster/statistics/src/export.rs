@@ -3,6 +3,8 @@
 //! A minion chooses the names and labels of its series, and is not trusted. It must not speak for
 //! another host or for the masters, so names that would do that get the prefix `exported_`, as
 //! Prometheus itself gives it to conflicting labels.
+//!
+//! That includes the labels `instance` and `job`, which the master writes itself.
 
 use saltern_wire::statistics::{Schema, Series, SeriesKind};
 use std::collections::BTreeMap;

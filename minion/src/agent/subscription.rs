@@ -3,6 +3,8 @@
 //! An attempt fails if the port is not forwarded, or if a load balancer sends the connection to
 //! another master than the one that holds the session. The first retries follow quickly, because a
 //! balancer soon picks the right master. The pause then doubles, so a closed port costs little.
+//!
+//! Every attempt goes to the host that has worked for the session (ADR 55).
 
 use crate::attach::jittered;
 use futures::FutureExt;

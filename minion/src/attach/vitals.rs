@@ -4,6 +4,9 @@
 //! A long message on a slow link delays pongs and keepalives, both on its own connection and on
 //! every other connection that shares the link. While such a message is making progress, the link
 //! counts as *congested*, and the minion waits a little longer for signs of life.
+//!
+//! The master likewise counts each chunk of a long message as a sign of life, so a slow link does
+//! not make a session time out (ADR 56).
 
 use super::STABLE_SESSION_AGE;
 use saltern_wire::fanout::Keepalive;

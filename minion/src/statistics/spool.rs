@@ -1,4 +1,4 @@
-//! The files in which rows of statistics wait while no master takes them.
+//! The files in which rows of statistics wait while no master takes them, for about a day.
 //!
 //! Each file is a *segment*: one schema, followed by up to an hour of its rows, as records of
 //! `record_file`. A segment is sent as one report, so the minion never holds more than one in

@@ -12,6 +12,9 @@
 //! This crate does no I/O and makes no decisions about minions. Symmetric keys and initialisation
 //! vectors are arguments. Only RSA draws random numbers itself, from OpenSSL (ADR 96). An operation
 //! with the private key takes from one to a few milliseconds.
+//!
+//! This protocol's RSA with SHA-1, and its AES-CBC, protect only the gateway's ports. Among the
+//! shipped programs, only the master links OpenSSL.
 
 pub mod packed;
 

@@ -2,7 +2,8 @@
 //!
 //! A scheduled highstate would bring a new revision to all minions at once, whatever the rollout's
 //! waves say. A rollout therefore holds its minions until it succeeds or is dismissed. Unlike a
-//! freeze, a hold does not stop the runs that operators start.
+//! freeze, a hold does not stop the runs that operators start, except for a deployment that is
+//! older than the hold or that the minion catches up on late.
 
 use crate::freeze::name_some;
 use crate::job::Job;

@@ -6,7 +6,8 @@
 //!
 //! # Invariants
 //!
-//! - A user's grant is always the one that the current rules give to the stored identity.
+//! - A user's grant is always the one that the current rules give to the stored identity. A
+//!   provider decides only the name and the groups (ADR 97).
 //! - Every login has an owner, which does not expire before it.
 //! - No login has the id of a token.
 

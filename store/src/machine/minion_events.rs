@@ -4,6 +4,9 @@
 //! times and through different masters. The minion numbers its events, and the state machine skips
 //! every event whose number is not above the highest so far (ADR 74).
 //!
+//! The origin of an event is the minion of the session that delivered it, so a minion cannot speak
+//! for another one.
+//!
 //! A stock minion has no numbers, and sends each event to all of its masters. Equal events from
 //! different masters are therefore copies, and equal events from one master are separate events.
 //!

@@ -1,5 +1,7 @@
 //! Axum extractors that need the master's state: the request id of a write, and the freshness that
 //! a read requires.
+//!
+//! A client's request id is bound to the caller and to the request before it is used.
 
 use crate::http::error::HttpError;
 use crate::http::request_context::current_request;

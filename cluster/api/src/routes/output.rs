@@ -3,6 +3,8 @@
 //! Each stream polls the minions that run the job, through whichever master each is attached to. It
 //! keeps only an offset for each minion, and so continues after a minion has failed over.
 //!
+//! Live output never enters the log, and no master stores it.
+//!
 //! **Invariant.** A stream requests a page only while its client reads, and has a limited number of
 //! requests in flight. A client that stops reading therefore causes no work and no backlog.
 

@@ -9,7 +9,8 @@
 //! lists the routes for which the method gives the wrong answer.
 //!
 //! Another write can still come between a handler's read and its log entry. A command that depends
-//! on what was read must say so, and the state machine must refuse it if that has changed.
+//! on what was read must say so, and the state machine must refuse it if that has changed. For
+//! example, it refuses a revocation of keys that would miss a minion's present key (ADR 115).
 
 use super::Api;
 use crate::http::HttpError;

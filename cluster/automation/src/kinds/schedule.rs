@@ -4,6 +4,8 @@
 //! that were missed, and moves that time, so each occurrence is handled once under any number of
 //! leaders. The time is the median of a majority's wall clocks. When it steps back, the stored due
 //! time is simply further away, and nothing repeats.
+//!
+//! Only the leader's time zones decide a due time, because the masters' zone data may differ.
 
 use super::step::StepBuilder;
 use super::{Blocked, Kind, Next, window};

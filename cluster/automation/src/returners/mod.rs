@@ -9,6 +9,8 @@
 //! destination that stores the position of its last record in the same transaction as the records
 //! gets each exactly once.
 //!
+//! No job waits for a returner.
+//!
 //! This module has the destinations. `kinds/returner.rs` has the automation that drives one.
 
 mod file;

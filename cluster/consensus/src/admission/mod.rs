@@ -1,6 +1,9 @@
 //! Admission control, which limits how much of a master's resources one peer may use, so that it
 //! cannot starve the others.
 //!
+//! Every queue is bounded. Every caller has a deadline, and a share of the capacity that other
+//! callers cannot take.
+//!
 //! | module | limits | how |
 //! |---|---|---|
 //! | [`rate`] | requests over time | token buckets |

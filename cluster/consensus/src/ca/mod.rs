@@ -9,7 +9,7 @@
 //!
 //! The key is split into shares among the voters ([`saltern_wire::crypto::threshold`]). The
 //! complete key exists only in the root key file, which `init` writes for offline storage, and on
-//! the master of a single-master cluster.
+//! the voter of a cluster that has only one.
 //!
 //! A master signs only what the log has decided, never bytes that a peer sends. A compromised
 //! master therefore cannot obtain a signature for anything that the others have not committed.

@@ -13,6 +13,9 @@
 //!
 //! Presence is not authoritative. It informs operators, and nothing that must be correct is derived
 //! from it.
+//!
+//! Targets match accepted minions, whether or not they are connected. Changes of presence enter the
+//! log only as events, and only with `presence_events`.
 
 pub mod history;
 pub mod table;

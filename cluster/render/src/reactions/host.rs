@@ -1,5 +1,7 @@
 //! The master's side of rendering reactions: it finds a rule's files, and answers the requests of
 //! their templates, which orchestrations make too. Every function here may block.
+//!
+//! Templates only read, because a reaction may be rendered twice (ADR 77).
 
 use crate::error::RenderError;
 use crate::master::PillarMaster;

@@ -1,5 +1,5 @@
 //! Gives one call access to the masters' state tree. The call sees one revision (git commit) of
-//! each environment, and fetches only the files that it reads.
+//! each environment, and fetches only the files that it reads, through the agent.
 //!
 //! ```text
 //!   path ── commit ─▶ directory ─▶ … ─▶ object id ── cached? ── yes ─▶ a local file

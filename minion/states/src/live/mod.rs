@@ -6,7 +6,8 @@
 //! ```
 //!
 //! **Invariants.** Only masked text reaches the file. A command never waits for the recorder, and
-//! the recorder never waits for a reader. Each stage is bounded, and counts what it drops.
+//! the recorder never waits for a reader. Each stage is bounded, and counts what it drops. The
+//! output shows nothing that the return would not.
 
 mod file;
 

@@ -1,5 +1,7 @@
 //! Renders the pillar of one host in a `saltern-minion` process on the caller's machine.
 //!
+//! Templates have the restrictions that they have on a master.
+//!
 //! **Invariants.** The id comes from the roster, and the roster's grains win over those that the
 //! host claims. The host gets only an environment that the operator has chosen for it.
 

@@ -1,7 +1,7 @@
 //! Installs the agent on one host, as `saltern_tunnel::install` describes.
 //!
-//! The host is not trusted. It gets a token only for its id in the roster, and the installation
-//! counts as a success only if the masters say that this minion has answered.
+//! The host is not trusted. It gets a token only for one use and for its id in the roster, and the
+//! installation counts as a success only if the masters say that this minion has answered.
 
 use super::ping::{self, PingError};
 use super::report::{HostReport, InstallResult, Stage};

@@ -2,7 +2,8 @@
 //!
 //! A host whose key an operator has deleted gets no new enrolment token. Only the host remembers
 //! that it was accepted, and the host is not trusted, so it also gets at most one token per
-//! command. Its output is limited, and so is the time for which it can keep `--once` waiting.
+//! command, for one use and for its id in the roster. Its output is limited, and so is the time for
+//! which it can keep `--once` waiting.
 
 use super::event::{AttachEvent, AttachState, Output};
 use super::{Context, cluster};
