@@ -3,7 +3,8 @@
 
 use super::jobs::{is_offer, send_return};
 use super::*;
-use saltern_store::command::{Command, KeyCommand};
+use crate::submit::{JobOrigin, JobSpec};
+use saltern_store::command::{Command, JobCommand, KeyCommand};
 use saltern_wire::fanout::Broadcast;
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Progress, ReturnVerdict};
@@ -22,6 +23,31 @@ fn progress(cluster: &SessionTestCluster, jid: JobId, ordinal: Ordinal) -> Progr
 /// Applies the leader's periodic tick, which expires jobs whose time to live has passed.
 fn tick(cluster: &SessionTestCluster) {
     cluster.masters[0].consensus.apply(Command::Tick, None).applied.expect("a tick");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_whose_effect_was_missed_is_offered_from_the_tables() {
+    let cluster = SessionTestCluster::new(1).await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    let master = &cluster.masters[0];
+    let request = submission("web-1", Some(60_000));
+    let spec = JobSpec::from_request(request, RequestId::from_bytes([1; 16])).expect("a good job");
+    let origin = JobOrigin::Master { user: "root" };
+    let prepared = master.jobs.prepare(origin, spec).await.expect("a good job");
+    let jid = prepared.job().jid;
+
+    // The publisher cannot run before the next `await`. By then, the ticks have pushed the job's
+    // entry out of the subscription, which holds 1,024 entries.
+    let open = JobCommand::Open { job: prepared.into_signed() };
+    master.consensus.apply(Command::Job(open), None).applied.expect("a new job");
+    for _ in 0..1_100 {
+        tick(&cluster);
+    }
+
+    let offer = minion.wait_for_offer().await;
+    assert_eq!(offer.job.decode_unverified().expect("readable").jid, jid);
 }
 
 /// Checks that if the broadcast of a job (the fan-out) is lost, each minion soon gets the job
