@@ -15,7 +15,8 @@
 //! The identity of a session's peer is the one that it proved in the handshake. Data from a socket
 //! is checked against a size limit before it is stored, and decrypted before it is decoded. A link
 //! or subscription is finished after its first failure. This crate never reconnects or retries,
-//! because the minion decides which master to try next.
+//! because the minion decides which master to try next. Only within one attempt does it fall back
+//! from QUIC to TCP.
 //!
 //! The transport does not interpret jobs and stores nothing on disk.
 

@@ -9,7 +9,8 @@
 //!   decode thus grants nothing, and a rejected key that does not decode cannot be replaced.
 //! - Snapshots and backups copy the row as it is, because another version may be able to read it.
 //!
-//! An admin can discard a bad row through the log.
+//! An admin can discard a bad row through the log. A few single values, such as the settings, are
+//! indispensable: a master cannot start if one of them is bad.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

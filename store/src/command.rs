@@ -942,8 +942,8 @@ impl From<RevokedToken> for TokenRecord {
 
 /// A notification to the rest of a master about a change that a command made.
 ///
-/// Effects are only hints, and the tables are authoritative. A periodic sweep makes up for a lost
-/// effect, and a repeated effect is harmless.
+/// Effects are only hints, and the tables are authoritative. A subscriber that has fallen behind
+/// reads the tables, and a repeated effect is harmless.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     /// A minion key was submitted, changed its status or was deleted.

@@ -15,7 +15,7 @@
 //!
 //! Only this directory uses quinn. It drives quinn's state machines itself, because a panic inside
 //! quinn's own tasks cannot be caught. Every call into the library goes through
-//! [`saltern_system::panic`].
+//! [`saltern_system::panic`], so a panic there ends connections, but not the process.
 
 mod client;
 mod config;

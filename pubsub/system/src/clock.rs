@@ -1,4 +1,6 @@
-//! The machine's clock and random source. No other file may access them directly.
+//! The machine's clock and random source. No other file may access them directly, except to seed
+//! Raft's election timeouts. Libraries draw their own random numbers for TLS keys, RSA keys,
+//! temporary names and hashers.
 //!
 //! The monotonic clock is tokio's, so that a runtime with a paused clock pauses this one too.
 

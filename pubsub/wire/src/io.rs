@@ -4,6 +4,8 @@
 //! Higher-level crates sleep with tokio directly, because tokio's clock can be paused and its
 //! scheduling seeded. Reading the time, drawing random bytes, sending messages and storing files
 //! must go through these traits.
+//!
+//! No `cfg(test)` changes the behaviour of the code under test. A test passes other values instead.
 
 use bytes::Bytes;
 use schemars::JsonSchema;

@@ -3,7 +3,8 @@
 //! A batch has a fixed number of *slots*. Its minions start in a queue, and the job is offered to
 //! the next minion whenever a slot is free. The minion must accept the job before the slot times
 //! out. When the minion has finished, its slot cools down for `wait_ms` before it is reused.
-//! Timeouts and cooldowns are driven only by the ticks that the leader proposes.
+//! Timeouts and cooldowns are driven only by the ticks that the leader proposes. A batch therefore
+//! outlives the master and the terminal that started it (ADR 54).
 //!
 //! ```text
 //!   the batch is opened or resumed ──────────────────┐

@@ -1,4 +1,5 @@
-//! Derives the health of a minion from the summaries of its state runs and plans (ADR 89).
+//! Derives the health of a minion from the summaries of its state runs and plans (ADR 89). The
+//! result is one row per minion, so no list of hosts has to read a return.
 //!
 //! A failed run counts until one of these happens:
 //!

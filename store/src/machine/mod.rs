@@ -21,8 +21,9 @@
 //!   sign-in that no access rule allows, which revokes its user.
 //! - No value that a minion, a webhook or a caller chose freely is decoded here, except for the
 //!   arguments on which permissions depend. Commands bring summaries of such values (ADR 109).
-//! - No sentence is stored or hashed. Refusals, reasons and audit entries are codes with values,
-//!   whose text is made when it is shown. The few stored words are in [`names`].
+//! - No sentence is composed here, so rewording a message changes no replica (ADR 111). Refusals,
+//!   reasons and audit entries are codes with values, whose text is made when it is shown. The few
+//!   stored words are in [`names`].
 //! - The result does not depend on how commands are grouped into apply calls.
 //! - The work per command is bounded: by the constants in [`tick`] for a tick, and by the size of a
 //!   log entry for other commands.

@@ -1,7 +1,8 @@
 //! Reads the stored events in pages, with Salt's tags and field names.
 //!
 //! Streams, the reactor and the event history all read through this module, so they see the same
-//! events. A reader holds only a [`Cursor`], which means the same at every master.
+//! events. A reader holds only a [`Cursor`], which means the same at every master. Events are rows,
+//! so a restart or a snapshot loses none (ADR 73).
 //!
 //! **Invariant.** A reader that continues at the cursor of each page gets every event once and in
 //! order, or is told that it has missed some, because retention has deleted them or they need a

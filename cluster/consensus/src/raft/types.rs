@@ -1,4 +1,7 @@
 //! The types with which openraft is instantiated, and their binary encoding.
+//!
+//! **Invariant.** The leader decodes each proposal before it writes it, and refuses one that does
+//! not decode.
 
 use crate::mesh::message::UnreadableProposal;
 use crate::raft::group::GroupError;

@@ -20,6 +20,9 @@
 //!
 //! The estimate leaves out the content of strings, which is never longer than the input. The caller
 //! limits the length of the input while it receives it.
+//!
+//! Only YAML that a program's own operator has written, such as its configuration, may bypass the
+//! decoder.
 
 mod scan;
 #[cfg(test)]

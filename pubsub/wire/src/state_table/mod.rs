@@ -2,7 +2,8 @@
 //!
 //! The entries of a state run differ mostly in a few fields, such as the name and the duration.
 //! These fields are moved into *columns*. What remains of an entry is its *shape*, and equal shapes
-//! are stored once. A highstate that changes nothing usually has a single shape.
+//! are stored once. A highstate that changes nothing usually has a single shape. The sender of a
+//! return packs the table, and the masters store those bytes. Limits count the expanded size.
 //!
 //! **Invariants.** A table serializes exactly like the value from which it was made, including the
 //! order of keys and the types of numbers. Columns come from minions, and are checked completely

@@ -1,7 +1,9 @@
 //! The failure budget, which decides how many minions of a rollout may start.
 //!
 //! Every minion that is unfinished may yet fail, so it takes a place in the budget, as does every
-//! minion that has failed. A minion that has cut itself off never returns, and keeps its place.
+//! minion that has failed. A minion that has cut itself off never returns, and keeps its place. A
+//! minion starts only while a place is free. The log entry of the failure that uses up the budget
+//! also stops the rollout (ADR 84).
 //!
 //! A minion gives its place up when it has passed its health checks. The budget cannot limit a
 //! fault that shows only after that, so the first such failure stops the rollout.
