@@ -9,6 +9,7 @@ mod tidy {
     mod decoding;
     pub mod features;
     mod formats;
+    mod invariants;
     mod jobs;
     mod locks;
     pub mod manifest;
