@@ -58,6 +58,7 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-salt-api", "cluster/salt-api", 5),
     ("saltern-statistics", "cluster/statistics", 5),
     ("saltern-machines", "minion/machines", 5),
+    ("saltern-import", "ops/import", 5),
     ("saltern-lab", "ops/lab", 5),
     ("saltern-ssh", "ops/ssh", 5),
     ("saltern-render", "cluster/render", 6),

@@ -4,7 +4,7 @@ use saltern_wire::target::Glob;
 use std::path::{Path, PathBuf};
 
 /// Returns whether `text` contains a wildcard.
-pub(crate) fn has_wildcard(text: &str) -> bool {
+pub fn has_wildcard(text: &str) -> bool {
     text.contains(['*', '?', '['])
 }
 

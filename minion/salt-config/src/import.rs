@@ -2,11 +2,9 @@
 //! what became of each key and what the operator does next.
 
 use crate::cloud::{self, ConfigError};
-use crate::convert::{Check, Class, Conversion, Finding, SecretValue, convert};
-use crate::convert::{LDAP_PASSWORD_FILE, ldap_password, review_steps};
+use crate::convert::{Check, Class, Conversion, Finding, convert_minion};
 use crate::read::{ReadError, SaltConfig, read};
 use saltern_config_loader::salt::Role;
-use saltern_wire::access::AccessRules;
 use saltern_wire::text::plural;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,15 +15,6 @@ use std::path::{Path, PathBuf};
 
 /// The directory in which Saltern's programs look for their configuration.
 pub const OUTPUT_DIR_DEFAULT: &str = "/etc/saltern";
-
-/// The name of the file with the definitions of automations.
-const AUTOMATION_FILE: &str = "automation.yaml";
-
-/// The name of the file with the access rules.
-const ACCESS_FILE: &str = "access.yaml";
-
-/// The keys of a master whose values may contain passwords.
-const SENSITIVE_KEYS: [&str; 3] = ["ext_pillar", "master_tops", "salt_options"];
 
 /// The choices of the operator.
 #[derive(Debug, Clone)]
@@ -94,39 +83,6 @@ pub enum ImportError {
         role: Role,
     },
 
-    /// An option of Salt's master rules out the import of its keys.
-    #[error(
-        "cannot take over a Salt master with this value of `{option}`: {advice}, and change the \
-         option in the master's configuration or in a copy of it"
-    )]
-    Obstacle {
-        /// The name of the option.
-        option: &'static str,
-        /// The reason, and the first step of the remedy.
-        advice: &'static str,
-    },
-
-    /// The Salt master's private key, or a directory of its minions' keys, cannot be read.
-    #[error(
-        "cannot read Salt's keys in {path}: {cause}; run the import as root on the Salt master, \
-         and check `pki_dir`"
-    )]
-    Keys {
-        /// The file or directory.
-        path: PathBuf,
-        /// The error of the operating system.
-        cause: io::Error,
-    },
-
-    /// The cluster has refused the Salt master's private key.
-    #[error("cannot import the master's key {path}: {cause}")]
-    MasterKey {
-        /// The key's file.
-        path: PathBuf,
-        /// The cluster's reason.
-        cause: String,
-    },
-
     /// The output directory is inside Salt's.
     #[error("the output directory {0} is inside Salt's configuration; choose another one")]
     InsideSource(PathBuf),
@@ -148,39 +104,45 @@ pub enum ImportError {
     },
 }
 
+/// A file that an import writes.
 #[derive(Debug)]
-struct OutputFile {
-    path: PathBuf,
-    text: String,
+pub struct OutputFile {
+    /// The path of the file.
+    pub path: PathBuf,
+    /// The content of the file.
+    pub text: String,
     /// Whether only the owner may read the file.
-    is_private: bool,
+    pub is_private: bool,
 }
 
-impl Import {
-    /// Reads and converts the configuration of `role`, without writing anything.
-    ///
-    /// Fails if the configuration is missing or cannot be read. Unless this is a dry run, also
-    /// fails if writing would change Salt's directory, or replace a file without permission.
-    pub fn prepare(
-        role: Role,
-        options: &ImportOptions,
-        check: Check<'_>,
-    ) -> Result<Self, ImportError> {
-        let salt = read(&options.salt_dir, role)?;
+impl ImportOptions {
+    /// Reads Salt's configuration of `role`. Fails if it is missing or cannot be read.
+    pub fn read(&self, role: Role) -> Result<SaltConfig, ImportError> {
+        let salt = read(&self.salt_dir, role)?;
         if !role.is_configured_in(&salt.dir) {
             return Err(ImportError::NotConfigured { dir: salt.dir, role });
         }
+        Ok(salt)
+    }
+}
 
-        let conversion = convert(&salt, check);
-        let files = output_files(&salt, &conversion, &options.output_dir);
+impl Import {
+    /// Returns the import that writes `files`, and reports the `conversion` of `salt`. The first
+    /// file is the configuration.
+    ///
+    /// Unless this is a dry run, fails if writing would change Salt's directory, or replace a file
+    /// without permission.
+    pub fn new(
+        salt: SaltConfig,
+        conversion: Conversion,
+        files: Vec<OutputFile>,
+        next_steps: Vec<String>,
+        options: &ImportOptions,
+    ) -> Result<Self, ImportError> {
         check_writable(&files, options)?;
 
-        let next_steps = match role {
-            Role::Master => master_steps(&salt, &conversion, &files[0], &options.output_dir),
-            Role::Minion => minion_steps(&conversion, &options.output_dir),
-        };
         let report = ImportReport {
-            role: role.name().into(),
+            role: salt.role.name().into(),
             source: salt.dir,
             files: files.iter().map(|file| file.path.clone()).collect(),
             written: !options.dry_run,
@@ -191,10 +153,23 @@ impl Import {
         Ok(Self { files, report })
     }
 
+    /// Reads and converts the configuration of a minion, without writing anything.
+    ///
+    /// Fails for the same reasons as [`ImportOptions::read`] and [`Self::new`].
+    pub fn prepare_minion(options: &ImportOptions, check: Check<'_>) -> Result<Self, ImportError> {
+        let salt = options.read(Role::Minion)?;
+        let conversion = convert_minion(&salt, check);
+
+        // The file stays private, because grains and module options may hold passwords.
+        let file = OutputFile::configuration(Role::Minion, &conversion, &options.output_dir);
+        let next_steps = minion_steps(&conversion, &options.output_dir);
+        Self::new(salt, conversion, vec![file], next_steps, options)
+    }
+
     /// Reads and converts the files of salt-cloud, without writing anything. Returns `None` if they
     /// define no provider.
     ///
-    /// Fails for the same reasons as [`Self::prepare`].
+    /// Fails if a file cannot be read, and for the same reasons as [`Self::new`].
     pub fn prepare_cloud(options: &ImportOptions) -> Result<Option<Self>, ImportError> {
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into());
         let source = absolute(&options.salt_dir);
@@ -274,6 +249,21 @@ impl ImportReport {
 }
 
 impl OutputFile {
+    /// Returns the private file in `dir` with the converted configuration of `role`. Comments at
+    /// its top list the unsupported keys and the warnings.
+    pub fn configuration(role: Role, conversion: &Conversion, dir: &Path) -> Self {
+        let mut text = format!("# Imported from the configuration of a Salt {role}.\n");
+        for finding in conversion.unsupported() {
+            text += &format!("# Not supported: {}\n", finding.key.escape_debug());
+        }
+        for warning in &conversion.security_warnings {
+            text += &format!("# Warning: {warning}\n");
+        }
+        text += &conversion.to_yaml();
+
+        Self { path: dir.join(format!("{role}.yaml")), text, is_private: true }
+    }
+
     /// Fails if the file exists with content that would be lost. The packages install a file with
     /// nothing but comments, which may be replaced.
     fn check_replaceable(&self) -> Result<(), ImportError> {
@@ -318,173 +308,11 @@ fn check_writable(files: &[OutputFile], options: &ImportOptions) -> Result<(), I
     files.iter().filter(|_| !options.force).try_for_each(OutputFile::check_replaceable)
 }
 
-/// Returns the configuration file, followed by the automations, the access rules and a file for
-/// each password.
-fn output_files(salt: &SaltConfig, conversion: &Conversion, dir: &Path) -> Vec<OutputFile> {
-    let role = salt.role;
-    let mut text = format!("# Imported from the configuration of a Salt {role}.\n");
-    for finding in conversion.unsupported() {
-        text += &format!("# Not supported: {}\n", finding.key.escape_debug());
-    }
-    for warning in &conversion.security_warnings {
-        text += &format!("# Warning: {warning}\n");
-    }
-    text += &conversion.to_yaml();
-
-    // Grains and module options may hold passwords, and so may the URL of a proxy.
-    let is_private = role == Role::Minion
-        || SENSITIVE_KEYS.iter().any(|key| conversion.keys.contains_key(*key))
-        || text.contains("proxy:");
-    let mut files = vec![OutputFile { path: dir.join(format!("{role}.yaml")), text, is_private }];
-
-    if let Some(rules) = conversion.automation_yaml() {
-        let text = format!("# Imported from Salt, for `saltern automation push`.\n{rules}");
-
-        // The arguments of a schedule, and a returner's URL, may hold passwords.
-        let is_sensitive = |key: &String| key == "schedule" || key.starts_with("returner.");
-        let is_private = conversion.automation.keys().any(is_sensitive);
-        files.push(OutputFile { path: dir.join(AUTOMATION_FILE), text, is_private });
-    }
-
-    if conversion.access != AccessRules::default() {
-        let rules = conversion.access.to_yaml();
-        let text = format!("# Imported from Salt, for `saltern access push`.\n{rules}");
-        files.push(OutputFile { path: dir.join(ACCESS_FILE), text, is_private: true });
-    }
-    if let Some(text) = ldap_password(salt).filter(|_| conversion.keys.contains_key("auth_ldap")) {
-        files.push(OutputFile { path: dir.join(LDAP_PASSWORD_FILE), text, is_private: true });
-    }
-
-    for secret in &conversion.secrets {
-        if let SecretValue::Text(text) = &secret.value {
-            let path = secret_path(dir, &secret.name);
-            files.push(OutputFile { path, text: text.clone(), is_private: true });
-        }
-    }
-    files
-}
-
-fn secret_path(dir: &Path, name: &str) -> PathBuf {
-    dir.join("secrets").join(name)
-}
-
 /// Returns whether `path`, which need not exist, is `dir` or lies below it.
 fn is_inside(path: &Path, dir: &Path) -> bool {
     let path = std::path::absolute(path).unwrap_or_default();
     let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
     existing.zip(dir.canonicalize().ok()).is_some_and(|(path, dir)| path.starts_with(dir))
-}
-
-/// Returns the steps that lead from the imported `file` to a running cluster.
-fn master_steps(
-    salt: &SaltConfig,
-    conversion: &Conversion,
-    file: &OutputFile,
-    output_dir: &Path,
-) -> Vec<String> {
-    let has = |key: &str| conversion.keys.contains_key(key);
-    let source = salt.dir.display();
-    let path = file.path.display();
-
-    let mut steps =
-        vec![format!("Check the states and the pillar: saltern assess --salt-config {source}")];
-    if file.is_private {
-        steps.push(format!(
-            "Let the master read its configuration: chgrp saltern {path}; chmod 640 {path}"
-        ));
-    }
-    if has("git_pillar") && !has("pillar_host_access") {
-        steps.push(
-            "Set `pillar_host_access: true` if templates in the pillar repositories run commands \
-             or read the master's files or options. The import has not read them."
-                .into(),
-        );
-    }
-    if has("file_roots") || has("pillar_roots") {
-        steps.push(
-            "Keep `file_roots` and `pillar_roots` on one master only, and let the user saltern \
-             read their directories."
-                .into(),
-        );
-    }
-    if has("reactor_roots") {
-        steps.push(
-            "Keep `reactor_roots` on one master only, or push its files with `saltern files push \
-             --reactor`."
-                .into(),
-        );
-    }
-    if !has("gpg_keydir") && salt.dir.join("gpgkeys").is_dir() {
-        steps.push(format!(
-            "Copy {source}/gpgkeys to /var/lib/saltern/gpgkeys on every master, owned by the user \
-             saltern."
-        ));
-    }
-    if has("auth_ldap") && ldap_password(salt).is_some() {
-        steps.push(format!(
-            "Put the file {LDAP_PASSWORD_FILE} into {OUTPUT_DIR_DEFAULT} on every master, owned by \
-             the user saltern."
-        ));
-    }
-    if has("auth_pam") {
-        steps.push("Set up the service saltern-pam on every master; see how-to/pam.md.".into());
-    }
-    if conversion.keys.get("salt_api").is_some_and(|api| api.get("ssl_key").is_some()) {
-        steps.push("Let the user saltern read `ssl_crt` and `ssl_key` of `salt_api`.".into());
-    }
-    steps.push(
-        "Create the cluster with `saltern-master init`, on a host or on ports that Salt's master \
-         does not use."
-            .into(),
-    );
-
-    for secret in &conversion.secrets {
-        let command = format!("saltern secret set {}", secret.name);
-        steps.push(match &secret.value {
-            SecretValue::Text(_) => {
-                let path = secret_path(output_dir, &secret.name);
-                format!("Store a password, then delete its file: {command} < {}", path.display())
-            }
-            SecretValue::File(path) => format!(
-                "Store an SSH key, and add its server to /etc/ssh/ssh_known_hosts on every \
-                 master: {command} < {}",
-                path.display()
-            ),
-        });
-    }
-
-    if conversion.automation.contains_key("reactor") {
-        steps.push(
-            "Add `| quote` where a reaction prints event data into a command line. Unlike Salt, \
-             Saltern refuses a value that would add a word or a command; see \
-             reference/foreign-values.md."
-                .into(),
-        );
-    }
-    if !conversion.automation.is_empty() {
-        steps.push(format!(
-            "Once the cluster has its files, start the rules, schedules and returners: saltern \
-             automation push {}",
-            output_dir.join(AUTOMATION_FILE).display()
-        ));
-    }
-
-    steps.extend(review_steps(&conversion.access));
-    if conversion.access != AccessRules::default() {
-        let path = output_dir.join(ACCESS_FILE);
-        steps.push(format!("Give users their permissions: saltern access push {}", path.display()));
-    }
-
-    steps.push(format!(
-        "To keep salt-minion on the hosts, set `salt_gateway: true` and import Salt's keys: \
-         saltern import {source} --role keys"
-    ));
-    steps.push(
-        "To replace salt-minion instead, run `saltern-minion import` on each host. Accept the new \
-         keys with `saltern key accept` or `saltern enrolment token`."
-            .into(),
-    );
-    steps
 }
 
 /// Returns the steps that lead from the imported configuration to a managed host.

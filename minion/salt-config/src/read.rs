@@ -167,7 +167,7 @@ pub fn merge(earlier: &mut Map, later: Map, joins_lists: bool) {
 }
 
 /// Returns the items of a list, nothing for null, and any other value as the only item.
-pub(crate) fn items(value: &Value) -> &[Value] {
+pub fn items(value: &Value) -> &[Value] {
     match value.as_array() {
         Some(items) => items,
         None if value.is_null() => &[],
@@ -215,7 +215,9 @@ fn read_cached_id(config: &SaltConfig) -> Result<Option<String>, ReadError> {
 }
 
 /// Returns the text of a file without a byte order mark, or no text if the file does not exist.
-pub(crate) fn read_text(path: &Path) -> Result<String, ReadError> {
+///
+/// Fails if the file cannot be read or is too large.
+pub fn read_text(path: &Path) -> Result<String, ReadError> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(String::new()),

@@ -1,6 +1,7 @@
 //! Tests of reading and converting, with a check that refuses only the text `refused`.
 
-use crate::{Class, Conversion, ReadError, Role, SaltConfig, SecretValue, convert, read};
+use crate::convert::{Class, Conversion, convert_minion};
+use crate::{ReadError, Role, SaltConfig, read};
 use saltern_wire::Value;
 use serde_json::json;
 use std::fs;
@@ -31,8 +32,8 @@ fn check(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-pub(crate) fn convert_files(role: Role, files: &[(&str, &str)]) -> Conversion {
-    convert(&read_files(role, files).unwrap(), &check)
+fn convert_files(files: &[(&str, &str)]) -> Conversion {
+    convert_minion(&read_files(Role::Minion, files).unwrap(), &check)
 }
 
 fn class_of(conversion: &Conversion, key: &str) -> Option<Class> {
@@ -85,12 +86,12 @@ fn the_minion_keeps_its_id() {
         ("", "localhost", Value::Null),
         ("minion_id_caching: false", "web1", Value::Null),
     ] {
-        let conversion = convert_files(Role::Minion, &[("minion", main), ("minion_id", cached)]);
+        let conversion = convert_files(&[("minion", main), ("minion_id", cached)]);
 
         assert_eq!(Value::from(conversion.keys)["id"], expected, "{main}");
     }
 
-    let conversion = convert_files(Role::Minion, &[("minion", "id_function: own.id")]);
+    let conversion = convert_files(&[("minion", "id_function: own.id")]);
     assert_eq!(class_of(&conversion, "id_function"), Some(Class::Unsupported));
 }
 
@@ -99,7 +100,7 @@ fn the_key_grains_overrides_the_file_and_the_port_changes_no_grain() {
     let main = "master: [m1, 'm2:7']\nmaster_port: 5506\ngrains: {role: db, bad: refused}";
     let files = [("minion", main), ("grains", "role: web\nactive: 'yes'\npython: '3.10'")];
 
-    let conversion = convert_files(Role::Minion, &files);
+    let conversion = convert_files(&files);
 
     assert_eq!(conversion.keys["master"], json!(["m1:5506", "m2:7"]));
     assert_eq!(
@@ -124,7 +125,7 @@ fn a_key_is_unsupported_only_if_its_value_changes_something() {
         ("file_roots: {__env__: [/srv/salt]}", "file_roots:__env__", Class::Unsupported),
         ("retry_dns: 0", "retry_dns", Class::NotNeeded),
     ] {
-        let conversion = convert_files(Role::Minion, &[("minion", text)]);
+        let conversion = convert_files(&[("minion", text)]);
 
         assert_eq!(class_of(&conversion, key), Some(expected), "{text}");
     }
@@ -134,41 +135,11 @@ fn a_key_is_unsupported_only_if_its_value_changes_something() {
 fn arbitrary_keys_stay_readable_and_our_own_keys_take_effect() {
     let main = "mysql.host: db\ncluster_name: blue\nca_fingerprint: abc\nregion: eu";
 
-    let keys = convert_files(Role::Minion, &[("minion", main)]).keys;
+    let keys = convert_files(&[("minion", main)]).keys;
 
     let options = ["mysql.host", "cluster_name", "region"].map(|key| &keys["salt_options"][key]);
     assert_eq!(json!(options), json!(["db", "blue", "eu"]));
     assert_eq!(json!([keys["ca_fingerprint"], keys["region"]]), json!(["abc", "eu"]));
-}
-
-#[test]
-fn credentials_of_git_remotes_become_secrets() {
-    let main = "\
-fileserver_backend: [git, minionfs]
-gitfs_remotes:
-  - https://ada:hunter%32@git.test/a
-  - git@git.test:b: [privkey: /keys/b, pubkey: /keys/b.pub, root: salt]
-  - https://hunter01234567890123456789@git.test/c
-  - https://ada@git.test/d
-ext_pillar:
-  - git: ['main https://git.test/pillar']
-";
-
-    let conversion = convert_files(Role::Master, &[("master", main)]);
-
-    let off = json!({"submodules": false});
-    let remotes = json!([
-        {"https://git.test/a": [{"user": "ada"}, {"password_secret": "gitfs-1-password"}, off]},
-        {"git@git.test:b": [{"privkey_secret": "gitfs-2-privkey"}, {"root": "salt"}, off]},
-        {"https://git.test/c": [{"password_secret": "gitfs-3-password"}, off]},
-        {"https://git.test/d": [{"user": "ada"}, off]},
-    ]);
-    assert_eq!(conversion.keys["gitfs_remotes"], remotes);
-    assert_eq!(conversion.keys["git_pillar"], json!([{"main https://git.test/pillar": [off]}]));
-    assert_eq!(conversion.keys["git_pillar_base"], "master");
-    assert_eq!(conversion.secrets[0].value, SecretValue::Text("hunter2".into()));
-    assert_eq!(class_of(&conversion, "fileserver_backend:minionfs"), Some(Class::Unsupported));
-    assert!(!format!("{:?} {}", conversion.findings, conversion.to_yaml()).contains("hunter"));
 }
 
 #[test]
@@ -179,229 +150,10 @@ fn the_key_local_keeps_salt_call_away_from_the_masters() {
         ("local: false", Class::NotNeeded, Value::Null),
         ("local: true\nmaster: m1", Class::Unsupported, Value::Null),
     ] {
-        let conversion = convert_files(Role::Minion, &[("minion", text)]);
+        let conversion = convert_files(&[("minion", text)]);
 
         assert_eq!(class_of(&conversion, "local"), Some(class), "{text}");
         assert_eq!(conversion.keys.get("file_client").cloned().unwrap_or_default(), file_client);
-    }
-}
-
-#[test]
-fn remotes_that_salt_ignores_are_not_served() {
-    let conversion = convert_files(Role::Master, &[("master", "gitfs_remotes: [/srv/a.git]")]);
-
-    assert!(!conversion.keys.contains_key("gitfs_remotes"));
-    assert_eq!(class_of(&conversion, "gitfs_remotes"), Some(Class::NotNeeded));
-}
-
-#[test]
-fn the_report_explains_what_the_files_do_not_say() {
-    let gitfs = "fileserver_backend: [gitfs]\ngitfs_remotes: [/a]\nfile_roots: {base: [/b]}";
-    for (text, key, expected) in [
-        (gitfs, "file_roots", "Salt ignores it, because `fileserver_backend` lacks `roots`"),
-        (gitfs, "gitfs_ref_types", "Salt also serves tags and commits as environments"),
-        (gitfs, "gitfs_base", "Salt takes `base` from the branch `master`"),
-        ("gitfs_root: a", "gitfs_root", "because `fileserver_backend` lacks `gitfs`"),
-        ("ext_pillar: [mysql: {}]", "salt_bridge", "or `master_tops` are not built in"),
-        ("ext_pillar: [cmd_json: a, git: [/a]]", "ext_pillar:git", "merged before all other"),
-        ("vault: {auth: {method: approle}}", "vault", "only a token can authenticate to Vault"),
-        ("vault: {url: a, auth: {token: b}}", "vault", "with the secret vault-token"),
-        (gitfs, "gitfs_remotes:submodules", "Salt does not serve git submodules; remove the"),
-        ("auto_accept: true\nautoreject_file: /a", "auto_accept", "new keys stay pending, because"),
-        ("mysql.pass: a", "mysql.pass", "pillar templates need `pillar_host_access` to read it"),
-        ("state_aggregate: [pkg]", "state_aggregate", "states are not aggregated; the key can"),
-        ("keep_jobs: 0", "keep_jobs", "jobs are not kept for ever"),
-    ] {
-        let findings = convert_files(Role::Master, &[("master", text)]).findings;
-
-        let finding = findings.iter().find(|finding| finding.key == key).expect(key);
-        assert!(finding.consequence.contains(expected), "{finding}");
-    }
-}
-
-#[test]
-fn globs_in_roots_are_expanded_and_links_keep_working() {
-    let dir = directory(&[
-        ("master", "file_roots: {base: [TMP/roots/*]}"),
-        ("roots/a/top.sls", ""),
-        ("formula/init.sls", ""),
-    ]);
-    std::os::unix::fs::symlink("../../formula", dir.path().join("roots/a/nginx")).unwrap();
-
-    let Conversion { keys, findings, .. } =
-        convert(&read(dir.path(), Role::Master).unwrap(), &check);
-
-    assert_eq!(keys["file_roots"], json!({"base": [dir.path().join("roots/a")]}));
-    let formula = dir.path().join("formula").canonicalize().unwrap();
-    assert_eq!(keys["file_link_targets"], json!([formula]));
-    assert!(format!("{findings:?}").contains("point to these paths; add the target of any new"));
-}
-
-#[test]
-fn pillar_templates_get_the_masters_host_only_if_they_use_it() {
-    let main = "pillar_roots: {base: [TMP/pillar]}\nmysql.host: db";
-    for (template, expected) in [
-        ("mine_functions: {up: [mine_function: cmd.run, salt-call -V]}", None),
-        ("a: 1\nb: {{ salt['cmd.run']('id') }}", Some("a.sls:2 uses `cmd.run`")),
-        ("a: {{ salt.config.get('mysql.host') }}", Some("a.sls:1 uses `mysql.host`")),
-    ] {
-        let dir = directory(&[("master", main), ("pillar/web/a.sls", template)]);
-
-        let conversion = convert(&read(dir.path(), Role::Master).unwrap(), &check);
-
-        let added = conversion.findings.iter().find(|finding| finding.key.starts_with("pillar_h"));
-        assert_eq!(added.and_then(|added| added.consequence.rsplit('/').next()), expected);
-        assert_eq!(conversion.security_warnings.len(), usize::from(expected.is_some()));
-        assert!(conversion.keys.keys().all(|key| !key.starts_with("pillar_trust")));
-    }
-}
-
-#[test]
-fn every_loss_of_security_has_a_warning() {
-    let remote = "fileserver_backend: [gitfs]\ngitfs_remotes: ['https://a/b': [ssl_verify: false]]";
-    for (text, expected) in [
-        ("mine_get: {web: [a.b]}", "The restriction `mine_get` no longer applies."),
-        ("auto_accept: true", "any host that reaches a master can join and get a pillar"),
-        ("pillar_roots: {dev: []}", "any minion can request the pillar of any environment"),
-        ("job_cache: false", "Returns are stored on the masters, despite `job_cache: false`."),
-        (remote, "With `ssl_verify: false`, the identity of a git server is not checked."),
-    ] {
-        let warnings = convert_files(Role::Master, &[("master", text)]).security_warnings;
-
-        assert!(warnings.iter().any(|warning| warning.contains(expected)), "{warnings:?}");
-    }
-}
-
-#[test]
-fn links_that_salt_does_not_follow_publish_nothing() {
-    let main = "file_roots: {base: [TMP/salt]}\nfileserver_followsymlinks: false";
-    let dir = directory(&[("master", main), ("salt/top.sls", ""), ("private/key", "")]);
-    std::os::unix::fs::symlink("../private", dir.path().join("salt/link")).unwrap();
-
-    let conversion = convert(&read(dir.path(), Role::Master).unwrap(), &check);
-
-    assert!(!conversion.keys.contains_key("file_link_targets"));
-}
-
-#[test]
-fn a_missing_directory_does_not_keep_a_master_from_serving_the_others() {
-    let main = "file_roots: {base: [TMP/absent, TMP/salt], dev: [TMP/absent]}";
-    let dir = directory(&[("master", main), ("salt/top.sls", "")]);
-
-    let conversion = convert(&read(dir.path(), Role::Master).unwrap(), &check);
-
-    assert_eq!(conversion.keys["file_roots"], json!({"base": [dir.path().join("salt")]}));
-    assert_eq!(class_of(&conversion, "file_roots:dev"), Some(Class::Unsupported));
-    let findings = format!("{:?}", conversion.findings);
-    assert!(findings.contains("run the import on the Salt master, or remove the entry"));
-    assert!(findings.contains("because there is no such directory"));
-}
-
-#[test]
-fn reactor_rules_get_the_permissions_that_their_files_need() {
-    let master = "file_roots: {base: [TMP/salt]}\npresence_events: true\nreactor: TMP/map.yaml";
-    let map = "- start: TMP/salt/start.sls\n- salt/auth: [TMP/rules/accept.sls]\n\
-               - page: [salt://page.sls]\n- start: [salt://start.sls]\n\
-               - salt/netapi/hook/*: [salt://start.sls]";
-    let dir = directory(&[
-        ("etc/master", master),
-        ("map.yaml", map),
-        ("salt/start.sls", "# wheel.key.delete\nsync: {local.saltutil.sync_all: [tgt: a]}"),
-        ("salt/page.sls", "page: {runner.http.query: [url: 'https://pager.test/hook/{{ a }}']}"),
-        ("rules/accept.sls", "accept: {wheel.key.accept: [match: {{ data.id }}]}"),
-    ]);
-
-    let conversion = convert(&read(&dir.path().join("etc"), Role::Master).unwrap(), &check);
-
-    assert_eq!(
-        Value::from(conversion.automation.clone()),
-        json!({
-            "reactor": [
-                {"start": {"files": ["salt://start.sls", "salt://start.sls"], "from": "*"}},
-                {"salt/auth": {"files": ["accept.sls"], "from": "*", "allow": {"keys": ["*"]}}},
-                {"page": {
-                    "files": ["salt://page.sls"],
-                    "from": "*",
-                    "allow": {"urls": ["https://pager.test/"]},
-                }},
-                {"salt/netapi/hook/*": ["salt://start.sls"]},
-            ],
-            "presence_events": true,
-        })
-    );
-    assert_eq!(conversion.keys["reactor_roots"], json!({"base": [dir.path().join("rules")]}));
-    let roots = conversion.findings.iter().find(|finding| finding.key == "reactor_roots");
-    let reason = &roots.expect("the key is reported").consequence;
-    assert_eq!(reason, "the reaction files in these directories form the reactor tree");
-    assert!(!conversion.keys.contains_key("reactor"));
-    assert_eq!(class_of(&conversion, "reactor"), Some(Class::Converted));
-    let warnings = conversion.security_warnings.concat();
-    assert!(warnings.contains("may change the key of any minion"), "{warnings}");
-    assert_eq!(warnings.matches("Any minion can trigger the rule for").count(), 3, "{warnings}");
-}
-
-#[test]
-fn a_rule_that_creates_machines_may_not_destroy_them() {
-    let dir = directory(&[
-        ("etc/master", "file_roots: {base: [TMP/salt]}\nreactor: [grow: ['salt://grow.sls']]"),
-        ("salt/grow.sls", "grow: {runner.cloud.profile: [prof: small, instances: a]}"),
-    ]);
-
-    let conversion = convert(&read(&dir.path().join("etc"), Role::Master).unwrap(), &check);
-
-    let rule = &conversion.automation["reactor"][0]["grow"];
-    assert_eq!(rule["allow"], json!({"create_machines": ["*"]}));
-    assert!(conversion.security_warnings.concat().contains("may create any machine"));
-}
-
-#[test]
-fn reactions_that_would_not_work_are_reported() {
-    let master = "file_roots: {base: [TMP/salt]}\nreactor:\n- a: [salt://orchestrate.sls, \
-                  salt://caller.sls, salt://absent.sls, salt://signed.sls, TMP/etc/own.sls]\n\
-                  - salt/presence/present: [salt://caller.sls]\n- not an entry";
-    let dir = directory(&[
-        ("etc/master", master),
-        ("etc/own.sls", ""),
-        ("salt/signed.sls", "{% if salt['hashutil.github_signature'](a, b, c) %}{% endif %}"),
-        ("salt/orchestrate.sls", "a: {runner.state.orchestrate: [mods: a]}\nb: runner.survey.diff"),
-        ("salt/caller.sls", "a: {caller.cmd.run: [args: [cmd: id]]}"),
-    ]);
-
-    let conversion = convert(&read(&dir.path().join("etc"), Role::Master).unwrap(), &check);
-
-    let obstacles: Vec<String> = conversion.unsupported().map(ToString::to_string).collect();
-    for expected in [
-        "the runner survey.diff is not supported",
-        "caller.cmd.run is not supported; use local.cmd.run",
-        "the event of a webhook has no signature; remove the check",
-        "`reactor:salt://absent.sls`: this host has no such file",
-        "own.sls`: its directory cannot become a part of the reactor tree",
-        "`reactor:salt/presence/present`: the rule was left out",
-        "`reactor`: it is neither a list with one tag in each entry",
-    ] {
-        assert!(obstacles.iter().any(|each| each.contains(expected)), "{expected}: {obstacles:?}");
-    }
-    assert!(!conversion.keys.contains_key("reactor_roots"));
-
-    assert!(!obstacles.concat().contains("state.orchestrate"), "{obstacles:?}");
-    let findings = format!("{:?}", conversion.findings);
-    assert!(findings.contains("starts an orchestration, which the import has not read"));
-}
-
-#[test]
-fn a_glob_of_reaction_files_does_not_take_in_the_files_of_another_rule() {
-    let dir = directory(&[
-        ("etc/master", "reactor: [a: 'TMP/one/*.sls', b: TMP/two/wipe.sls]"),
-        ("one/note.sls", "note: {runner.own.note: []}"),
-        ("two/wipe.sls", ""),
-    ]);
-
-    let conversion = convert(&read(&dir.path().join("etc"), Role::Master).unwrap(), &check);
-
-    assert_eq!(conversion.keys["reactor_roots"], json!({"base": [dir.path().join("one")]}));
-    assert!(conversion.unsupported().any(|each| each.to_string().contains("wipe.sls")));
-    for needed_by_python_runners in ["salt_bridge", "pillar_host_access"] {
-        assert_eq!(conversion.keys[needed_by_python_runners], true);
     }
 }
 
@@ -456,19 +208,4 @@ fn cloud_files_are_imported_privately_and_without_missing_drivers() {
 fn the_cloud_file_of_an_unused_package_is_not_imported() {
     let salt = directory(&[("cloud", "# log_level: info\n")]);
     assert_eq!(import_cloud(&salt, &directory(&[])), None);
-}
-
-#[test]
-fn options_that_the_import_of_keys_refuses_are_obstacles() {
-    for (option, count) in [
-        ("transport: tcp", 1),
-        ("master_sign_pubkey: true", 1),
-        ("keys.cache_driver: redis", 1),
-        ("transport: zeromq\nmaster_sign_pubkey: false", 0),
-    ] {
-        let obstacles = convert_files(Role::Master, &[("master", option)]).obstacles();
-
-        assert_eq!(obstacles.len(), count, "{option}: {obstacles:?}");
-        assert!(obstacles.iter().all(|obstacle| obstacle.message.contains("stock minions")));
-    }
 }

@@ -4,7 +4,7 @@
 use super::MinionCliError;
 use crate::config::salt_import;
 use clap::Args;
-use saltern_salt_config::{DIR_DEFAULT, Import, ImportOptions, OUTPUT_DIR_DEFAULT, Role};
+use saltern_salt_config::{DIR_DEFAULT, Import, ImportOptions, OUTPUT_DIR_DEFAULT};
 use saltern_system::stdio;
 use serde_json::json;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ pub(super) struct ImportArgs {
 pub(super) fn run(args: ImportArgs) -> Result<ExitCode, MinionCliError> {
     let ImportArgs { dir, output_dir, force, dry_run, json } = args;
     let options = ImportOptions { salt_dir: dir, output_dir, force, dry_run };
-    let report = Import::prepare(Role::Minion, &options, &salt_import::check)
+    let report = Import::prepare_minion(&options, &salt_import::check)
         .and_then(Import::write)
         .map_err(MinionCliError::config)?;
 

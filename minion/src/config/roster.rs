@@ -52,7 +52,7 @@ fn convert_options(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
         cached_id: None,
     };
 
-    let conversion = saltern_salt_config::convert(&salt, &salt_import::check);
+    let conversion = saltern_salt_config::convert::convert_minion(&salt, &salt_import::check);
     let mut lost: Vec<String> = conversion.unsupported().map(ToString::to_string).collect();
     let has_master = minion_opts.contains_key("master");
     if !has_master && minion_opts.contains_key("master_port") {

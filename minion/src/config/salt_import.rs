@@ -4,7 +4,8 @@ use super::Config;
 use super::keys::MinionKeys;
 use super::load::build_config;
 use saltern_config_loader::parse_file;
-use saltern_salt_config::{Conversion, ReadError, Role};
+use saltern_salt_config::convert::Conversion;
+use saltern_salt_config::{ReadError, Role};
 use std::path::Path;
 
 /// The configuration of a Salt minion, converted.
@@ -23,7 +24,7 @@ pub struct Imported {
 /// Fails if a file cannot be read or parsed. An unsupported key is only reported.
 pub fn read(dir: &Path) -> Result<Imported, ReadError> {
     let salt = saltern_salt_config::read(dir, Role::Minion)?;
-    let conversion = saltern_salt_config::convert(&salt, &check);
+    let conversion = saltern_salt_config::convert::convert_minion(&salt, &check);
     let keys = parse(&conversion.to_yaml())
         .map_err(|cause| ReadError::Invalid { path: dir.join("minion"), cause })?;
     Ok(Imported { keys, conversion, options: salt.options })

@@ -1,21 +1,84 @@
-//! Converts the keys that give a minion its id, its grains and its masters.
+//! The rules of a minion, above all for the keys that give it its id, its grains and its masters.
 
-use super::{Class, Converter, to_text};
-use crate::read::{items, merge};
-use saltern_config_loader::salt::is_true;
+use super::{
+    Check, Class, Conversion, Converter, FILE_TREE, PILLAR_TREE, to_mapping, to_text, to_yaml,
+};
+use crate::read::{SaltConfig, items, merge};
+use saltern_config_loader::salt::{Role, classify, is_true};
 use saltern_wire::{Map, Value};
 use std::net::Ipv6Addr;
 
+/// Converts `salt`, the configuration of a minion, and keeps only what `check` accepts.
+///
+/// Reads the directories in `file_roots` and `pillar_roots`, to expand globs and to find the
+/// targets of symbolic links.
+pub fn convert_minion(salt: &SaltConfig, check: Check<'_>) -> Conversion {
+    let mut converter = Converter::new(salt, check);
+
+    for (key, value) in &salt.options {
+        if classify(Role::Minion, key).is_none() && converter.convert_own_key(key, value) {
+            continue;
+        }
+        if let Some(value) = converter.convert_key(key, value)
+            && let Some(value) = converter.rewrite_for_minion(key, value)
+        {
+            converter.set(key, key, value);
+        }
+    }
+    converter.complete_minion();
+
+    for tree in [FILE_TREE, PILLAR_TREE] {
+        let dirs = converter.convert_roots(tree);
+        converter.add_link_targets(tree, &dirs);
+    }
+    converter.finish()
+}
+
 impl Converter<'_> {
+    /// Keeps a minion's `key` if it is one of Saltern's own, such as `ca_fingerprint`.
+    /// Provisioning tools can write such keys only into Salt's files.
+    ///
+    /// Returns whether the key is one of them. A name such as `region` may also be the operator's
+    /// own key, so it stays readable for templates.
+    fn convert_own_key(&mut self, key: &str, value: &Value) -> bool {
+        // A single word is too common a name to report a value that does not fit our key.
+        let probe = if key.contains('_') { Value::Null } else { value.clone() };
+        if (self.check)(&to_yaml(&Map::from_iter([(key.to_owned(), probe)]))).is_err() {
+            return false;
+        }
+
+        self.report(key, Class::Converted, "it is one of Saltern's own keys, and takes effect");
+        if key == "salt_options" {
+            for (name, value) in to_mapping(value) {
+                self.set_in("salt_options", &format!("{key}:{name}"), &name, value);
+            }
+            return true;
+        }
+
+        self.set(key, key, value.clone());
+        if key != "enrolment_token" {
+            self.set_in("salt_options", key, key, value.clone());
+        }
+        true
+    }
+
     /// Returns the value of a minion's `key` in Saltern, or `None` if it is not set there under its
     /// own name.
-    pub(super) fn rewrite_for_minion(&mut self, key: &str, value: Value) -> Option<Value> {
+    fn rewrite_for_minion(&mut self, key: &str, value: Value) -> Option<Value> {
         match key {
             // `complete_minion` combines these keys with others.
             "id" | "grains" | "master" => {}
             "master_port" => self.report(key, Class::Converted, "it is part of `master`"),
             "id_function" => {
                 self.report(key, Class::Converted, "the minion keeps the id that it has in Salt");
+            }
+
+            // Each entry is set by itself, so that an invalid one does not take the others with it.
+            "schedule" | "beacons" if value.is_object() => {
+                let section = if key == "schedule" { "schedule" } else { "beacons" };
+                for (name, entry) in to_mapping(&value) {
+                    self.set_in(section, &format!("{key}:{name}"), &name, entry);
+                }
             }
 
             "transport" => {
@@ -72,7 +135,7 @@ impl Converter<'_> {
     }
 
     /// Sets the keys that have several sources in Salt.
-    pub(super) fn complete_minion(&mut self) {
+    fn complete_minion(&mut self) {
         self.convert_id();
         let mut grains = self.convert_masters();
 

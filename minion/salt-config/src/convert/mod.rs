@@ -1,31 +1,38 @@
 //! Converts Salt's configuration to Saltern's, key by key.
 //!
-//! The table of Salt's keys decides what becomes of a key. The submodules handle the keys whose
-//! values need rewriting, and add the keys that give Saltern one of Salt's defaults.
+//! The table of Salt's keys decides what becomes of a key. A [`Converter`] follows that table, and
+//! collects the new keys and the findings. The rules of one program drive it in four steps:
+//!
+//! 1. Pass each of Salt's keys to [`Converter::convert_key`], and rewrite the values that it
+//!    returns.
+//! 2. Add the keys that give Saltern one of Salt's defaults, with [`Converter::add`].
+//! 3. Convert the roots of files and pillar, with [`Converter::convert_roots`].
+//! 4. Call [`Converter::finish`], which leaves out the keys that the program refuses.
+//!
+//! [`convert_minion`] has the rules of a minion. Those of a master are in `saltern-import`.
 
-mod access;
-mod automation;
-mod master;
 mod minion;
-mod reactor;
 mod roots;
-mod security;
-mod sign_in;
 
-pub(crate) use access::review_steps;
-pub use roots::TREES;
-pub(crate) use sign_in::{LDAP_PASSWORD_FILE, ldap_password};
+pub use minion::convert_minion;
+pub use roots::{FILE_TREE, PILLAR_TREE, Tree};
 
-use crate::read::SaltConfig;
-use crate::takeover;
+use crate::read::{SaltConfig, items};
 use saltern_config_loader::salt::{self, Handling, Role};
-use saltern_wire::access::AccessRules;
 use saltern_wire::migration::{self, FindingKind};
 use saltern_wire::{Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::PathBuf;
+
+/// The unsupported keys with which Salt forbids something.
+const RESTRICTIONS: &str = "
+    autoload_dynamic_modules autoreject_file disable_modules disable_states extmod_blacklist
+    extmod_whitelist file_ignore_glob file_ignore_regex fileserver_followsymlinks
+    fileserver_ignoresymlinks fips_mode gitfs_saltenv_blacklist gitfs_saltenv_whitelist
+    grains_blacklist lock_saltenv max_minions mine_get publisher_acl_blacklist renderer_blacklist
+    renderer_whitelist sudo_acl sudo_user user whitelist_modules whitelist_state_modules";
 
 /// A function that loads the text of a configuration file as the master or the minion would, and
 /// returns the error message if that fails.
@@ -36,14 +43,8 @@ pub type Check<'a> = &'a dyn Fn(&str) -> Result<(), String>;
 pub struct Conversion {
     /// The keys of Saltern's configuration.
     pub keys: Map,
-    /// The definitions of a master's automations, as `saltern automation push` takes them.
-    pub automation: Map,
-    /// The permissions of a master's users, as `saltern access push` takes them.
-    pub access: AccessRules,
     /// What became of each of Salt's keys, sorted by class and name.
     pub findings: Vec<Finding>,
-    /// The secrets to which `keys` refer by name.
-    pub secrets: Vec<Secret>,
     /// The ways in which `keys` are less safe than Salt's configuration or Saltern's defaults.
     pub security_warnings: Vec<String>,
 }
@@ -79,31 +80,12 @@ pub enum Class {
     Unsupported,
 }
 
-/// A credential that the operator has to store with `saltern secret set`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Secret {
-    /// The name under which the converted keys refer to the secret.
-    pub name: String,
-    /// The value, or its location.
-    pub value: SecretValue,
-}
-
-/// The value of a [`Secret`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SecretValue {
-    /// A password or token from Salt's configuration.
-    Text(String),
-    /// A file that holds the value, such as a private key.
-    File(PathBuf),
-}
-
 /// A conversion in progress.
-struct Converter<'a> {
+pub struct Converter<'a> {
     salt: &'a SaltConfig,
     check: Check<'a>,
     entries: Vec<Entry>,
     findings: Vec<Finding>,
-    secrets: Vec<Secret>,
 }
 
 /// The smallest part of the new configuration that can be refused on its own.
@@ -114,47 +96,6 @@ struct Entry {
     section: Option<&'static str>,
     name: String,
     value: Value,
-}
-
-/// Converts `salt`, and keeps only what `check` accepts.
-///
-/// Reads the directories in `file_roots` and `pillar_roots`, to expand globs, to find the
-/// targets of symbolic links, and to see whether pillar templates use the master's host. Also reads
-/// the reaction files, to find the permissions that they need, and this host's time zone.
-pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
-    let mut converter =
-        Converter { salt, check, entries: Vec::new(), findings: Vec::new(), secrets: Vec::new() };
-
-    for (key, value) in &salt.options {
-        converter.convert_key(key, value);
-    }
-    match salt.role {
-        Role::Master => converter.complete_master(),
-        Role::Minion => converter.complete_minion(),
-    }
-    converter.convert_roots();
-
-    let mut reactor = reactor::ConvertedReactor::default();
-    let mut access = AccessRules::default();
-    if salt.role == Role::Master {
-        reactor = converter.convert_reactor();
-        let zone = automation::local_time_zone();
-        let warnings = converter.convert_schedules(&mut reactor.config, zone.as_deref());
-        reactor.security_warnings.extend(warnings);
-        converter.convert_returners(&mut reactor.config);
-        converter.convert_peers(&mut reactor.config);
-        converter.convert_sign_in();
-        converter.report_obstacles_to_stock_minions();
-        access = converter.convert_access();
-    }
-
-    let keys = converter.accepted_keys();
-    let mut security_warnings = converter.security_warnings(&keys);
-    security_warnings.extend(reactor.security_warnings);
-    security_warnings.extend(access::security_warnings(&access));
-    let Converter { mut findings, secrets, .. } = converter;
-    findings.sort_by(|a, b| (a.class, &a.key).cmp(&(b.class, &b.key)));
-    Conversion { keys, automation: reactor.config, access, findings, secrets, security_warnings }
 }
 
 impl Conversion {
@@ -171,11 +112,6 @@ impl Conversion {
     /// Returns the text of Saltern's configuration file.
     pub fn to_yaml(&self) -> String {
         to_yaml(&self.keys)
-    }
-
-    /// Returns the text of the file for `saltern automation push`, or `None` if it would be empty.
-    pub fn automation_yaml(&self) -> Option<String> {
-        (!self.automation.is_empty()).then(|| to_yaml(&self.automation))
     }
 }
 
@@ -210,15 +146,20 @@ impl fmt::Display for Finding {
     }
 }
 
-impl Converter<'_> {
-    /// Converts one key that Salt's files set.
-    fn convert_key(&mut self, key: &str, value: &Value) {
+impl<'a> Converter<'a> {
+    /// Begins a conversion of `salt`, which keeps only what `check` accepts.
+    pub fn new(salt: &'a SaltConfig, check: Check<'a>) -> Self {
+        Self { salt, check, entries: Vec::new(), findings: Vec::new() }
+    }
+
+    /// Converts one key that Salt's files set, as far as the rules are the same for all programs.
+    ///
+    /// Returns the value if the key is one that the program has too. The key is then reported as
+    /// converted. The caller [sets](Self::set) it, and may replace that finding.
+    #[must_use]
+    pub fn convert_key(&mut self, key: &str, value: &Value) -> Option<Value> {
         let role = self.salt.role;
         let row = salt::classify(role, key);
-        if role == Role::Minion && row.is_none() && self.convert_own_key(key, value) {
-            return;
-        }
-
         let handling = row.map_or(Handling::SaltOption, |row| row.handling);
         let consequence = match (row, role) {
             (Some(row), _) => row.consequence,
@@ -251,7 +192,8 @@ impl Converter<'_> {
         let is_default = row.is_some() && salt::is_default(role, key, &value);
         let is_empty = !value.is_boolean() && !value.is_number() && !salt::is_true(&value);
         if is_default && (is_empty || handling == Handling::Unsupported) {
-            return self.report(key, Class::NotNeeded, "it has Salt's default value");
+            self.report(key, Class::NotNeeded, "it has Salt's default value");
+            return None;
         }
 
         match handling {
@@ -270,83 +212,33 @@ impl Converter<'_> {
             Handling::Same | Handling::Rewritten => {
                 // The rewriting may replace this finding with a more specific one.
                 self.report(key, Class::Converted, consequence);
-                if let Some(value) = self.rewrite(key, value) {
-                    self.set(key, key, value);
-                }
+                return self.rewrite(key, value);
             }
         }
+        None
     }
 
-    /// Keeps a minion's `key` if it is one of Saltern's own, such as `ca_fingerprint`.
-    /// Provisioning tools can write such keys only into Salt's files.
-    ///
-    /// Returns whether the key is one of them. A name such as `region` may also be the operator's
-    /// own key, so it stays readable for templates.
-    fn convert_own_key(&mut self, key: &str, value: &Value) -> bool {
-        // A single word is too common a name to report a value that does not fit our key.
-        let probe = if key.contains('_') { Value::Null } else { value.clone() };
-        if (self.check)(&to_yaml(&Map::from_iter([(key.to_owned(), probe)]))).is_err() {
-            return false;
-        }
-
-        self.report(key, Class::Converted, "it is one of Saltern's own keys, and takes effect");
-        if key == "salt_options" {
-            for (name, value) in to_mapping(value) {
-                self.set_in("salt_options", &format!("{key}:{name}"), &name, value);
-            }
-            return true;
-        }
-
-        self.set(key, key, value.clone());
-        if key != "enrolment_token" {
-            self.set_in("salt_options", key, key, value.clone());
-        }
-        true
-    }
-
-    /// Returns the value that `key` has in Saltern's configuration, or `None` if the key does not
-    /// appear there under its own name.
+    /// Rewrites a key that is treated alike for all programs, and then returns `None`. Returns the
+    /// value of any other key.
     fn rewrite(&mut self, key: &str, value: Value) -> Option<Value> {
-        match (key, self.salt.role) {
-            ("include" | "default_include", _) => {
+        match key {
+            "include" | "default_include" => {
                 self.report(key, Class::Converted, "the included files are merged into one");
-                None
             }
-            ("state_aggregate", _) if value.is_array() => {
+            "state_aggregate" if value.is_array() => {
                 let consequence = "states are not aggregated; the key can only be true or false";
                 self.report(key, Class::Unsupported, consequence);
-                None
             }
-            ("file_roots" | "pillar_roots" | "reactor" | "presence_events", _) => None,
-            (_, Role::Master) if automation::KEYS.contains(&key) => None,
-            (_, Role::Master) if access::KEYS.contains(&key) || sign_in::converts(key) => None,
-            // Each entry is set by itself, so that an invalid one does not take the others with it.
-            ("schedule" | "beacons", Role::Minion) if value.is_object() => {
-                let section = if key == "schedule" { "schedule" } else { "beacons" };
-                for (name, entry) in to_mapping(&value) {
-                    self.set_in(section, &format!("{key}:{name}"), &name, entry);
-                }
-                None
-            }
-            ("log_level", role) => Some(log_level(&value, role)),
-            ("nodegroups", _) => Some(to_mapping(&value).into()),
-            (_, Role::Master) => self.rewrite_for_master(key, value),
-            (_, Role::Minion) => self.rewrite_for_minion(key, value),
+            "file_roots" | "pillar_roots" | "reactor" | "presence_events" => {}
+            "log_level" => self.set(key, key, log_level(&value, self.salt.role)),
+            "nodegroups" => self.set(key, key, to_mapping(&value).into()),
+            _ => return Some(value),
         }
-    }
-
-    /// Reports the keys that native minions do not need, but that the import of keys refuses.
-    fn report_obstacles_to_stock_minions(&mut self) {
-        for (key, advice) in takeover::obstacles(self.salt) {
-            if self.findings.iter().any(|each| each.key == key && each.class == Class::NotNeeded) {
-                let consequence = format!("this affects only stock minions: {advice}");
-                self.report(key, Class::Unsupported, consequence);
-            }
-        }
+        None
     }
 
     /// Records what became of `key`, replacing an earlier finding about it.
-    fn report(&mut self, key: &str, class: Class, consequence: impl Into<String>) {
+    pub fn report(&mut self, key: &str, class: Class, consequence: impl Into<String>) {
         let top_level_key = key.split(':').next().unwrap_or(key);
         let file = self.salt.origins.get(top_level_key).cloned();
         self.findings.retain(|finding| finding.key != key);
@@ -359,7 +251,7 @@ impl Converter<'_> {
     }
 
     /// Sets Saltern's key `name`, on behalf of Salt's key `origin`.
-    fn set(&mut self, origin: &str, name: &str, value: Value) {
+    pub fn set(&mut self, origin: &str, name: &str, value: Value) {
         self.entries.push(Entry { origin: origin.into(), section: None, name: name.into(), value });
     }
 
@@ -370,7 +262,7 @@ impl Converter<'_> {
     }
 
     /// Sets a key that Salt's files do not set, unless the conversion has set it already.
-    fn add(&mut self, name: &str, value: Value, reason: &str) {
+    pub fn add(&mut self, name: &str, value: Value, reason: &str) {
         if !self.is_set(name) {
             self.set(name, name, value);
             self.report(name, Class::Added, reason);
@@ -378,8 +270,49 @@ impl Converter<'_> {
     }
 
     /// Returns whether the conversion has set the top-level key `name`.
-    fn is_set(&self, name: &str) -> bool {
+    pub fn is_set(&self, name: &str) -> bool {
         self.entries.iter().any(|entry| entry.section.is_none() && entry.name == name)
+    }
+
+    /// Returns the values that the conversion has set under `name`, at the top level or in a
+    /// mapping.
+    pub fn values_of(&self, name: &str) -> impl Iterator<Item = &Value> {
+        self.entries.iter().filter(move |entry| entry.name == name).map(|entry| &entry.value)
+    }
+
+    /// Returns the names that the conversion has set in Saltern's mapping `section`.
+    pub fn names_in(&self, section: &str) -> Vec<&str> {
+        let entries = self.entries.iter().filter(|entry| entry.section == Some(section));
+        entries.map(|entry| entry.name.as_str()).collect()
+    }
+
+    /// Returns the class of the finding about `key`, if there is one.
+    pub fn class_of(&self, key: &str) -> Option<Class> {
+        self.findings.iter().find(|finding| finding.key == key).map(|finding| finding.class)
+    }
+
+    /// Takes back what was set on behalf of Salt's key `origin`, and the finding about that key.
+    pub fn withdraw(&mut self, origin: &str) {
+        self.entries.retain(|entry| entry.origin != origin);
+        self.findings.retain(|finding| finding.key != origin);
+    }
+
+    /// Ends the conversion. Keys that the program refuses are left out and reported. The result has
+    /// a security warning for each of Salt's restrictions that is lost.
+    pub fn finish(mut self) -> Conversion {
+        let keys = self.accepted_keys();
+        let mut findings = self.findings;
+
+        let mut security_warnings = Vec::new();
+        for Finding { key, class, .. } in &findings {
+            let is_restriction = RESTRICTIONS.split_whitespace().any(|name| name == key);
+            if is_restriction && *class == Class::Unsupported {
+                security_warnings.push(format!("The restriction `{key}` no longer applies."));
+            }
+        }
+
+        findings.sort_by(|a, b| (a.class, &a.key).cmp(&(b.class, &b.key)));
+        Conversion { keys, findings, security_warnings }
     }
 
     /// Returns the keys that `check` accepts, and reports the others as unsupported.
@@ -427,7 +360,7 @@ fn with_entry(mut keys: Map, entry: &Entry) -> Map {
 }
 
 /// Formats `keys` as YAML in which every value keeps its type.
-fn to_yaml(keys: &Map) -> String {
+pub fn to_yaml(keys: &Map) -> String {
     let document = Value::Object(keys.clone());
     let is_faithful = |text: &String| {
         serde_saphyr::from_str::<Value>(text).is_ok_and(|parsed| parsed == document)
@@ -439,7 +372,7 @@ fn to_yaml(keys: &Map) -> String {
 }
 
 /// Returns whether `value` contains a reference that Salt looks up when it starts.
-fn refers_to_database(value: &Value) -> bool {
+pub fn refers_to_database(value: &Value) -> bool {
     match value {
         Value::String(text) => text.starts_with("sdb://"),
         Value::Array(items) => items.iter().any(refers_to_database),
@@ -449,13 +382,13 @@ fn refers_to_database(value: &Value) -> bool {
 }
 
 /// Returns the entries of a mapping, or of a list of mappings.
-fn to_mapping(value: &Value) -> Map {
-    let mappings = crate::read::items(value).iter().filter_map(Value::as_object);
+pub fn to_mapping(value: &Value) -> Map {
+    let mappings = items(value).iter().filter_map(Value::as_object);
     mappings.flat_map(Map::clone).collect()
 }
 
 /// Returns a string itself, and any other value as it is written in JSON.
-fn to_text(value: &Value) -> String {
+pub fn to_text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

@@ -11,62 +11,75 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Each key of roots, with the key of its link targets and Salt's default directories.
-pub const TREES: [(&str, &str, [&str; 2]); 2] = [
-    ("file_roots", "file_link_targets", ["/srv/salt", "/srv/spm/salt"]),
-    ("pillar_roots", "pillar_link_targets", ["/srv/pillar", "/srv/spm/pillar"]),
-];
+/// The keys and the default directories of the state tree or the pillar tree.
+#[derive(Debug, Clone, Copy)]
+pub struct Tree {
+    /// The key of the roots.
+    pub key: &'static str,
+    /// Saltern's key for the paths to which symbolic links may point.
+    pub targets_key: &'static str,
+    /// The directories that Salt uses if the roots are not set.
+    pub default_dirs: [&'static str; 2],
+}
+
+/// The state tree.
+pub const FILE_TREE: Tree = Tree {
+    key: "file_roots",
+    targets_key: "file_link_targets",
+    default_dirs: ["/srv/salt", "/srv/spm/salt"],
+};
+
+/// The pillar tree.
+pub const PILLAR_TREE: Tree = Tree {
+    key: "pillar_roots",
+    targets_key: "pillar_link_targets",
+    default_dirs: ["/srv/pillar", "/srv/spm/pillar"],
+};
 
 impl Converter<'_> {
-    /// Sets the roots of both trees, and the paths to which their symbolic links may point.
-    pub(super) fn convert_roots(&mut self) {
+    /// Sets the roots of `tree`, and returns the directories of all of its environments.
+    pub fn convert_roots(&mut self, tree: Tree) -> Vec<PathBuf> {
+        let Tree { key, default_dirs, .. } = tree;
         let salt = self.salt;
-        for (key, targets_key, default_dirs) in TREES {
-            if key == "file_roots" && salt.role == Role::Master && !self.has_backend("roots") {
-                if salt.options.contains_key(key) {
-                    let reason = "Salt ignores it, because `fileserver_backend` lacks `roots`";
-                    self.report(key, Class::NotNeeded, reason);
-                }
-                continue;
-            }
 
-            let mut dirs = Vec::new();
-            if let Some(environments) = salt.get(key).as_object() {
-                let mut roots = Map::new();
-                for (environment, patterns) in environments {
-                    if let Some(expanded) = self.expand_roots(key, environment, patterns) {
-                        roots.insert(environment.clone(), json!(to_texts(&expanded)));
-                        dirs.extend(expanded);
-                    }
-                }
-                self.set(key, key, roots.into());
-            } else {
-                dirs.extend(default_dirs.iter().map(PathBuf::from).filter(|dir| dir.is_dir()));
-                if !dirs.is_empty() {
-                    let roots = json!({"base": to_texts(&dirs)});
-                    self.add(key, roots, "Salt uses these directories by default");
+        let mut dirs = Vec::new();
+        if let Some(environments) = salt.get(key).as_object() {
+            let mut roots = Map::new();
+            for (environment, patterns) in environments {
+                if let Some(expanded) = self.expand_roots(key, environment, patterns) {
+                    roots.insert(environment.clone(), json!(to_texts(&expanded)));
+                    dirs.extend(expanded);
                 }
             }
-
-            if key == "pillar_roots" && salt.role == Role::Master {
-                self.add_needed_trust(&dirs);
+            self.set(key, key, roots.into());
+        } else {
+            dirs.extend(default_dirs.iter().map(PathBuf::from).filter(|dir| dir.is_dir()));
+            if !dirs.is_empty() {
+                let roots = json!({"base": to_texts(&dirs)});
+                self.add(key, roots, "Salt uses these directories by default");
             }
+        }
+        dirs
+    }
 
-            // The files behind links that Salt does not serve must stay private.
-            let skips_links = *salt.get("fileserver_followsymlinks") == false
-                || *salt.get("fileserver_ignoresymlinks") == true;
-            if key == "file_roots" && skips_links {
-                continue;
-            }
+    /// Adds the paths to which the symbolic links in `dirs`, the roots of `tree`, may point.
+    pub fn add_link_targets(&mut self, tree: Tree, dirs: &[PathBuf]) {
+        let Tree { key, targets_key, .. } = tree;
 
-            let targets = outside_link_targets(&dirs);
-            if !targets.is_empty() {
-                let reason = format!(
-                    "symbolic links in `{key}` point to these paths; add the target of any new \
-                     link that leaves the roots"
-                );
-                self.add(targets_key, json!(to_texts(&targets)), &reason);
-            }
+        // The files behind links that Salt does not serve must stay private.
+        let skips_links = *self.salt.get("fileserver_followsymlinks") == false
+            || *self.salt.get("fileserver_ignoresymlinks") == true;
+        if key == "file_roots" && skips_links {
+            return;
+        }
+
+        let targets = outside_link_targets(dirs);
+        if !targets.is_empty() {
+            let reason = format!(
+                "symbolic links in `{key}` point to these paths; add the target of any new link \
+                 that leaves the roots"
+            );
+            self.add(targets_key, json!(to_texts(&targets)), &reason);
         }
     }
 

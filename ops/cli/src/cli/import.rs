@@ -113,7 +113,7 @@ pub async fn run(
     // nothing is configured, this reports the missing files.
     let mut master = None;
     if is_wanted(Role::Master) || (!imports_minion && cloud.is_none()) {
-        master = Some(Import::prepare(Role::Master, &options, &check_master)?);
+        master = Some(saltern_import::prepare_master(&options, &check_master)?);
     }
 
     let mut reports = Vec::new();

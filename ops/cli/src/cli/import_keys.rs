@@ -13,9 +13,9 @@ use saltern_api_types::gateway::{
     GatewayKeyChange, IMPORT_KEYS_MAX, ImportGatewayKey, ImportMinionKeys, KeyImportOutcome,
 };
 use saltern_client::{Client, ClientError};
+use saltern_import::pki::{KeyFailure, KeysError, SaltKeys};
 use saltern_model::key::KeyState;
-use saltern_salt_config::pki::{KeyFailure, SaltKeys};
-use saltern_salt_config::{ImportError, ImportOptions};
+use saltern_salt_config::ImportOptions;
 use saltern_wire::Value;
 use saltern_wire::text::plural;
 use schemars::JsonSchema;
@@ -114,7 +114,7 @@ async fn send_master_key(
             if matches!(failure.code, ApiErrorCode::Invalid | ApiErrorCode::Conflict) =>
         {
             let path = keys.private_key_file.clone();
-            Err(ImportError::MasterKey { path, cause: failure.message }.into())
+            Err(KeysError::MasterKey { path, cause: failure.message }.into())
         }
         Err(error) => Err(error.into()),
     }

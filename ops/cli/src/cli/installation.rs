@@ -8,9 +8,9 @@ use super::CliError;
 use super::import::{check_master, load_master};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_config::sources::{RefMapping, Refs, Remote, SourcesConfig, upload_pack_option};
-use saltern_salt_config::{
-    Class, Conversion, Finding, ImportError, ReadError, Role, SaltConfig, SecretValue,
-};
+use saltern_import::{MasterConversion, SecretValue};
+use saltern_salt_config::convert::{Class, Finding};
+use saltern_salt_config::{ImportError, ReadError, Role, SaltConfig};
 use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use saltern_wire::migration::{FindingKind, PillarSource, Roots, ServedTrees};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ const GIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// A temporary repository that holds the needed commits of one remote.
 struct RemoteCopy<'a> {
     remote: &'a Remote,
-    conversion: &'a Conversion,
+    conversion: &'a MasterConversion,
     /// The directory of the repository and of the files that are taken from it.
     dir: PathBuf,
 }
@@ -51,8 +51,8 @@ pub(super) async fn read_master(
         return Err(ImportError::NotConfigured { dir: dir.into(), role }.into());
     }
 
-    let conversion = saltern_salt_config::convert(&salt, &check_master);
-    let config = load_master(&conversion.to_yaml()).map_err(|cause| {
+    let conversion = saltern_import::convert_master(&salt, &check_master);
+    let config = load_master(&conversion.config.to_yaml()).map_err(|cause| {
         ImportError::from(ReadError::Invalid { path: dir.join(role.name()), cause })
     })?;
 
@@ -63,10 +63,10 @@ pub(super) async fn read_master(
         isolates_repositories: config.pillar.isolates_repositories,
         repositories_first: config.pillar.external_first,
         options: config.seeds.master_options(),
-        findings: conversion.obstacles(),
+        findings: conversion.config.obstacles(),
         ..ServedTrees::default()
     };
-    if let Some(groups) = conversion.keys.get("nodegroups") {
+    if let Some(groups) = conversion.config.keys.get("nodegroups") {
         served.options.insert("nodegroups".into(), groups.clone());
     }
     if !config.pillar.external.is_empty() {

@@ -361,6 +361,9 @@ pub enum CliError {
     /// Salt's configuration cannot be read or imported.
     #[error(transparent)]
     Import(#[from] saltern_salt_config::ImportError),
+    /// A Salt master's keys cannot be imported.
+    #[error(transparent)]
+    ImportKeys(#[from] saltern_import::pki::KeysError),
     /// No hosts can be selected from the roster.
     #[error(transparent)]
     Roster(#[from] RosterError),
@@ -382,7 +385,9 @@ impl CliError {
             Self::Output(_) => EXIT_OUTPUT,
             Self::Input { .. } => EXIT_INPUT,
             Self::Archive { .. } => EXIT_DATA,
-            Self::Import(_) | Self::Roster(RosterError::Invalid { .. }) => EXIT_CONFIG,
+            Self::Import(_) | Self::ImportKeys(_) | Self::Roster(RosterError::Invalid { .. }) => {
+                EXIT_CONFIG
+            }
             Self::Roster(RosterError::Unreadable { .. }) => EXIT_INPUT,
             Self::Roster(RosterError::Target(_)) => EXIT_USAGE,
             Self::Roster(RosterError::NoMatch { .. } | RosterError::NoRoster(_)) => EXIT_NO_MATCH,
@@ -401,6 +406,7 @@ impl CliError {
             | Self::Input { .. }
             | Self::Archive { .. }
             | Self::Import(_)
+            | Self::ImportKeys(_)
             | Self::Roster(_)
             | Self::Interrupted(_)
             | Self::Detached(_)

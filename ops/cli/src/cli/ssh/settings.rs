@@ -6,9 +6,10 @@
 
 use crate::cli::CliError;
 use saltern_config_loader::salt::is_true;
-use saltern_salt_config::pki::{PKI_DIR_DEFAULT, below_root};
+use saltern_import::pki::{PKI_DIR_DEFAULT, below_root};
+use saltern_salt_config::convert::{FILE_TREE, PILLAR_TREE};
 use saltern_salt_config::{
-    DIR_DEFAULT, ImportError, ReadError, Role, SaltConfig, TREES, expand_glob, read_yaml,
+    DIR_DEFAULT, ImportError, ReadError, Role, SaltConfig, expand_glob, read_yaml,
 };
 use saltern_wire::migration::Roots;
 use saltern_wire::{Map, Value};
@@ -193,7 +194,8 @@ impl SaltSettings {
     /// Fails if the value has the wrong shape, or if a glob cannot be expanded.
     pub(super) fn roots(&self, key: &str) -> Result<Roots, CliError> {
         if self.get(key).is_null() {
-            let defaults = TREES.iter().filter(|tree| tree.0 == key).flat_map(|tree| tree.2);
+            let trees = [FILE_TREE, PILLAR_TREE].into_iter().filter(|tree| tree.key == key);
+            let defaults = trees.flat_map(|tree| tree.default_dirs);
             return Ok([("base".to_owned(), defaults.map(PathBuf::from).collect())].into());
         }
 

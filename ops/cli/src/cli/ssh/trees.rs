@@ -114,7 +114,7 @@ fn rendering_options(settings: &SaltSettings) -> Result<Map, CliError> {
     let mut salt = SaltConfig { options: options.clone(), ..settings.config.clone() };
     salt.options.insert("file_roots".into(), Map::new().into());
     salt.options.insert("pillar_roots".into(), Map::new().into());
-    let conversion = saltern_salt_config::convert(&salt, &check_master);
+    let conversion = saltern_import::convert_master(&salt, &check_master).config;
     for finding in conversion.unsupported() {
         let key = finding.key.split(':').next().unwrap_or_default();
         if options.contains_key(key) {

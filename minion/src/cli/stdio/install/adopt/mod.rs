@@ -14,7 +14,7 @@ use crate::cli::{MinionCliError, run_once};
 use crate::config::salt_import;
 use crate::dir::MinionDataDir;
 use saltern_modules::grains::DIFFERING_GRAINS;
-use saltern_salt_config::Conversion;
+use saltern_salt_config::convert::Conversion;
 use saltern_states::upgrade::OWN_PROGRAM;
 use saltern_system::clock::SystemEntropy;
 use saltern_system::disk::SystemDisk;

@@ -4,23 +4,15 @@
 //! Salt trusts pillar templates and minions more than Saltern does. The conversion restores that
 //! trust only where hosts could otherwise get a different pillar.
 
+use super::MasterConverter;
 use super::sign_in::PAM_SERVICE;
-use super::{Class, Converter};
 use saltern_config_loader::FILE_BYTES_MAX;
-use saltern_config_loader::salt::Role;
+use saltern_salt_config::SaltConfig;
 use saltern_sls::pillar::HOST_FUNCTIONS;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
-
-/// The unsupported keys with which Salt forbids something.
-const RESTRICTIONS: &str = "
-    autoload_dynamic_modules autoreject_file disable_modules disable_states extmod_blacklist
-    extmod_whitelist file_ignore_glob file_ignore_regex fileserver_followsymlinks
-    fileserver_ignoresymlinks fips_mode gitfs_saltenv_blacklist gitfs_saltenv_whitelist
-    grains_blacklist lock_saltenv max_minions mine_get publisher_acl_blacklist renderer_blacklist
-    renderer_whitelist sudo_acl sudo_user user whitelist_modules whitelist_state_modules";
 
 /// The keys of a master that are risky with the given value, each with its risk.
 const RISKS: [(&str, bool, &str); 6] = [
@@ -37,73 +29,63 @@ const RISKS: [(&str, bool, &str); 6] = [
     ("insecure_auth", true, "the password of a git server may be sent unencrypted"),
 ];
 
-impl Converter<'_> {
+impl MasterConverter<'_> {
     /// Adds the keys that trust pillar templates and minions, if the pillar depends on that trust.
     /// `pillar_dirs` are the directories of `pillar_roots`.
     pub(super) fn add_needed_trust(&mut self, pillar_dirs: &[PathBuf]) {
-        let options = self.entries.iter().filter(|entry| entry.section == Some("salt_options"));
-        let options: Vec<&str> = options.map(|entry| entry.name.as_str()).collect();
+        let options = self.converter.names_in("salt_options");
         if let Some(reason) = find_host_access(pillar_dirs, &options) {
-            self.add("pillar_host_access", true.into(), &reason);
+            self.converter.add("pillar_host_access", true.into(), &reason);
         }
 
         let roots = self.salt.get("pillar_roots").as_object();
         let has_others = roots.is_some_and(|roots| roots.keys().any(|name| name != "base"));
-        if has_others || self.is_set("git_pillar") {
+        if has_others || self.converter.is_set("git_pillar") {
             let reason = "in Salt, `pillarenv` selects the top file of its own environment";
-            self.add("pillar_trust_pillarenv", true.into(), reason);
+            self.converter.add("pillar_trust_pillarenv", true.into(), reason);
         }
     }
+}
 
-    /// Returns the warnings about the converted `keys`, each as a sentence.
-    pub(super) fn security_warnings(&self, keys: &Map) -> Vec<String> {
-        let mut warnings = Vec::new();
-        for finding in self.findings.iter().filter(|finding| finding.class == Class::Unsupported) {
-            if RESTRICTIONS.split_whitespace().any(|key| key == finding.key) {
-                warnings.push(format!("The restriction `{}` no longer applies.", finding.key));
-            }
+/// Returns the warnings about the converted `keys`, each as a sentence.
+pub(super) fn warnings(salt: &SaltConfig, keys: &Map) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, value, risk) in RISKS {
+        if has_option(keys, name, value) {
+            warnings.push(format!("With `{name}: {value}`, {risk}."));
         }
-        if self.salt.role == Role::Minion {
-            return warnings;
-        }
-
-        for (name, value, risk) in RISKS {
-            if has_option(keys, name, value) {
-                warnings.push(format!("With `{name}: {value}`, {risk}."));
-            }
-        }
-        for (key, name) in [("auth_ldap", "insecure_clear_text"), ("salt_api", "disable_ssl")] {
-            if keys.get(key).is_some_and(|options| options[name] == true) {
-                warnings.push(format!("With `{name}` in `{key}`, passwords are sent unencrypted."));
-            }
-        }
-        if keys.contains_key("auth_ldap") || keys.contains_key("auth_pam") {
-            let warning = "Users can sign in from any host that reaches `api_port`. The `host` and \
-                           the `clients` of `salt_api` do not limit that.";
-            warnings.push(warning.into());
-        }
-        match keys.get("auth_pam").and_then(|pam| pam["service"].as_str()) {
-            Some(PAM_SERVICE) => warnings.push(format!(
-                "The PAM service `login` is not used, because it may accept any password for an \
-                 account that has none. Add your own modules and restrictions to \
-                 /etc/pam.d/{PAM_SERVICE}; see how-to/pam.md."
-            )),
-            Some(service) => warnings.push(format!(
-                "If the PAM service `{service}` uses `nullok` or `pam_rootok.so`, it may accept \
-                 any password; see how-to/pam.md."
-            )),
-            None => {}
-        }
-        if keys.contains_key("file_link_targets") {
-            let warning = "Every minion can read the paths in `file_link_targets`, through \
-                           symbolic links.";
-            warnings.push(warning.into());
-        }
-        if *self.salt.get("job_cache") == false {
-            warnings.push("Returns are stored on the masters, despite `job_cache: false`.".into());
-        }
-        warnings
     }
+    for (key, name) in [("auth_ldap", "insecure_clear_text"), ("salt_api", "disable_ssl")] {
+        if keys.get(key).is_some_and(|options| options[name] == true) {
+            warnings.push(format!("With `{name}` in `{key}`, passwords are sent unencrypted."));
+        }
+    }
+    if keys.contains_key("auth_ldap") || keys.contains_key("auth_pam") {
+        let warning = "Users can sign in from any host that reaches `api_port`. The `host` and \
+                       the `clients` of `salt_api` do not limit that.";
+        warnings.push(warning.into());
+    }
+    match keys.get("auth_pam").and_then(|pam| pam["service"].as_str()) {
+        Some(PAM_SERVICE) => warnings.push(format!(
+            "The PAM service `login` is not used, because it may accept any password for an \
+             account that has none. Add your own modules and restrictions to \
+             /etc/pam.d/{PAM_SERVICE}; see how-to/pam.md."
+        )),
+        Some(service) => warnings.push(format!(
+            "If the PAM service `{service}` uses `nullok` or `pam_rootok.so`, it may accept \
+             any password; see how-to/pam.md."
+        )),
+        None => {}
+    }
+    if keys.contains_key("file_link_targets") {
+        let warning = "Every minion can read the paths in `file_link_targets`, through \
+                       symbolic links.";
+        warnings.push(warning.into());
+    }
+    if *salt.get("job_cache") == false {
+        warnings.push("Returns are stored on the masters, despite `job_cache: false`.".into());
+    }
+    warnings
 }
 
 /// Returns whether `keys` set the option `name` to `value`, at the top level, for all git remotes

@@ -3,9 +3,10 @@
 //! The searches in the directory are written out in full, because Saltern's defaults would find
 //! more groups than Salt does.
 
-use super::{Class, Converter, refers_to_database, to_text};
-use crate::read::{SaltConfig, items};
+use super::MasterConverter;
 use saltern_config_loader::salt::is_true;
+use saltern_salt_config::convert::{Class, refers_to_database, to_text};
+use saltern_salt_config::{SaltConfig, items};
 use saltern_wire::Value;
 use serde_json::json;
 
@@ -40,7 +41,7 @@ pub(crate) fn ldap_password(salt: &SaltConfig) -> Option<String> {
     Some(LdapOptions(salt).text("bindpw", "")).filter(|password| !password.is_empty())
 }
 
-impl Converter<'_> {
+impl MasterConverter<'_> {
     /// Sets `auth_ldap`, `auth_pam` and `salt_api`, as far as Salt's master uses them.
     pub(super) fn convert_sign_in(&mut self) {
         let salt = self.salt;
@@ -51,13 +52,21 @@ impl Converter<'_> {
             // With Salt's default, an account without a password would accept every password.
             let service = salt.get("auth.pam.service").as_str().filter(|name| *name != "login");
             let service = service.unwrap_or(PAM_SERVICE);
-            self.add("auth_pam", json!({"service": service}), "`external_auth` has PAM users");
+            self.converter.add(
+                "auth_pam",
+                json!({"service": service}),
+                "`external_auth` has PAM users",
+            );
         }
 
         if is_true(salt.get("rest_cherrypy")) {
             self.convert_salt_api();
         } else if is_true(salt.get("netapi_enable_clients")) {
-            self.report("netapi_enable_clients", Class::NotNeeded, "`rest_cherrypy` is not set");
+            self.converter.report(
+                "netapi_enable_clients",
+                Class::NotNeeded,
+                "`rest_cherrypy` is not set",
+            );
         }
     }
 
@@ -68,7 +77,11 @@ impl Converter<'_> {
             return true;
         }
         for key in salt.options.keys().filter(|key| key.starts_with(&format!("auth.{module}."))) {
-            self.report(key, Class::NotNeeded, format!("`external_auth` has no {module} users"));
+            self.converter.report(
+                key,
+                Class::NotNeeded,
+                format!("`external_auth` has no {module} users"),
+            );
         }
         false
     }
@@ -76,7 +89,7 @@ impl Converter<'_> {
     fn convert_ldap(&mut self) {
         let options = LdapOptions(self.salt);
         match options.convert() {
-            Ok(config) => self.add("auth_ldap", config, "`external_auth` has LDAP users"),
+            Ok(config) => self.converter.add("auth_ldap", config, "`external_auth` has LDAP users"),
             Err(problem) => self.leave_out("auth_ldap", problem),
         }
 
@@ -85,7 +98,7 @@ impl Converter<'_> {
         if is_plain && !options.member_attribute().to_lowercase().contains("member") {
             let consequence = "groups are not read from the user's entry; set `group_base_dn` and \
                                `group_filter` under `auth_ldap` to find the groups themselves";
-            self.report("auth.ldap.groupattribute", Class::Unsupported, consequence);
+            self.converter.report("auth.ldap.groupattribute", Class::Unsupported, consequence);
         }
     }
 
@@ -98,12 +111,12 @@ impl Converter<'_> {
             let is_plain = is_true(&self.salt.get("rest_cherrypy")["disable_ssl"]);
             match name.as_str() {
                 _ if is_plain && name.starts_with("ssl_") => {
-                    self.report(&key, Class::NotNeeded, "`disable_ssl` is set");
+                    self.converter.report(&key, Class::NotNeeded, "`disable_ssl` is set");
                 }
                 "host" if value == "localhost" => config["host"] = "127.0.0.1".into(),
                 _ if is_in(SAME_API_OPTIONS, &name) => config[&name] = value,
                 _ if is_in(CHERRYPY_OPTIONS, &name) => {
-                    self.report(&key, Class::NotNeeded, "it only tunes CherryPy");
+                    self.converter.report(&key, Class::NotNeeded, "it only tunes CherryPy");
                 }
                 "ssl_chain" => self.leave_out(&key, "append the chain to the file `ssl_crt`"),
                 "webhook_url" | "webhook_disable_auth" => {
@@ -133,7 +146,7 @@ impl Converter<'_> {
 
         config["clients"] = clients.into();
         if !refers_to_database(&config) {
-            self.set("rest_cherrypy", "salt_api", config);
+            self.converter.set("rest_cherrypy", "salt_api", config);
         }
     }
 }

@@ -7,12 +7,12 @@
 //! Salt's reactor also trusts every minion. A rule that minions can trigger gets `from: '*'`, even
 //! if its files seem to act only on the sender, because a template can compute any target.
 
-use super::{Class, Converter, to_text};
-use crate::glob;
-use crate::read::{items, read_text, read_yaml};
+use super::MasterConverter;
 use saltern_config_loader::salt::is_true;
 use saltern_model::automation;
 use saltern_model::automation::senders::minions_can_trigger;
+use saltern_salt_config::convert::{Class, to_text};
+use saltern_salt_config::{expand_glob, has_wildcard, items, read_text, read_yaml};
 use saltern_wire::reaction::{REMOVE_SIGNATURE_CHECK, SIGNATURE_FUNCTION};
 use saltern_wire::runner::catalog::{self, CallError, Callee};
 use saltern_wire::runner::{Client, RunnerCall};
@@ -49,7 +49,7 @@ struct Needs {
     url_prefixes: BTreeSet<String>,
 }
 
-impl Converter<'_> {
+impl MasterConverter<'_> {
     /// Converts a master's reactor, and sets the keys that it needs. Call this after the roots have
     /// been converted.
     pub(super) fn convert_reactor(&mut self) -> ConvertedReactor {
@@ -70,7 +70,7 @@ impl Converter<'_> {
             let alone = json!({ "reactor": [&rule], "presence_events": has_presence });
             if let Err(error) = automation::parse(&alone) {
                 let consequence = format!("the rule was left out: {}", error.problem);
-                self.report(&format!("reactor:{tag}"), Class::Unsupported, consequence);
+                self.converter.report(&format!("reactor:{tag}"), Class::Unsupported, consequence);
                 continue;
             }
 
@@ -94,7 +94,7 @@ impl Converter<'_> {
         if !converted.roots.is_empty() {
             let dirs: Vec<_> = converted.roots.iter().map(|dir| dir.to_string_lossy()).collect();
             let reason = "the reaction files in these directories form the reactor tree";
-            self.add("reactor_roots", json!({ "base": dirs }), reason);
+            self.converter.add("reactor_roots", json!({ "base": dirs }), reason);
         }
         converted
     }
@@ -115,7 +115,7 @@ impl Converter<'_> {
         if !entries.as_array().is_some_and(|entries| entries.iter().all(has_one_tag)) {
             let consequence = "it is neither a list with one tag in each entry, nor a readable \
                                file with such a list; write the rules into automation.yaml";
-            self.report("reactor", Class::Unsupported, consequence);
+            self.converter.report("reactor", Class::Unsupported, consequence);
         }
 
         // As in Salt, an entry of another shape does nothing, and a tag may be repeated.
@@ -130,20 +130,20 @@ impl Converter<'_> {
 
     /// Returns the directories of the environment `base` in the converted `file_roots`.
     fn base_roots(&self) -> Vec<PathBuf> {
-        let roots = self.entries.iter().filter(|entry| entry.name == "file_roots");
-        roots.flat_map(|entry| items(&entry.value["base"])).map(|dir| to_text(dir).into()).collect()
+        let roots = self.converter.values_of("file_roots");
+        roots.flat_map(|roots| items(&roots["base"])).map(|dir| to_text(dir).into()).collect()
     }
 
     /// Returns the files on this host that `file`, a `salt://` URL or a path, stands for. Both may
     /// contain wildcards.
     fn local_paths(&self, file: &str) -> Vec<PathBuf> {
         let Some(name) = file.strip_prefix("salt://") else {
-            return glob::expand(Path::new("/"), file).unwrap_or_default();
+            return expand_glob(Path::new("/"), file).unwrap_or_default();
         };
         let mut found = self
             .base_roots()
             .into_iter()
-            .filter_map(|root| glob::expand(&root, name).ok().filter(|paths| !paths.is_empty()));
+            .filter_map(|root| expand_glob(&root, name).ok().filter(|paths| !paths.is_empty()));
         found.next().unwrap_or_default()
     }
 
@@ -163,14 +163,14 @@ impl Converter<'_> {
         // deepest directory that has no wildcard.
         let is_usual = path.starts_with(REACTOR_DIR);
         let mut dirs = path.ancestors().skip(1);
-        let dir = dirs.find(|dir| !glob::has_wildcard(&dir.to_string_lossy()));
+        let dir = dirs.find(|dir| !has_wildcard(&dir.to_string_lossy()));
         let dir = dir.filter(|_| !is_usual).unwrap_or(Path::new(REACTOR_DIR));
         let name = path.strip_prefix(dir).unwrap_or(path).to_string_lossy().into_owned();
 
         // The directories are merged, so each name must find files only in its own directory. The
         // tree must not take in Salt's keys either.
         let finds =
-            |root: &Path, name: &str| glob::expand(root, name).is_ok_and(|paths| !paths.is_empty());
+            |root: &Path, name: &str| expand_glob(root, name).is_ok_and(|paths| !paths.is_empty());
         let is_new = !roots.iter().any(|root| root == dir);
         let is_ambiguous = roots.iter().any(|root| root != dir && finds(root, &name))
             || (is_new && names.iter().any(|earlier| finds(dir, earlier)));
@@ -179,7 +179,7 @@ impl Converter<'_> {
                 "its directory cannot become a part of the reactor tree; move the file to \
                  {REACTOR_DIR}, under a name of its own"
             );
-            self.report(&format!("reactor:{file}"), Class::Unsupported, consequence);
+            self.converter.report(&format!("reactor:{file}"), Class::Unsupported, consequence);
             return file;
         }
 
@@ -208,7 +208,7 @@ impl Converter<'_> {
                                    or remove the file from its rule";
                 (Class::Unsupported, consequence)
             };
-            return self.report(&key, class, consequence);
+            return self.converter.report(&key, class, consequence);
         }
 
         let mut refusals = BTreeSet::new();
@@ -228,14 +228,14 @@ impl Converter<'_> {
         }
 
         if !refusals.is_empty() {
-            self.report(&key, Class::Unsupported, Vec::from_iter(refusals).join(". "));
+            self.converter.report(&key, Class::Unsupported, Vec::from_iter(refusals).join(". "));
         }
     }
 
     /// Sets the keys without which a master runs no Python.
     pub(super) fn enable_python(&mut self, reason: &str) {
-        self.add("salt_bridge", true.into(), reason);
-        self.add("pillar_host_access", true.into(), reason);
+        self.converter.add("salt_bridge", true.into(), reason);
+        self.converter.add("pillar_host_access", true.into(), reason);
     }
 
     /// Returns why a call in the reaction file `file` will be refused, if it will. Enables the
@@ -261,7 +261,7 @@ impl Converter<'_> {
                 "{file} starts an orchestration, which the import has not read; if that changes \
                  keys or requests URLs, add this to `allow` in automation.yaml"
             );
-            self.report(&format!("runner:{function}"), Class::Converted, consequence);
+            self.converter.report(&format!("runner:{function}"), Class::Converted, consequence);
         }
 
         let call = RunnerCall { client, function: function.into(), ..RunnerCall::default() };

@@ -2,12 +2,11 @@
 //!
 //! The keys stay text here. A master parses them, because only that program links OpenSSL.
 
-use crate::import::ImportError;
-use crate::read::{SaltConfig, read};
 use crate::takeover::obstacles;
 use saltern_api_types::gateway::SaltMinionKey;
 use saltern_config_loader::salt::{self, Role};
 use saltern_model::key::KeyState;
+use saltern_salt_config::{ReadError, SaltConfig, read};
 use saltern_wire::MinionId;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -56,15 +55,56 @@ pub struct KeyFailure {
     pub reason: String,
 }
 
+/// The reason why the import of a Salt master's keys failed.
+#[derive(Debug, thiserror::Error)]
+pub enum KeysError {
+    /// Salt's configuration cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+
+    /// An option of Salt's master rules out the import of its keys.
+    #[error(
+        "cannot take over a Salt master with this value of `{option}`: {advice}, and change the \
+         option in the master's configuration or in a copy of it"
+    )]
+    Obstacle {
+        /// The name of the option.
+        option: &'static str,
+        /// The reason, and the first step of the remedy.
+        advice: &'static str,
+    },
+
+    /// The Salt master's private key, or a directory of its minions' keys, cannot be read.
+    #[error(
+        "cannot read Salt's keys in {path}: {cause}; run the import as root on the Salt master, \
+         and check `pki_dir`"
+    )]
+    Keys {
+        /// The file or directory.
+        path: PathBuf,
+        /// The error of the operating system.
+        cause: io::Error,
+    },
+
+    /// The cluster has refused the Salt master's private key.
+    #[error("cannot import the master's key {path}: {cause}")]
+    MasterKey {
+        /// The key's file.
+        path: PathBuf,
+        /// The cluster's reason.
+        cause: String,
+    },
+}
+
 impl SaltKeys {
     /// Reads the keys of the Salt master whose configuration directory is `dir`.
     ///
     /// Fails if the gateway cannot serve that master's minions, or if the configuration, the
     /// private key or a whole directory cannot be read.
-    pub fn read(dir: &Path) -> Result<Self, ImportError> {
+    pub fn read(dir: &Path) -> Result<Self, KeysError> {
         let salt = read(dir, Role::Master)?;
         if let Some((option, advice)) = obstacles(&salt).next() {
-            return Err(ImportError::Obstacle { option, advice });
+            return Err(KeysError::Obstacle { option, advice });
         }
 
         // The masters of a Salt cluster present a shared key to the minions, not their own keys.
@@ -78,12 +118,12 @@ impl SaltKeys {
         let passphrase = salt.get(option).as_str().filter(|text| !text.is_empty());
         if passphrase.is_some_and(|text| text.starts_with("sdb://")) {
             let advice = "`sdb://` values are not looked up; write the passphrase itself";
-            return Err(ImportError::Obstacle { option, advice });
+            return Err(KeysError::Obstacle { option, advice });
         }
 
         let private_key_file = resolve_link(&pki_dir.join(name));
         let private_key = read_key(&private_key_file, PRIVATE_KEY_BYTES_MAX)
-            .map_err(|cause| ImportError::Keys { path: private_key_file.clone(), cause })?;
+            .map_err(|cause| KeysError::Keys { path: private_key_file.clone(), cause })?;
 
         let mut keys = Self {
             private_key_file,
@@ -96,11 +136,11 @@ impl SaltKeys {
         Ok(keys)
     }
 
-    fn read_minions(&mut self, pki_dir: &Path) -> Result<(), ImportError> {
+    fn read_minions(&mut self, pki_dir: &Path) -> Result<(), KeysError> {
         let mut first_dirs = BTreeMap::new();
         for (dir_name, state) in KEY_DIRS {
             let dir = pki_dir.join(dir_name);
-            let files = list(&dir).map_err(|cause| ImportError::Keys { path: dir, cause })?;
+            let files = list(&dir).map_err(|cause| KeysError::Keys { path: dir, cause })?;
 
             for (id, file) in files {
                 let first_dir = *first_dirs.entry(id.clone()).or_insert(dir_name);

@@ -1,30 +1,26 @@
 //! Tests of what imported users may do, and of what is reported instead.
 
-use crate::tests::convert_files;
-use crate::{Conversion, Role};
+use crate::MasterConversion;
+use crate::tests::convert_text;
 use saltern_wire::MinionId;
 use saltern_wire::access::{AccessRules, Grant, Identity, Provider};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use serde_json::json;
 
-fn convert(master: &str) -> Conversion {
-    convert_files(Role::Master, &[("master", master)])
-}
-
 /// Converts a configuration in which the PAM user `a` has the permissions `list`.
-fn convert_list(list: &str) -> Conversion {
-    convert(&format!("external_auth: {{pam: {{a: [{list}]}}}}"))
+fn convert_list(list: &str) -> MasterConversion {
+    convert_text(&format!("external_auth: {{pam: {{a: [{list}]}}}}"))
 }
 
 /// Returns the grant that the written file gives to a member of the group `web`.
-fn grant_of(conversion: &Conversion, provider: Provider, user: &str) -> Option<Grant> {
+fn grant_of(conversion: &MasterConversion, provider: Provider, user: &str) -> Option<Grant> {
     let rules = AccessRules::from_yaml(&conversion.access.to_yaml()).unwrap();
     rules.grant_for(&Identity { provider, user: user.into(), groups: ["web".into()].into() })
 }
 
 /// Returns whether the PAM user `user` may run `job`: a minion, a function and its arguments.
-fn may_run(conversion: &Conversion, user: &str, job: &str) -> bool {
+fn may_run(conversion: &MasterConversion, user: &str, job: &str) -> bool {
     let words: Vec<String> = job.split(' ').map(Into::into).collect();
     let minion = MinionId::new(&words[0]).unwrap();
     let call = DescribedCall::look_up(&Invocation::from_words(&words[1], &words[2..]).unwrap());
@@ -32,8 +28,8 @@ fn may_run(conversion: &Conversion, user: &str, job: &str) -> bool {
         .is_some_and(|grant| grant.may_run(user, &call, [Some(&minion)].into_iter()).is_ok())
 }
 
-fn losses(conversion: &Conversion) -> String {
-    conversion.unsupported().map(|finding| finding.to_string() + "\n").collect()
+fn losses(conversion: &MasterConversion) -> String {
+    conversion.config.unsupported().map(|finding| finding.to_string() + "\n").collect()
 }
 
 #[test]
@@ -111,15 +107,17 @@ fn runners_wheel_functions_and_jobs_are_separate_permissions() {
     assert!(!may_run(&convert_list("'@runner', '@wheel', '@test'"), "a", "web test.ping"));
 
     assert_eq!(grant("'@jobs'"), Grant::viewer());
-    assert!(convert_list("'@jobs'").security_warnings.concat().contains("the audit log: pam:a."));
+    assert!(
+        convert_list("'@jobs'").config.security_warnings.concat().contains("the audit log: pam:a.")
+    );
 }
 
 #[test]
 fn the_list_for_all_users_does_not_widen_that_of_a_named_user() {
     let master = "external_auth: {pam: {'*': [test.ping, cmd.run], a: [test.ping], web%: [pkg.*]}}";
 
-    let strict = convert(master);
-    let permissive = convert(&format!("{master}\npermissive_acl: true"));
+    let strict = convert_text(master);
+    let permissive = convert_text(&format!("{master}\npermissive_acl: true"));
 
     assert!(may_run(&strict, "b", "web test.ping") && may_run(&strict, "a", "web pkg.upgrade"));
     assert!(!may_run(&strict, "a", "web cmd.run id"));
@@ -130,7 +128,7 @@ fn the_list_for_all_users_does_not_widen_that_of_a_named_user() {
 #[test]
 fn nothing_on_the_blacklist_is_allowed() {
     for entry in ["cmd.run", "cmd.*", "'*.run'", "'pkg.*|cmd.*'", "'cmdx?.run'", "'(?i)CMD.RUN'"] {
-        let conversion = convert(&format!(
+        let conversion = convert_text(&format!(
             "external_auth: {{pam: {{a: ['.*', cm, cmd.run$, test.ping$]}}}}\n\
              publisher_acl: {{'dev.*': [test.ping], 'ops.*': ['@jobs']}}\n\
              publisher_acl_blacklist: {{modules: [{entry}], users: [dev2]}}"
@@ -151,9 +149,9 @@ fn a_directory_is_searched_as_in_salt() {
     let direct = "auth.ldap.binddn: '{{username}}@a'\nauth.ldap.activedirectory: true\n\
                   auth.ldap.groupclass: group\nauth.ldap.uri: ldaps://a ldaps://b";
 
-    let conversion = convert(&format!("{common}{search}"));
+    let conversion = convert_text(&format!("{common}{search}"));
     assert_eq!(
-        conversion.keys["auth_ldap"],
+        conversion.config.keys["auth_ldap"],
         json!({
             "urls": ["ldap://localhost:389"],
             "insecure_clear_text": true,
@@ -166,11 +164,11 @@ fn a_directory_is_searched_as_in_salt() {
             "group_filter": "(&(memberUid={user})(objectClass=posixGroup))",
         })
     );
-    assert!(conversion.security_warnings.concat().contains("insecure_clear_text"));
+    assert!(conversion.config.security_warnings.concat().contains("insecure_clear_text"));
     assert!(!format!("{conversion:?}").contains("not-a-real"));
 
     assert_eq!(
-        convert(&format!("{common}{direct}")).keys["auth_ldap"],
+        convert_text(&format!("{common}{direct}")).config.keys["auth_ldap"],
         json!({
             "urls": ["ldaps://a", "ldaps://b"],
             "base_dn": "dc=a",
@@ -181,7 +179,10 @@ fn a_directory_is_searched_as_in_salt() {
         })
     );
     assert!(
-        !convert(&format!("{common}{search}auth.ldap.scope: 1")).keys.contains_key("auth_ldap")
+        !convert_text(&format!("{common}{search}auth.ldap.scope: 1"))
+            .config
+            .keys
+            .contains_key("auth_ldap")
     );
 }
 
@@ -190,15 +191,15 @@ fn salt_api_serves_only_the_enabled_clients_and_known_providers() {
     let api = "rest_cherrypy: {port: 8001, thread_pool: 5, root_prefix: /a}\ntoken_expire: 600\n\
                external_auth: {auto: {a: ['.*']}, pam: {'a*': ['.*']}}\n";
 
-    let conversion = convert(&format!("{api}netapi_enable_clients: [local, ssh]"));
+    let conversion = convert_text(&format!("{api}netapi_enable_clients: [local, ssh]"));
 
     let expected = json!({"host": "0.0.0.0", "port": 8001, "clients": ["local"]});
-    assert_eq!(conversion.keys["salt_api"], expected);
+    assert_eq!(conversion.config.keys["salt_api"], expected);
     assert_eq!(conversion.access, AccessRules { token_expire_ms: 600_000, rules: Vec::new() });
     for name in ["auth:auto`", "pam:a*`", "clients:ssh`", "cherrypy:root_prefix`"] {
         assert!(losses(&conversion).contains(name), "{name}");
     }
-    assert!(!convert(api).keys.contains_key("salt_api"));
+    assert!(!convert_text(api).config.keys.contains_key("salt_api"));
 }
 
 #[test]
@@ -208,9 +209,9 @@ fn the_pam_service_login_is_replaced_and_any_other_is_kept() {
         ("auth.pam.service: login", "saltern", "/etc/pam.d/saltern"),
         ("auth.pam.service: sshd", "sshd", "`sshd` uses `nullok`"),
     ] {
-        let conversion = convert(&format!("external_auth: {{pam: {{a: ['.*']}}}}\n{option}"));
+        let conversion = convert_text(&format!("external_auth: {{pam: {{a: ['.*']}}}}\n{option}"));
 
-        assert_eq!(conversion.keys["auth_pam"], json!({"service": service}), "{option}");
-        assert!(conversion.security_warnings.concat().contains(warning), "{option}");
+        assert_eq!(conversion.config.keys["auth_pam"], json!({"service": service}), "{option}");
+        assert!(conversion.config.security_warnings.concat().contains(warning), "{option}");
     }
 }

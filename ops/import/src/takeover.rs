@@ -1,8 +1,8 @@
 //! The options of a Salt master that keep the gateway from taking over its stock minions. The
 //! import of keys refuses them, and the conversion reports them.
 
-use crate::read::SaltConfig;
 use saltern_config_loader::salt::{self, Role};
+use saltern_salt_config::SaltConfig;
 
 /// The options of a Salt master that must have their defaults, each with the reason and the remedy.
 const OBSTACLES: [(&str, &str); 4] = [

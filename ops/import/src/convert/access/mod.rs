@@ -9,11 +9,12 @@ mod permissions;
 #[cfg(test)]
 mod tests;
 
-use super::{Class, Converter, to_text};
-use crate::read::items;
+use super::MasterConverter;
 use patterns::{GLOB_SYNTAX, REGEX_SYNTAX, may_overlap, to_glob};
 use permissions::{Entry, Permissions};
 use saltern_config_loader::salt::is_true;
+use saltern_salt_config::convert::{Class, to_text};
+use saltern_salt_config::items;
 use saltern_wire::Map;
 use saltern_wire::access::{AccessRule, AccessRules, Grant, Provider, Role};
 
@@ -29,12 +30,12 @@ enum Subject {
     Group(String),
 }
 
-impl Converter<'_> {
+impl MasterConverter<'_> {
     /// Returns the access rules for the users of Salt's master.
     pub(super) fn convert_access(&mut self) -> AccessRules {
         let mut rules = AccessRules::default();
         for key in KEYS.into_iter().filter(|key| is_true(self.salt.get(key))) {
-            self.report(key, Class::Converted, "it moves to access.yaml");
+            self.converter.report(key, Class::Converted, "it moves to access.yaml");
         }
 
         if let Some(seconds) = self.salt.options.get("token_expire") {
@@ -68,7 +69,7 @@ impl Converter<'_> {
 
     /// Reports that `key` is not converted. `problem` gives the reason and the remedy.
     pub(super) fn leave_out(&mut self, key: &str, problem: &str) {
-        self.report(key, Class::Unsupported, format!("it was left out: {problem}"));
+        self.converter.report(key, Class::Unsupported, format!("it was left out: {problem}"));
     }
 
     /// Returns the provider that replaces Salt's eauth `module`.
@@ -166,7 +167,7 @@ impl Converter<'_> {
             }
         }
         for (name, consequence) in losses {
-            self.report(&format!("{key}:{name}"), Class::Unsupported, consequence);
+            self.converter.report(&format!("{key}:{name}"), Class::Unsupported, consequence);
         }
     }
 

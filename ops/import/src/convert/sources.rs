@@ -1,9 +1,10 @@
 //! Converts a master's sources of files and pillar, and moves their credentials into secrets.
 
-use super::{Class, Converter, Secret, SecretValue, to_mapping, to_text};
-use crate::read::items;
+use super::{MasterConverter, Secret, SecretValue, access, automation, sign_in};
 use percent_encoding::percent_decode_str;
 use saltern_config_loader::salt::{self, Role, is_true};
+use saltern_salt_config::convert::{Class, to_mapping, to_text};
+use saltern_salt_config::items;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -13,14 +14,19 @@ const BUILT_IN_PILLARS: [&str; 5] = ["cmd_json", "cmd_yaml", "http_json", "http_
 /// The length from which a name before the `@` of a URL is taken for an access token.
 const TOKEN_BYTES_MIN: usize = 20;
 
-impl Converter<'_> {
+impl MasterConverter<'_> {
     /// Returns the value of a master's `key` in Saltern, or `None` if it is not set there under its
     /// own name.
-    pub(super) fn rewrite_for_master(&mut self, key: &str, value: Value) -> Option<Value> {
+    pub(super) fn rewrite(&mut self, key: &str, value: Value) -> Option<Value> {
         match key {
+            // Later steps convert these keys.
+            _ if automation::KEYS.contains(&key)
+                || access::KEYS.contains(&key)
+                || sign_in::converts(key) => {}
+
             _ if key.starts_with("gitfs_") && !self.has_backend("gitfs") => {
                 let reason = "Salt ignores it, because `fileserver_backend` lacks `gitfs`";
-                self.report(key, Class::NotNeeded, reason);
+                self.converter.report(key, Class::NotNeeded, reason);
             }
             "auto_accept"
                 if value == true
@@ -29,7 +35,7 @@ impl Converter<'_> {
             {
                 let consequence = "new keys stay pending, because it would accept hosts that \
                                    `autoreject_file` or `ssl` keeps out of Salt";
-                self.report(key, Class::Unsupported, consequence);
+                self.converter.report(key, Class::Unsupported, consequence);
             }
             "fileserver_backend" => return self.convert_backends(&value),
             "gitfs_remotes" => return Some(self.convert_remotes(key, "gitfs", &value).into()),
@@ -42,24 +48,28 @@ impl Converter<'_> {
 
             "gitfs_password" | "gitfs_privkey" | "git_pillar_password" | "git_pillar_privkey" => {
                 let name = self.add_secret(&key.replace('_', "-"), &value);
-                self.report(key, Class::Converted, format!("it becomes the secret {name}"));
-                self.set(key, &format!("{key}_secret"), name.into());
+                self.converter.report(
+                    key,
+                    Class::Converted,
+                    format!("it becomes the secret {name}"),
+                );
+                self.converter.set(key, &format!("{key}_secret"), name.into());
             }
 
             "keep_jobs" | "keep_jobs_seconds" if value == 0 => {
                 let consequence = "jobs are not kept for ever; set `keep_jobs_seconds`";
-                self.report(key, Class::Unsupported, consequence);
+                self.converter.report(key, Class::Unsupported, consequence);
             }
             "keep_jobs" if !self.prefers_keep_jobs() => {
-                self.report(key, Class::NotNeeded, "`keep_jobs_seconds` applies instead");
+                self.converter.report(key, Class::NotNeeded, "`keep_jobs_seconds` applies instead");
             }
             "keep_jobs" => {
                 let seconds = value.as_f64().map(|hours| (hours * 3600.0) as u64);
-                self.report(key, Class::Converted, "it becomes `keep_jobs_seconds`");
-                self.set(key, "keep_jobs_seconds", seconds.map_or(value, Value::from));
+                self.converter.report(key, Class::Converted, "it becomes `keep_jobs_seconds`");
+                self.converter.set(key, "keep_jobs_seconds", seconds.map_or(value, Value::from));
             }
             "keep_jobs_seconds" if self.prefers_keep_jobs() => {
-                self.report(key, Class::NotNeeded, "`keep_jobs` applies instead");
+                self.converter.report(key, Class::NotNeeded, "`keep_jobs` applies instead");
             }
             _ => return Some(value),
         }
@@ -67,24 +77,28 @@ impl Converter<'_> {
     }
 
     /// Adds the keys whose defaults differ from Salt's in a way that hosts would notice.
-    pub(super) fn complete_master(&mut self) {
-        if self.is_set("gitfs_remotes") {
-            self.add("gitfs_base", "master".into(), "Salt takes `base` from the branch `master`");
+    pub(super) fn add_defaults(&mut self) {
+        if self.converter.is_set("gitfs_remotes") {
+            self.converter.add(
+                "gitfs_base",
+                "master".into(),
+                "Salt takes `base` from the branch `master`",
+            );
             let reason = "Salt also serves tags and commits as environments";
-            self.add("gitfs_ref_types", json!(["branch", "tag", "sha"]), reason);
+            self.converter.add("gitfs_ref_types", json!(["branch", "tag", "sha"]), reason);
         }
-        if self.is_set("git_pillar") {
+        if self.converter.is_set("git_pillar") {
             let reason = "Salt takes `base` from the branch `master`";
-            self.add("git_pillar_base", "master".into(), reason);
+            self.converter.add("git_pillar_base", "master".into(), reason);
         }
 
         let sources = to_mapping(self.salt.get("ext_pillar"));
         let needs_salt =
             |name: &String| name != "git" && !BUILT_IN_PILLARS.contains(&name.as_str());
-        if sources.keys().any(needs_salt) || self.is_set("master_tops") {
+        if sources.keys().any(needs_salt) || self.converter.is_set("master_tops") {
             let reason = "some modules of `ext_pillar` or `master_tops` are not built in, so every \
                           master needs stock Salt";
-            self.add("salt_bridge", true.into(), reason);
+            self.converter.add("salt_bridge", true.into(), reason);
         }
     }
 
@@ -114,7 +128,11 @@ impl Converter<'_> {
             } else {
                 let consequence = "the files of this backend are not served; move them to a \
                                    directory or a git repository";
-                self.report(&format!("fileserver_backend:{name}"), Class::Unsupported, consequence);
+                self.converter.report(
+                    &format!("fileserver_backend:{name}"),
+                    Class::Unsupported,
+                    consequence,
+                );
             }
         }
         (!kept.is_empty()).then(|| kept.into())
@@ -134,13 +152,13 @@ impl Converter<'_> {
             if !others.is_empty() {
                 let consequence = "git repositories are merged before all other sources, so an \
                                    earlier source now overrides a key that both set";
-                self.report("ext_pillar:git", Class::Unsupported, consequence);
+                self.converter.report("ext_pillar:git", Class::Unsupported, consequence);
             }
         }
 
         if !repositories.is_empty() {
             let remotes = self.convert_remotes("ext_pillar", "git-pillar", &repositories.into());
-            self.set("ext_pillar:git", "git_pillar", remotes.into());
+            self.converter.set("ext_pillar:git", "git_pillar", remotes.into());
         }
         (!others.is_empty()).then(|| others.into())
     }
@@ -171,17 +189,17 @@ impl Converter<'_> {
                     "password" | "privkey" => {
                         let secret = self.add_secret(&format!("{prefix}-{number}-{name}"), &value);
                         let consequence = format!("it becomes the secret {secret}");
-                        self.report(&finding_key, Class::Converted, consequence);
+                        self.converter.report(&finding_key, Class::Converted, consequence);
                         options.push(json!({ format!("{name}_secret"): secret }));
                     }
                     "update_interval" => {
                         let consequence = "the global interval applies to every remote";
-                        self.report(&finding_key, Class::NotNeeded, consequence);
+                        self.converter.report(&finding_key, Class::NotNeeded, consequence);
                     }
                     "passphrase" | "refspecs" => {
                         let row = salt::classify(Role::Master, &format!("gitfs_{name}"));
                         let consequence = row.map_or("", |row| row.consequence);
-                        self.report(&finding_key, Class::Unsupported, consequence);
+                        self.converter.report(&finding_key, Class::Unsupported, consequence);
                     }
                     _ => options.push(json!({ name.clone(): value })),
                 }
@@ -189,7 +207,7 @@ impl Converter<'_> {
 
             options.push(json!({"submodules": false}));
             let reason = "Salt does not serve git submodules; remove the option to serve them";
-            self.report(&format!("{key}:submodules"), Class::Added, reason);
+            self.converter.report(&format!("{key}:submodules"), Class::Added, reason);
             converted.push(json!({ head: options }));
         }
         converted
@@ -201,7 +219,7 @@ impl Converter<'_> {
         if !token.is_string() {
             let consequence = "only a token can authenticate to Vault; set `url` and \
                                `token_secret` under `vault`";
-            self.report("vault", Class::Unsupported, consequence);
+            self.converter.report("vault", Class::Unsupported, consequence);
             return None;
         }
 
@@ -211,7 +229,7 @@ impl Converter<'_> {
             "masters read pillar from the same server with the secret {name}; minions get no \
              tokens from them"
         );
-        self.report("vault", Class::Converted, consequence);
+        self.converter.report("vault", Class::Converted, consequence);
 
         let mut converted = json!({"token_secret": name});
         for key in ["url", "namespace", "verify"] {

@@ -4,11 +4,12 @@
 //! Each entry is added only if `saltern automation push` would still accept the whole file. An
 //! entry that it would refuse is reported with the reason, and does not affect the others.
 
-use super::{Class, Converter, Secret, SecretValue, refers_to_database, to_mapping, to_text};
-use crate::read::items;
+use super::{MasterConverter, Secret, SecretValue};
 use saltern_config_loader::salt::is_true;
 use saltern_model::automation;
 use saltern_model::automation::returner::{BUILT_IN, is_password_option, plain};
+use saltern_salt_config::convert::{Class, refers_to_database, to_mapping, to_text};
+use saltern_salt_config::items;
 use saltern_wire::returner::parse_names;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -41,7 +42,7 @@ const EVENT_FILTER_KEYS: [&str; 2] = ["event_return_whitelist", "event_return_bl
 /// The returners that store jobs on a Salt master's own disk.
 const LOCAL_RETURNERS: [&str; 2] = ["local_cache", "salt_cache"];
 
-impl Converter<'_> {
+impl MasterConverter<'_> {
     /// Adds the master's schedules to the definitions in `config`. `zone` is the time zone of
     /// Salt's master, or `None` if that is UTC or unknown. Returns the security warnings.
     pub(super) fn convert_schedules(
@@ -84,7 +85,7 @@ impl Converter<'_> {
             self.check_call(&format!("the schedule {name}"), "runner", &function);
             if let Some(zone) = zone {
                 let reason = format!("Salt reads its times in this host's time zone, {zone}");
-                self.report(&format!("{key}:timezone"), Class::Added, reason);
+                self.converter.report(&format!("{key}:timezone"), Class::Added, reason);
             }
         }
         warnings
@@ -109,7 +110,7 @@ impl Converter<'_> {
                 let consequence = "it moves to automation.yaml, where a pattern must match a whole \
                                    id or function; append `.*` to one that is meant as a prefix, \
                                    and name a custom function in full to allow its arguments";
-                self.report(key, Class::Converted, consequence);
+                self.converter.report(key, Class::Converted, consequence);
             }
         }
     }
@@ -142,7 +143,7 @@ impl Converter<'_> {
                 continue;
             }
             if !config.contains_key("event_return") {
-                self.report(key, Class::NotNeeded, "no returner gets events");
+                self.converter.report(key, Class::NotNeeded, "no returner gets events");
                 continue;
             }
 
@@ -160,19 +161,20 @@ impl Converter<'_> {
 
         // External pillar of the same name, such as `mysql`, reads the same keys.
         if !to_mapping(self.salt.get("ext_pillar")).contains_key(name) {
-            self.entries.retain(|entry| !origins.contains(&entry.origin));
-            self.findings.retain(|finding| !origins.contains(&finding.key));
+            for origin in &origins {
+                self.converter.withdraw(origin);
+            }
         }
 
         if name == "postgres_local_cache" {
             let consequence = "it was left out, because it has tables of its own; use the \
                                returner postgres or pgjsonb";
-            return self.report(&key, Class::Unsupported, consequence);
+            return self.converter.report(&key, Class::Unsupported, consequence);
         }
         if options.values().any(refers_to_database) {
             let consequence = "it was left out, because `sdb://` values are not looked up; write \
                                the value itself";
-            return self.report(&key, Class::Unsupported, consequence);
+            return self.converter.report(&key, Class::Unsupported, consequence);
         }
 
         // The master's user cannot write where Salt did, and another path needs more privileges.
@@ -194,7 +196,7 @@ impl Converter<'_> {
         for secret in &secrets {
             consequence += &format!("; a password becomes the secret {}", secret.name);
         }
-        self.report(&key, Class::Converted, consequence);
+        self.converter.report(&key, Class::Converted, consequence);
         self.secrets.extend(secrets);
 
         if !BUILT_IN.contains(&name) {
@@ -215,14 +217,22 @@ impl Converter<'_> {
         {
             Ok(names) => names,
             Err(problem) => {
-                self.report(key, Class::Unsupported, format!("it was left out: {problem}"));
+                self.converter.report(
+                    key,
+                    Class::Unsupported,
+                    format!("it was left out: {problem}"),
+                );
                 return Vec::new();
             }
         };
 
         names.retain(|name| !LOCAL_RETURNERS.contains(&name.as_str()));
         if names.is_empty() {
-            self.report(key, Class::NotNeeded, "the cluster always stores jobs and returns");
+            self.converter.report(
+                key,
+                Class::NotNeeded,
+                "the cluster always stores jobs and returns",
+            );
         }
         names
     }
@@ -251,7 +261,11 @@ impl Converter<'_> {
     pub(super) fn mapping_of(&mut self, key: &str) -> Map {
         let value = self.salt.get(key).clone();
         if is_true(&value) && !value.is_object() {
-            self.report(key, Class::Unsupported, "it was left out, because it is not a mapping");
+            self.converter.report(
+                key,
+                Class::Unsupported,
+                "it was left out, because it is not a mapping",
+            );
         }
         value.as_object().cloned().unwrap_or_default()
     }
@@ -260,7 +274,11 @@ impl Converter<'_> {
     /// reason under `key`. Returns whether `config` was replaced.
     fn adopt(&mut self, config: &mut Map, extended: Map, key: &str) -> bool {
         if let Err(error) = automation::parse(&extended.clone().into()) {
-            self.report(key, Class::Unsupported, format!("it was left out: {}", error.problem));
+            self.converter.report(
+                key,
+                Class::Unsupported,
+                format!("it was left out: {}", error.problem),
+            );
             return false;
         }
         *config = extended;
@@ -294,7 +312,8 @@ pub(super) fn local_time_zone() -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Conversion, Role, SaltConfig, convert, read};
+    use crate::{MasterConversion, convert_master};
+    use saltern_salt_config::{Role, SaltConfig, read};
 
     fn read_master(text: &str) -> SaltConfig {
         let dir = tempfile::tempdir().expect("a directory");
@@ -302,12 +321,13 @@ mod tests {
         read(dir.path(), Role::Master).expect("a configuration")
     }
 
-    fn convert_master(text: &str) -> Conversion {
-        convert(&read_master(text), &|_| Ok(()))
+    fn convert_text(text: &str) -> MasterConversion {
+        convert_master(&read_master(text), &|_| Ok(()))
     }
 
-    fn assert_findings(conversion: &Conversion, expected: &[&str]) {
-        let findings: Vec<String> = conversion.findings.iter().map(ToString::to_string).collect();
+    fn assert_findings(conversion: &MasterConversion, expected: &[&str]) {
+        let findings: Vec<String> =
+            conversion.config.findings.iter().map(ToString::to_string).collect();
         for part in expected {
             assert!(findings.iter().any(|each| each.contains(part)), "{part}: {findings:#?}");
         }
@@ -315,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_schedule_that_would_be_refused_does_not_affect_the_others() {
-        let conversion = convert_master(
+        let conversion = convert_text(
             "schedule:\n  splay: 10\n  update: {function: fileserver.update, minutes: 5}\n  \
              deploy: {function: survey.diff, hours: 1}\n  \
              clean: {function: key.delete, args: ['old-*'], days: 1}\n  \
@@ -326,10 +346,14 @@ mod tests {
         assert_eq!(schedules["splay"], 10);
         assert_eq!(schedules["update"], json!({"function": "fileserver.update", "minutes": 5}));
         assert_eq!(schedules["clean"]["allow"], json!({"keys": ["*"]}));
-        assert!(schedules.get("deploy").is_none() && !conversion.keys.contains_key("schedule"));
+        assert!(
+            schedules.get("deploy").is_none() && !conversion.config.keys.contains_key("schedule")
+        );
         assert_findings(&conversion, &["`schedule:deploy`: it was left out: "]);
-        assert_eq!(conversion.keys["salt_bridge"], true);
-        assert!(conversion.security_warnings.concat().contains("The schedule \"clean\" may"));
+        assert_eq!(conversion.config.keys["salt_bridge"], true);
+        assert!(
+            conversion.config.security_warnings.concat().contains("The schedule \"clean\" may")
+        );
     }
 
     #[test]
@@ -338,26 +362,21 @@ mod tests {
             "schedule:\n  nightly: {function: test.arg, cron: '0 2 * * *'}\n  \
              often: {function: test.arg, seconds: 9}",
         );
-        let mut converter = Converter {
-            salt: &salt,
-            check: &|_| Ok(()),
-            entries: Vec::new(),
-            findings: Vec::new(),
-            secrets: Vec::new(),
-        };
+        let mut master = MasterConverter::new(&salt, &|_| Ok(()));
 
         let mut config = Map::new();
-        converter.convert_schedules(&mut config, Some("Europe/Berlin"));
+        master.convert_schedules(&mut config, Some("Europe/Berlin"));
 
         assert_eq!(config["schedule"]["nightly"]["timezone"], "Europe/Berlin");
         assert!(config["schedule"]["often"].get("timezone").is_none());
         let reason = "Salt reads its times in this host's time zone, Europe/Berlin";
-        assert!(converter.findings.iter().any(|finding| finding.consequence == reason));
+        let findings = master.converter.finish().findings;
+        assert!(findings.iter().any(|finding| finding.consequence == reason));
     }
 
     #[test]
     fn only_the_permissions_of_peers_that_would_be_refused_are_left_out() {
-        let conversion = convert_master(
+        let conversion = convert_text(
             "peer:\n  web.*: [test.ping, {'G@role:ca': [x509.*]}, grains.get]\npeer_run: [a]",
         );
 
@@ -371,7 +390,7 @@ mod tests {
 
     #[test]
     fn the_passwords_of_returners_become_secrets() {
-        let conversion = convert_master(
+        let conversion = convert_text(
             "master_job_cache: pgjsonb\nevent_return: [pgjsonb, mysql]\nevent_return_queue: 9\n\
              event_return_blacklist: [salt/auth]\nreturner.pgjsonb.host: db\n\
              returner.pgjsonb.pass: hunter2\nmysql.pass: hunter3\npostgres.host: other",
@@ -386,15 +405,15 @@ mod tests {
         });
         assert_eq!(Value::from(conversion.automation.clone()), expected);
         assert_eq!(conversion.secrets[1].value, SecretValue::Text("hunter2".into()));
-        assert_eq!(conversion.keys["salt_options"], json!({"postgres.host": "other"}));
-        assert_eq!(conversion.keys["salt_bridge"], true);
-        assert!(conversion.unsupported().all(|finding| !finding.key.contains("return")));
+        assert_eq!(conversion.config.keys["salt_options"], json!({"postgres.host": "other"}));
+        assert_eq!(conversion.config.keys["salt_bridge"], true);
+        assert!(conversion.config.unsupported().all(|finding| !finding.key.contains("return")));
     }
 
     #[test]
     fn the_file_of_a_returner_moves_to_the_directory_for_logs() {
         let conversion =
-            convert_master("event_return: rawfile_json\nrawfile_json.filename: /var/log/salt/all");
+            convert_text("event_return: rawfile_json\nrawfile_json.filename: /var/log/salt/all");
 
         let expected = json!({"event_return": ["rawfile_json"], "returner.rawfile_json": {}});
         assert_eq!(Value::from(conversion.automation.clone()), expected);
@@ -402,7 +421,7 @@ mod tests {
 
     #[test]
     fn returners_that_would_not_work_are_reported() {
-        let conversion = convert_master(
+        let conversion = convert_text(
             "master_job_cache: multi_returner\n\
              multi_returner: [local_cache, postgres_local_cache]\next_job_cache: 'a b'\n\
              event_return: pgjsonb\nreturner.pgjsonb.pass: sdb://vault/db\n\
@@ -410,7 +429,7 @@ mod tests {
         );
 
         assert!(conversion.automation.is_empty() && conversion.secrets.is_empty());
-        assert!(!conversion.to_yaml().contains("hunter2"));
+        assert!(!conversion.config.to_yaml().contains("hunter2"));
         assert_findings(
             &conversion,
             &[

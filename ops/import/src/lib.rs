@@ -1,0 +1,23 @@
+//! The importer of `saltern import` and `saltern assess`, which converts a Salt master's
+//! configuration and reads its keys.
+//!
+//! ```text
+//!   convert     the master's keys, and its automations, access rules and secrets
+//!   output      the files that an import writes, and the operator's next steps
+//!   pki         the RSA keys of the master and its minions, for the gateway
+//!   takeover    the options with which the gateway cannot take over the minions
+//! ```
+//!
+//! [`saltern_salt_config`] reads Salt's files, and has the converter that these rules drive. It
+//! also converts the files of a minion and of salt-cloud. Its invariants hold here too.
+
+mod convert;
+mod output;
+pub mod pki;
+mod takeover;
+
+pub use convert::{MasterConversion, Secret, SecretValue, convert_master};
+pub use output::prepare_master;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,187 @@
+//! The files that `saltern import` writes for a master, and what the operator does next.
+
+use crate::convert::{
+    LDAP_PASSWORD_FILE, MasterConversion, SecretValue, convert_master, ldap_password, review_steps,
+};
+use saltern_salt_config::convert::Check;
+use saltern_salt_config::{
+    Import, ImportError, ImportOptions, OUTPUT_DIR_DEFAULT, OutputFile, Role, SaltConfig,
+};
+use saltern_wire::access::AccessRules;
+use std::path::{Path, PathBuf};
+
+/// The name of the file with the definitions of automations.
+const AUTOMATION_FILE: &str = "automation.yaml";
+
+/// The name of the file with the access rules.
+const ACCESS_FILE: &str = "access.yaml";
+
+/// The keys of a master whose values may contain passwords.
+const SENSITIVE_KEYS: [&str; 3] = ["ext_pillar", "master_tops", "salt_options"];
+
+/// Reads and converts the configuration of a master, without writing anything.
+///
+/// Fails if the configuration is missing or cannot be read. Unless this is a dry run, also fails if
+/// writing would change Salt's directory, or replace a file without permission.
+pub fn prepare_master(options: &ImportOptions, check: Check<'_>) -> Result<Import, ImportError> {
+    let salt = options.read(Role::Master)?;
+    let conversion = convert_master(&salt, check);
+
+    let files = output_files(&salt, &conversion, &options.output_dir);
+    let next_steps = master_steps(&salt, &conversion, &files[0], &options.output_dir);
+    Import::new(salt, conversion.config, files, next_steps, options)
+}
+
+/// Returns the configuration file, followed by the automations, the access rules and a file for
+/// each password.
+fn output_files(salt: &SaltConfig, conversion: &MasterConversion, dir: &Path) -> Vec<OutputFile> {
+    // Module options may hold passwords, and so may the URL of a proxy.
+    let mut config = OutputFile::configuration(Role::Master, &conversion.config, dir);
+    config.is_private = SENSITIVE_KEYS.iter().any(|key| conversion.config.keys.contains_key(*key))
+        || config.text.contains("proxy:");
+    let mut files = vec![config];
+
+    if let Some(rules) = conversion.automation_yaml() {
+        let text = format!("# Imported from Salt, for `saltern automation push`.\n{rules}");
+
+        // The arguments of a schedule, and a returner's URL, may hold passwords.
+        let is_sensitive = |key: &String| key == "schedule" || key.starts_with("returner.");
+        let is_private = conversion.automation.keys().any(is_sensitive);
+        files.push(OutputFile { path: dir.join(AUTOMATION_FILE), text, is_private });
+    }
+
+    if conversion.access != AccessRules::default() {
+        let rules = conversion.access.to_yaml();
+        let text = format!("# Imported from Salt, for `saltern access push`.\n{rules}");
+        files.push(OutputFile { path: dir.join(ACCESS_FILE), text, is_private: true });
+    }
+    if let Some(text) =
+        ldap_password(salt).filter(|_| conversion.config.keys.contains_key("auth_ldap"))
+    {
+        files.push(OutputFile { path: dir.join(LDAP_PASSWORD_FILE), text, is_private: true });
+    }
+
+    for secret in &conversion.secrets {
+        if let SecretValue::Text(text) = &secret.value {
+            let path = secret_path(dir, &secret.name);
+            files.push(OutputFile { path, text: text.clone(), is_private: true });
+        }
+    }
+    files
+}
+
+fn secret_path(dir: &Path, name: &str) -> PathBuf {
+    dir.join("secrets").join(name)
+}
+
+/// Returns the steps that lead from the imported `file` to a running cluster.
+fn master_steps(
+    salt: &SaltConfig,
+    conversion: &MasterConversion,
+    file: &OutputFile,
+    output_dir: &Path,
+) -> Vec<String> {
+    let has = |key: &str| conversion.config.keys.contains_key(key);
+    let source = salt.dir.display();
+    let path = file.path.display();
+
+    let mut steps =
+        vec![format!("Check the states and the pillar: saltern assess --salt-config {source}")];
+    if file.is_private {
+        steps.push(format!(
+            "Let the master read its configuration: chgrp saltern {path}; chmod 640 {path}"
+        ));
+    }
+    if has("git_pillar") && !has("pillar_host_access") {
+        steps.push(
+            "Set `pillar_host_access: true` if templates in the pillar repositories run commands \
+             or read the master's files or options. The import has not read them."
+                .into(),
+        );
+    }
+    if has("file_roots") || has("pillar_roots") {
+        steps.push(
+            "Keep `file_roots` and `pillar_roots` on one master only, and let the user saltern \
+             read their directories."
+                .into(),
+        );
+    }
+    if has("reactor_roots") {
+        steps.push(
+            "Keep `reactor_roots` on one master only, or push its files with `saltern files push \
+             --reactor`."
+                .into(),
+        );
+    }
+    if !has("gpg_keydir") && salt.dir.join("gpgkeys").is_dir() {
+        steps.push(format!(
+            "Copy {source}/gpgkeys to /var/lib/saltern/gpgkeys on every master, owned by the user \
+             saltern."
+        ));
+    }
+    if has("auth_ldap") && ldap_password(salt).is_some() {
+        steps.push(format!(
+            "Put the file {LDAP_PASSWORD_FILE} into {OUTPUT_DIR_DEFAULT} on every master, owned by \
+             the user saltern."
+        ));
+    }
+    if has("auth_pam") {
+        steps.push("Set up the service saltern-pam on every master; see how-to/pam.md.".into());
+    }
+    if conversion.config.keys.get("salt_api").is_some_and(|api| api.get("ssl_key").is_some()) {
+        steps.push("Let the user saltern read `ssl_crt` and `ssl_key` of `salt_api`.".into());
+    }
+    steps.push(
+        "Create the cluster with `saltern-master init`, on a host or on ports that Salt's master \
+         does not use."
+            .into(),
+    );
+
+    for secret in &conversion.secrets {
+        let command = format!("saltern secret set {}", secret.name);
+        steps.push(match &secret.value {
+            SecretValue::Text(_) => {
+                let path = secret_path(output_dir, &secret.name);
+                format!("Store a password, then delete its file: {command} < {}", path.display())
+            }
+            SecretValue::File(path) => format!(
+                "Store an SSH key, and add its server to /etc/ssh/ssh_known_hosts on every \
+                 master: {command} < {}",
+                path.display()
+            ),
+        });
+    }
+
+    if conversion.automation.contains_key("reactor") {
+        steps.push(
+            "Add `| quote` where a reaction prints event data into a command line. Unlike Salt, \
+             Saltern refuses a value that would add a word or a command; see \
+             reference/foreign-values.md."
+                .into(),
+        );
+    }
+    if !conversion.automation.is_empty() {
+        steps.push(format!(
+            "Once the cluster has its files, start the rules, schedules and returners: saltern \
+             automation push {}",
+            output_dir.join(AUTOMATION_FILE).display()
+        ));
+    }
+
+    steps.extend(review_steps(&conversion.access));
+    if conversion.access != AccessRules::default() {
+        let path = output_dir.join(ACCESS_FILE);
+        steps.push(format!("Give users their permissions: saltern access push {}", path.display()));
+    }
+
+    steps.push(format!(
+        "To keep salt-minion on the hosts, set `salt_gateway: true` and import Salt's keys: \
+         saltern import {source} --role keys"
+    ));
+    steps.push(
+        "To replace salt-minion instead, run `saltern-minion import` on each host. Accept the new \
+         keys with `saltern key accept` or `saltern enrolment token`."
+            .into(),
+    );
+    steps
+}
