@@ -20,10 +20,10 @@ use saltern_consensus::mesh::presence::{AttachedMinion, DispatchOutcome, Presenc
 use saltern_delivery::submit;
 use saltern_delivery::watch::Cursor;
 use saltern_members::bootstrap::{grant, token};
+use saltern_model::access::{ApiToken, Role, check_name};
 use saltern_model::key::{KeyRecord, KeyState};
 use saltern_model::settings::Settings;
 use saltern_store::command::{Command, KeyCommand, Proposal, Reply};
-use saltern_wire::access::{ApiToken, Role, check_name};
 use saltern_wire::codec::decode_bounded;
 use saltern_wire::crypto::{Identity, PublicKey};
 use saltern_wire::io::Address;

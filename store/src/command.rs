@@ -12,22 +12,24 @@ use crate::grains::OpaqueGrains;
 use crate::repair::{EntryId, RepairCommand};
 use crate::returns::{OpaqueReturn, ProposedReturn};
 use roaring::RoaringBitmap;
+use saltern_model::access::{AccessRules, Actor, Grant, Identity, TokenRecord};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_model::automation::rollout::record::Wave;
 use saltern_model::automation::rollout::{RolloutControl, RolloutSpec};
 use saltern_model::automation::runner::RunnerAction;
 use saltern_model::automation::step::Action;
 use saltern_model::automation::{AutomationId, Definition, Step};
+use saltern_model::batch::{BatchPolicy, JobStatus};
 pub use saltern_model::environment::FilesCommand;
+use saltern_model::freeze::FreezeChange;
 pub use saltern_model::refusal::{CommandError, RefusalKind};
 use saltern_model::settings::{ChangedSettings, Settings};
-use saltern_wire::access::{AccessRules, Actor, Grant, Identity, TokenId, TokenRecord};
-use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders};
 use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::freeze::{Freeze, FreezeChange};
+use saltern_wire::freeze::Freeze;
+use saltern_wire::id::TokenId;
 use saltern_wire::job::Job;
 use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -195,7 +197,7 @@ pub enum KeyCommand {
         public_key: PublicKey,
     },
     /// A change to enrolment tokens or `autosign_grains`.
-    Enrolment(saltern_wire::enrolment::EnrolmentCommand),
+    Enrolment(saltern_model::enrolment::EnrolmentCommand),
     /// Accepts exactly the listed minion keys. A key that has since been deleted or replaced is
     /// skipped.
     Accept {

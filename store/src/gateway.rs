@@ -2,9 +2,10 @@
 
 use crate::pillar::{SealedSecret, SealedValue};
 use saltern_model::key::KeyState;
+use saltern_model::stock::StockKey;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::stock::{MinionKind, StockKey};
+use saltern_wire::stock::MinionKind;
 use saltern_wire::{JobId, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 

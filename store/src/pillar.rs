@@ -4,10 +4,11 @@
 //! A secret's value is encrypted before it is proposed, so the log, snapshots and backups contain
 //! only ciphertext.
 
+use saltern_model::label::LabelChange;
+use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_wire::MinionId;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::pillar::{LabelChange, SecretReaders, SecretRecord};
 use serde::{Deserialize, Serialize};
 
 /// A command that changes minion labels or pillar secrets.

@@ -8,9 +8,10 @@ use crate::command::{
     AccessCommand, AutomationCommand, Command, FilesCommand, JobCommand, Proposal,
 };
 use crate::webhook::WebhookCommand;
+use saltern_model::access::Role;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_wire::Ordinal;
-use saltern_wire::access::{Role, TokenId};
+use saltern_wire::id::TokenId;
 use saltern_wire::limits::RETURN_BYTES_MAX;
 use saltern_wire::runner::KeyChange;
 use std::fmt;

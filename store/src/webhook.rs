@@ -3,10 +3,10 @@
 //! A webhook's secret is encrypted before it is proposed, like a pillar secret.
 
 use crate::pillar::{SealedSecret, SealedValue};
+use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_model::webhook::{Webhook, WebhookKind};
 use saltern_wire::codec::Encoded;
 use saltern_wire::opaque::Opaque;
-use saltern_wire::pillar::{SecretReaders, SecretRecord};
 use serde::{Deserialize, Serialize};
 
 /// A command that changes a webhook, or sends an event for one.

@@ -2,8 +2,7 @@
 
 use super::preview::{Preview, PreviewProgress};
 use super::{Answer, ApiError, ApiErrorCode};
-use saltern_model::environment::Source;
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, TreeKind};
 use saltern_wire::target::Target;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -12,7 +12,54 @@
 //! caller with the same id gets the first response, and a different request with that id is
 //! rejected. Every request accepts the header `saltern-deadline-ms`, which states how long the
 //! client will wait.
+//!
+//! The types of jobs, minions and the status of the cluster are at the top level. The modules are:
+//!
+//! ```text
+//! Jobs
+//!   history, kill       the history of a job on one minion, and the response to killing a job
+//!   live                the stream of a job's output
+//!   changes, grouping   the results of a plan or a state run, grouped across minions
+//!   waiting             how long a command waits for a job
+//!
+//! Minions
+//!   host, statistics    the health of hosts, and their graphs, summaries and forecasts
+//!   freeze              freezing and unfreezing minions
+//!   moves               moving minions to another master
+//!   gateway             managing the gateway, which serves stock minions
+//!   gateway_ports       the status of one master's ports for stock minions
+//!   adoption            moving a host from its stock minion to a native one
+//!
+//! Files and pillar
+//!   files               pushing and reading the state tree and the pillar tree
+//!   pillar              setting secrets, and showing and checking pillar
+//!   branch, preview     bringing a branch to a master, and what it would change
+//!
+//! Events and automations
+//!   event               sending and reading events, and managing webhooks
+//!   web_request         the requests that other systems send to webhooks and to salt-api
+//!   automation          the progress and the decisions of automations
+//!   reactor             the requests and responses for automations and reactions
+//!   orchestration       the list of orchestrations
+//!   wording             the wording for schedules, returners and the permissions of peers
+//!
+//! Users
+//!   login, device_login signing in and out, with or without a browser
+//!   token               creating API tokens, and identifying the caller
+//!   audit               reading the audit log
+//!
+//! The cluster
+//!   join, member        adding a master, and changing the membership
+//!   region, clock       latencies and Raft timing, and the masters' clocks
+//!   backup              the status of scheduled backups
+//!   drill               the requests with which a drill controls one master
+//!   drill_reports       the reports of finished drills
+//!
+//! Streams
+//!   sse                 a decoder for server-sent events
+//! ```
 
+pub mod adoption;
 mod audit;
 pub mod automation;
 mod backup;
@@ -24,6 +71,7 @@ pub mod drill;
 pub mod drill_reports;
 pub mod event;
 pub mod files;
+pub mod freeze;
 pub mod gateway;
 mod gateway_ports;
 pub mod grouping;
@@ -31,10 +79,12 @@ mod history;
 pub mod host;
 mod join;
 mod kill;
+pub mod live;
 pub mod login;
 pub mod member;
 pub mod moves;
 pub mod orchestration;
+pub mod pillar;
 pub mod preview;
 pub mod reactor;
 mod region;
@@ -60,8 +110,8 @@ pub use saltern_model::job::JobOutcome;
 pub use saltern_wire::submission::SubmitJobRequest;
 pub use token::{ClientToken, NewToken, TokenRequest, WhoAmI};
 
+use saltern_model::batch::BatchView;
 use saltern_model::key::KeyState;
-use saltern_wire::batch::BatchView;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal};
 use saltern_wire::io::TransportStatus;

@@ -1,6 +1,6 @@
 //! The requests and responses for signing in and out.
 
-use saltern_wire::access::Grant;
+use saltern_model::access::Grant;
 use saltern_wire::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

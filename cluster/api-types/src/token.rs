@@ -1,7 +1,8 @@
 //! The requests and responses for creating API tokens and identifying the caller.
 
-use saltern_wire::access::{CallPattern, Grant, Role, TokenId, TokenRecord};
+use saltern_model::access::{CallPattern, Grant, Role, TokenRecord};
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::id::TokenId;
 use saltern_wire::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

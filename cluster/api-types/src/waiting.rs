@@ -13,7 +13,7 @@
 //! | is in any other state                            | one timeout after the last return        |
 
 use crate::{MissingMinion, Presence};
-use saltern_wire::batch::BatchView;
+use saltern_model::batch::BatchView;
 use saltern_wire::job::Progress;
 use saltern_wire::value::sanitize;
 use saltern_wire::{JobId, MinionId, catalog};
@@ -317,7 +317,8 @@ fn with_names(minions: &[&str], text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::batch::{BatchPolicy, BatchSize, JobStatus};
+    use saltern_model::batch::{BatchPolicy, JobStatus};
+    use saltern_wire::batch::BatchSize;
 
     fn wait_of_5_seconds() -> Wait {
         Wait::new("20261123000638296430".parse().unwrap(), "cmd.run", Duration::from_secs(5))

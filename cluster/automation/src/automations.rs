@@ -6,10 +6,10 @@ use crate::senders::OpenInput;
 use crate::{explain, retry, status, trial};
 use saltern_api_types::automation::{AutomationStatus, Explanation, Trial};
 use saltern_api_types::{ApiError, ApiErrorCode, ClusterWarning};
+use saltern_model::access::Actor;
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::automation::rollout::{RolloutPreview, RolloutRequest};
 use saltern_model::automation::{Automation, AutomationId, Definition, DefinitionKind};
-use saltern_wire::access::Actor;
 use saltern_wire::event::Cursor;
 use saltern_wire::{JobId, LogIndex, RequestId};
 use std::sync::Arc;
@@ -137,9 +137,9 @@ impl Automations {
         &self,
         mut call: saltern_wire::runner::RunnerCall,
         caller: &str,
-        grant: &saltern_wire::access::Grant,
+        grant: &saltern_model::access::Grant,
     ) -> Result<saltern_model::automation::runner::RunnerAction, ApiError> {
-        saltern_wire::sealed_call::refuse_runner_masks(&mut call)?;
+        saltern_model::sealed_call::refuse_runner_masks(&mut call)?;
 
         let source = crate::runners::CallSource::new(caller.into(), grant);
         self.context.runner_action(call, source).await
@@ -153,7 +153,7 @@ impl Automations {
     pub async fn show_orchestration(
         &self,
         call: &saltern_wire::runner::RunnerCall,
-        grant: &saltern_wire::access::Grant,
+        grant: &saltern_model::access::Grant,
     ) -> Result<Result<saltern_wire::Value, String>, ApiError> {
         Ok(crate::workflows::show(&self.context, call, grant, None).await?)
     }

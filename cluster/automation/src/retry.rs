@@ -11,12 +11,12 @@ use crate::reaction::{self, Call};
 use crate::senders::excludes_sender;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::ProposeRequest;
+use saltern_model::access::Actor;
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource, ReactionRecord};
 use saltern_model::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_model::event::Event;
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command};
-use saltern_wire::access::Actor;
 use saltern_wire::event::Cursor;
 use saltern_wire::{LogIndex, Map, RequestId};
 

@@ -4,9 +4,9 @@
 //! because a file may keep a schedule that has ended, and a minion may have its own functions.
 
 use saltern_api_types::SubmitJobRequest;
+use saltern_model::access::{Denied, Grant};
 use saltern_model::automation::schedule::Schedule;
 use saltern_model::automation::{Definition, DefinitionKind};
-use saltern_wire::access::{Denied, Grant};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::reaction::Request;

@@ -10,9 +10,9 @@ use crate::handle::{Consensus, ProposeRequest, RaftMember};
 use crate::mesh::message::{Channel, Request, Response};
 use saltern_api_types::member::{LevelChange, LevelRequest};
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::access::Actor;
 use saltern_model::refusal::MasterRefusal;
 use saltern_store::command::{Command, CommandError};
-use saltern_wire::access::Actor;
 use saltern_wire::master::master_name;
 use std::time::Duration;
 

@@ -22,13 +22,13 @@
 //! The reserve leaves space for the last entries, the storage engine's own work and an orderly
 //! restart.
 
+use saltern_model::enrolment::EnrolmentCommand;
 use saltern_store::command::{
     AccessCommand, AutomationCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand,
 };
 use saltern_store::gateway::GatewayCommand;
 use saltern_store::webhook::WebhookCommand;
 use saltern_wire::MasterId;
-use saltern_wire::enrolment::EnrolmentCommand;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::{Path, PathBuf};

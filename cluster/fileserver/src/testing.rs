@@ -4,9 +4,9 @@
 use crate::handle::Files;
 use crate::local::Repositories;
 use saltern_consensus::testing::SingleMaster;
-use saltern_model::environment::{Advance, Source};
+use saltern_model::environment::Advance;
 use saltern_repository::{MemoryRepository, layer};
-use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use std::sync::Arc;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;

@@ -7,13 +7,13 @@ pub use saltern_salt_protocol::MasterKey;
 
 use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::{DataKeys, SecretError};
+use saltern_model::stock::StockKey;
 use saltern_salt_protocol::{Crypticle, MinionKey, ProtocolError, PublicationKey};
 use saltern_store::gateway::{GatewayCommand, GatewayKey};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::Ordinal;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Entropy;
-use saltern_wire::stock::StockKey;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 

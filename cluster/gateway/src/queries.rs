@@ -5,10 +5,11 @@
 
 use crate::context::Context;
 use saltern_consensus::mesh::message::{Channel, Request};
+use saltern_model::stock::{Finding, QueryAnswer};
 use saltern_system::lock::Mutex;
 use saltern_wire::id::JOB_SLOTS;
 use saltern_wire::io::draw;
-use saltern_wire::stock::{Finding, QueryAnswer, StockConfig};
+use saltern_wire::stock::StockConfig;
 use saltern_wire::{JobId, Map, MasterId, Value};
 use serde::Deserialize;
 use serde_json::json;

@@ -9,6 +9,7 @@ use crate::keys::Keys;
 use crate::services::{AcceptedMinion, Services, crypto_failed, network};
 use crate::{files, pillar, queries, sign_in};
 use saltern_consensus::admission::rejections::Reason;
+use saltern_model::stock::{Finding, QueryAnswer};
 use saltern_pubsub::zmq::stock::RequestConnection;
 use saltern_salt_protocol::{
     Crypticle, Envelope, Packed, ProtocolError, Request, SealedRequest, bad_load, ping_reply,
@@ -17,7 +18,6 @@ use saltern_system::panic::{Scope, isolate};
 use saltern_wire::LogicalTime;
 use saltern_wire::io::draw;
 use saltern_wire::session::CallError;
-use saltern_wire::stock::{Finding, QueryAnswer};
 use saltern_wire::{JobId, Map, MinionId, Value, cast, fault_point};
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;

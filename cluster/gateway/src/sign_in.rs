@@ -5,12 +5,12 @@
 
 use crate::services::{Services, crypto_failed, network};
 use saltern_consensus::admission::rejections::Reason;
+use saltern_model::stock::StockKey;
 use saltern_salt_protocol::{Denial, SignIn, bad_load};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::enrolment::{EnrolmentProof, EnrolmentSecret, PROOFS_MAX};
 use saltern_wire::session::KeyStatus;
-use saltern_wire::stock::StockKey;
 use std::net::SocketAddr;
 use std::time::Duration;
 

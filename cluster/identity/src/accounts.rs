@@ -4,7 +4,7 @@
 //! found too. Unlike a call into the C library, a program can be stopped if that service hangs.
 
 use crate::LoginError;
-use saltern_wire::access::{Identity, Provider};
+use saltern_model::access::{Identity, Provider};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 use tokio::process::Command;

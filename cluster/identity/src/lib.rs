@@ -7,7 +7,7 @@
 //!   accounts   looks up the users and groups of the master's host
 //! ```
 //!
-//! A provider returns an [`Identity`](saltern_wire::access::Identity) with the user's name as the
+//! A provider returns an [`Identity`](saltern_model::access::Identity) with the user's name as the
 //! provider spells it, so that one account is always one user. It grants nothing: the access rules
 //! do that. The API limits how often a client may try.
 //!

@@ -8,7 +8,7 @@
 
 use crate::{LoginError, accounts, check_credentials};
 use saltern_config::auth::PamConfig;
-use saltern_wire::access::Identity;
+use saltern_model::access::Identity;
 use std::io;
 use std::path::Path;
 use std::time::Duration;

@@ -11,10 +11,10 @@ use saltern_consensus::ca::CaSigningError;
 use saltern_consensus::handle::{ProposeError, ProposeRequest};
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
+use saltern_model::access::Actor;
 use saltern_store::StoreError;
 use saltern_store::command::{Command, CommandError, MasterCommand, RefusalKind};
 use saltern_wire::RequestId;
-use saltern_wire::access::Actor;
 use saltern_wire::master::MasterList;
 
 /// The reason why a new master list was not installed.

@@ -22,12 +22,12 @@ use crate::worker::{
     MasterAccess, MasterResponse, OrchestrationTask, Stage, TaskInputs, TaskOutput, WorkerRequest,
     WorkerTask, has_secret, perform_without_master,
 };
+use saltern_model::access::{Grant, Role};
 use saltern_repository::passes::Pass;
 use saltern_sls::compile::Low;
 use saltern_sls::data::{from_json, pack, unpack, unpack_to_json};
 use saltern_sls::pillar::with_overrides;
 use saltern_sls::secrets::Secrets;
-use saltern_wire::access::{Grant, Role};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::id::MASTER_ID;

@@ -4,8 +4,8 @@
 
 use futures::future::BoxFuture;
 use saltern_api_types::ApiError;
+use saltern_model::access::Grant;
 use saltern_sls::pillar::RUNNER_FUNCTIONS;
-use saltern_wire::access::Grant;
 use saltern_wire::function::Invocation;
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::{Map, Value};

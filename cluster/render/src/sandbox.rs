@@ -5,10 +5,10 @@
 
 use crate::placeholder::{self, Frozen};
 use crate::worker::{MasterResponse, WorkerRequest, Workers};
+use saltern_model::access::ReadScope;
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 use saltern_system::lock::PrivateMutex;
 use saltern_wire::Value;
-use saltern_wire::access::ReadScope;
 use saltern_wire::function::Invocation;
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use crate::reply::{Reply, header_text};
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
-use saltern_wire::access::{Grant, Role};
+use saltern_model::access::{Grant, Role};
 use saltern_wire::{LogicalTime, Map, Value};
 use serde_json::json;
 use std::time::Duration;

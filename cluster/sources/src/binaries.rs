@@ -6,6 +6,7 @@
 use crate::publish::{Pusher, Sources, blocking};
 use crate::spool::SpaceAllowance;
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::access::Actor;
 use saltern_model::audit::truncate_audit_text;
 use saltern_model::binary::BinaryRecord;
 use saltern_model::binary::source_of;
@@ -13,7 +14,6 @@ use saltern_model::environment::Advance;
 use saltern_model::refusal::FilesRefusal;
 use saltern_repository::{Repository, RepositoryError, layer};
 use saltern_wire::RequestId;
-use saltern_wire::access::Actor;
 use saltern_wire::binary::{
     Architecture, BINARY_BYTES_MAX, BinaryError, BinaryId, ELF_HEADER_BYTES, FILE_NAME,
 };

@@ -13,10 +13,10 @@ use saltern_api_types::branch::{
     BranchContent, BranchTree, BranchUpload, ReplacedRevision, replaced_source,
 };
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_model::environment::{FileRevision, Source};
+use saltern_model::environment::FileRevision;
 use saltern_render::preview::Branch;
 use saltern_repository::{Repository, RepositoryError, ScratchRepository, View, layer};
-use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Root, Source, TreeKind};
 use std::sync::Arc;
 
 /// One operator's permission to keep a branch in this master's memory. Keep it until the preview

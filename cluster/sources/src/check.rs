@@ -1,12 +1,12 @@
 //! Builds a new revision from the files of all its sources (one commit, or layer, per source) and
 //! checks it before it is replicated to the other masters. Only files that changed are read.
 
-use saltern_model::environment::{HIDDEN_FILES_MAX, HiddenFile, Source};
+use saltern_model::environment::{HIDDEN_FILES_MAX, HiddenFile};
 use saltern_render::Pillars;
 use saltern_repository::layer::{self, Checked};
 use saltern_repository::manifest::{self, Role};
 use saltern_repository::{Listing, Repository, RepositoryError, TreeCache, View, overlay};
-use saltern_wire::files::{ObjectId, SourceKind, TopFileRule};
+use saltern_wire::files::{ObjectId, Source, SourceKind, TopFileRule};
 use saltern_wire::io::Clock;
 use saltern_wire::target::Glob;
 use std::ops::RangeInclusive;

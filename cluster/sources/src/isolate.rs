@@ -6,8 +6,7 @@
 
 use crate::publish::{SourceChange, Sources};
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_model::environment::Source;
-use saltern_wire::files::ObjectId;
+use saltern_wire::files::{ObjectId, Source};
 
 /// The result of reading one directory or remote for one environment.
 pub(crate) struct LayerUpdate {

@@ -9,15 +9,15 @@ use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::sources::SourcesConfig;
 use saltern_consensus::handle::Consensus;
 use saltern_fileserver::Files;
+use saltern_model::access::{Actor, Grant, Role};
 use saltern_model::environment::{
-    Advance, ENVIRONMENTS_MAX, EnvironmentRecord, FileRevision, HiddenFile, REVISIONS_KEPT, Source,
+    Advance, ENVIRONMENTS_MAX, EnvironmentRecord, FileRevision, HiddenFile, REVISIONS_KEPT,
 };
 use saltern_model::refusal::{CommandError, FilesRefusal};
 use saltern_render::Pillars;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
 use saltern_system::panic;
-use saltern_wire::access::{Actor, Grant, Role};
-use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::{LogIndex, RequestId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

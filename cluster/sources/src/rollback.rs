@@ -8,10 +8,10 @@ use crate::check::hidden_files;
 use crate::publish::{Pusher, Sources, concurrent_change_error, invalid, no_environment};
 use saltern_api_types::files::{PushResult, RollbackRequest};
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::access::Actor;
 use saltern_model::environment::{Advance, FileRevision};
 use saltern_model::rollback::{History, hold_notice};
 use saltern_wire::RequestId;
-use saltern_wire::access::Actor;
 use saltern_wire::files::{Environment, TreeKind};
 
 impl Sources {

@@ -11,11 +11,10 @@ use crate::publish::{SourceChange, Sources, blocking, invalid, repository_error_
 use crate::spool::SpaceAllowance;
 use saltern_api_types::ApiError;
 use saltern_consensus::handle::Consensus;
-use saltern_model::environment::Source;
 use saltern_repository::dir::{Directory, Hashed, Scan};
 use saltern_repository::{MemoryRepository, layer};
 use saltern_wire::MasterId;
-use saltern_wire::files::{Environment, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, Source, SourceKind, TreeKind};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@
 
 use crate::publish::{Sources, as_git_repository, invalid, repository_error_to_api};
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_wire::access::{Actor, Role};
+use saltern_model::access::{Actor, Role};
 use saltern_wire::files::TreeKind;
 use std::fs::File;
 use std::sync::Arc;

@@ -7,9 +7,8 @@ use crate::publish::{
 use crate::spool::SpaceAllowance;
 use saltern_api_types::ApiError;
 use saltern_api_types::files::{PushNeeds, PushOffer, PushResult};
-use saltern_model::environment::Source;
 use saltern_repository::{RepositoryError, layer};
-use saltern_wire::files::{Environment, ObjectId, Root, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Root, Source, SourceKind, TreeKind};
 use saltern_wire::limits::TREE_FILES_MAX;
 use tokio::io::AsyncRead;
 

@@ -19,8 +19,8 @@ use saltern_api_types::wording::{
     PeerPermissionView, due_text, run_outcome_text, selection_text, target_text,
 };
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_model::freeze::name_some;
 use saltern_wire::LogicalTime;
-use saltern_wire::freeze::name_some;
 use std::sync::Arc;
 
 /// A function that renders the automations of one kind among all automations.

@@ -11,7 +11,7 @@ use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, cluster, forecast};
 use saltern_api_types::{ClusterStatus, Forecast, MemberStatus, Presence};
-use saltern_wire::access::{ReadScope, Role};
+use saltern_model::access::{ReadScope, Role};
 use saltern_wire::master::MasterState;
 use saltern_wire::text::plural;
 use saltern_wire::time::{human, human_millis};

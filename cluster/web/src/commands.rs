@@ -16,9 +16,9 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, PathPart};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, saved_command};
+use saltern_model::access::Role;
 use saltern_model::saved_command::{SaveCommandRequest, SavedCommand};
 use saltern_wire::RequestId;
-use saltern_wire::access::Role;
 use saltern_wire::text::{plural, truncate};
 use std::sync::Arc;
 

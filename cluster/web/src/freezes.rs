@@ -17,11 +17,10 @@ use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::freeze::MayFreeze;
 use saltern_api::routes::{Api, freeze};
 use saltern_api_types::ApiErrorCode;
-use saltern_wire::access::Role;
-use saltern_wire::freeze::{
-    FreezeRequest, FreezeView, REASON_BYTES_MAX, UnfreezeRequest, name_some,
-};
-use saltern_wire::hold::HoldView;
+use saltern_api_types::freeze::{FreezeRequest, UnfreezeRequest};
+use saltern_model::access::Role;
+use saltern_model::freeze::{FreezeView, REASON_BYTES_MAX, name_some};
+use saltern_model::hold::HoldView;
 use saltern_wire::io::draw;
 use saltern_wire::target::Target;
 use saltern_wire::text::plural;

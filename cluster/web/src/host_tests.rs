@@ -19,9 +19,9 @@ use saltern_api_types::statistics::{
     HostSummary, Line, Mark, MarkKind, RankBy, RankedHost, Ranking, Sparklines, Unit,
 };
 use saltern_api_types::{ApiError, ApiErrorCode, Coverage, JobState, JobSummary, Presence};
+use saltern_model::access::Role;
 use saltern_model::event::Event;
 use saltern_model::host::{GrainChange, HostDrift, StateRun};
-use saltern_wire::access::Role;
 use saltern_wire::job::{Progress, ScheduledRun};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::statistics::CollectorProblem;

@@ -24,7 +24,7 @@ use saltern_api_types::{
     MissingMinion, ReturnView,
 };
 use saltern_delivery::watch::Returns;
-use saltern_wire::access::Role;
+use saltern_model::access::Role;
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
 use saltern_wire::text::{plural, truncate};

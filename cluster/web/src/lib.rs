@@ -80,8 +80,8 @@ use saltern_api::http::{DeadlineState, HttpError};
 use saltern_api::routes::erased::{get, post};
 use saltern_api::routes::{Api, Pages, event, job, output};
 use saltern_api_types::{ApiError, ApiErrorBody, ApiErrorCode};
+use saltern_model::access::Role;
 use saltern_wire::Decoder;
-use saltern_wire::access::Role;
 use session::Viewer;
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@
 use crate::components::form_key_field;
 use crate::session::Viewer;
 use maud::{Markup, html};
-use saltern_wire::access::Role::{self, Admin, Operator};
+use saltern_model::access::Role::{self, Admin, Operator};
 
 /// The sections of the web UI, each with its label and its pages. A section's link leads to its
 /// first page.

@@ -19,11 +19,11 @@ use saltern_api::routes::orchestration::{OrchestrationListQuery, OrchestrationQu
 use saltern_api::routes::{Api, orchestration};
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_model::access::Role;
 use saltern_model::automation::orchestration::{
     OrchestrationStatus, OrchestrationStep, OrchestrationSummary, OrchestrationView, StepStatus,
 };
 use saltern_model::automation::workflow::WorkflowKind;
-use saltern_wire::access::Role;
 use saltern_wire::io::draw;
 use saltern_wire::text::plural;
 use saltern_wire::time::human;

@@ -23,9 +23,9 @@ use saltern_api_types::reactor::{
     AutomationView, EventReport, RetryReactionRequest, kind_word, outcome_text, skip_text,
     source_text,
 };
+use saltern_model::access::Role;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_model::automation::{AutomationId, DefinitionKind, to_config};
-use saltern_wire::access::Role;
 use saltern_wire::event::Cursor;
 use saltern_wire::io::draw;
 use saltern_wire::{LogicalTime, RequestId};

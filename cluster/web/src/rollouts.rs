@@ -17,13 +17,13 @@ use saltern_api::routes::Api;
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::rollout::{self, MayRollOut, RolloutListQuery, RolloutQuery};
 use saltern_api_types::ApiErrorCode;
+use saltern_model::access::Role;
 use saltern_model::automation::rollout::{
     MinionState, RolloutControl, RolloutMinion, RolloutStatus, RolloutSummary, RolloutView,
     WaveStatus, WaveView,
 };
 use saltern_model::automation::workflow::WorkflowKind;
-use saltern_wire::access::Role;
-use saltern_wire::freeze::name_some;
+use saltern_model::freeze::name_some;
 use saltern_wire::io::draw;
 use saltern_wire::text::{plural, truncate};
 use saltern_wire::time::human_millis;

@@ -22,7 +22,7 @@ use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, job, saved_command};
 use saltern_api_types::{JobState, JobSummary, SubmitJobRequest};
 use saltern_delivery::watch::Returns;
-use saltern_wire::access::Role;
+use saltern_model::access::Role;
 use saltern_wire::batch::Batch;
 use saltern_wire::plan::{APPLY_PLAN, PLAN};
 use saltern_wire::target::{Target, TargetKind};

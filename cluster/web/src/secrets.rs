@@ -9,8 +9,8 @@ use maud::{Markup, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, pillar};
+use saltern_model::secret::SecretRecord;
 use saltern_wire::LogicalTime;
-use saltern_wire::pillar::SecretRecord;
 use saltern_wire::text::plural;
 use std::sync::Arc;
 

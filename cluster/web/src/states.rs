@@ -15,7 +15,7 @@ use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, changes};
 use saltern_api_types::changes::{Drift, JobChanges, StateSummary};
 use saltern_api_types::grouping::parse_state_results;
-use saltern_wire::access::Role;
+use saltern_model::access::Role;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::plan::Leftover;
 use saltern_wire::state_run::StateStatus;

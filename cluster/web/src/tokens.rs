@@ -19,7 +19,7 @@ use saltern_api::http::{HttpError, JsonBody, Operator, PathPart};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, token};
 use saltern_api_types::{NewToken, TokenRequest};
-use saltern_wire::access::{AccessRules, CallPattern, Grant, Role, TokenRecord};
+use saltern_model::access::{AccessRules, CallPattern, Grant, Role, TokenRecord};
 use saltern_wire::text::plural;
 use saltern_wire::{RequestId, cast, duration};
 use serde::Deserialize;

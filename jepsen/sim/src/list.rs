@@ -3,10 +3,10 @@
 
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_fileserver::Files;
-use saltern_model::environment::{Advance, Source};
+use saltern_model::environment::Advance;
 use saltern_repository::{Repository, RepositoryError, View, layer};
 use saltern_wire::LogIndex;
-use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use std::sync::Arc;
 
 /// The paths of the two files in a pushed test tree that each hold the complete list of pushed

@@ -15,12 +15,12 @@ use saltern_consensus::handle::{Consensus, PROPOSE_TIMEOUT, ProposeError, Propos
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_members::bootstrap::grant::{create_token, issue, validate_join, validate_rejoin};
 use saltern_members::bootstrap::token;
+use saltern_model::access::{Actor, Role};
 use saltern_model::automation::rollout::RolloutRequest;
 use saltern_model::automation::{self, AutomationId};
 use saltern_model::cloud::MachineRequest;
 use saltern_node::Node;
 use saltern_store::command::{AutomationCommand, Command, EventCommand, KeyCommand};
-use saltern_wire::access::{Actor, Role};
 use saltern_wire::master::MasterRecord;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId, Value};

@@ -8,11 +8,11 @@
 use crate::check::Violation;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_fileserver::Files;
-use saltern_model::environment::{Advance, Source};
+use saltern_model::environment::Advance;
 use saltern_repository::{MemoryRepository, Repository, RepositoryError, layer};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::fetch::Revisions;
-use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::{LogIndex, Value};
 

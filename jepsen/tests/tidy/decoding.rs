@@ -23,7 +23,7 @@ const LIBRARIES: [(&str, &[&str]); 4] = [
             "ops/cli/src/cli/automation/mod.rs",
             "ops/drill/src/scenario/mod.rs",
             "minion/salt-config/src/convert/mod.rs",
-            "pubsub/wire/src/access/call.rs",
+            "store/model/src/access/call.rs",
         ],
     ),
 ];

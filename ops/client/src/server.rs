@@ -2,7 +2,7 @@
 //! credentials for it.
 
 use rustls::ClientConfig;
-use saltern_wire::access::proof::{ChannelBinding, TokenProof};
+use saltern_model::access::proof::{ChannelBinding, TokenProof};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Address;
 use std::fmt;

@@ -3,11 +3,11 @@
 use crate::convert::{
     LDAP_PASSWORD_FILE, MasterConversion, SecretValue, convert_master, ldap_password, review_steps,
 };
+use saltern_model::access::AccessRules;
 use saltern_salt_config::convert::Check;
 use saltern_salt_config::{
     Import, ImportError, ImportOptions, OUTPUT_DIR_DEFAULT, OutputFile, Role, SaltConfig,
 };
-use saltern_wire::access::AccessRules;
 use std::path::{Path, PathBuf};
 
 /// The name of the file with the definitions of automations.

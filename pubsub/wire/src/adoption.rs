@@ -1,35 +1,14 @@
 //! The messages of `saltern minion adopt`, which moves a host from its stock minion to a native
-//! one. Some go to the API. The others travel in jobs, to and from `saltern-minion adopt`.
+//! one. They travel in jobs, to and from `saltern-minion adopt`.
 
 use crate::MinionId;
 use crate::crypto::{Fingerprint, PublicKey};
 use crate::io::Address;
-use crate::stock::MinionKind;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The file that decides which minion may change an adopted host. While it exists, the native
 /// minion is in shadow mode. While it does not, systemd refuses to start the stock minion.
 pub const SHADOW_FILE: &str = "/etc/saltern/minion.d/zz-adopt-shadow.yaml";
-
-/// A request to store a native minion's key beside the key of the stock minion on its host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ParkKey {
-    /// The native minion's public key. That minion gets no jobs until the keys are switched.
-    pub public_key: PublicKey,
-}
-
-/// A request to give a host's jobs to its other minion.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SwitchMinion {
-    /// The minion that gets the jobs from now on.
-    pub to: MinionKind,
-    /// Whether to switch even while a job is running, whose return is then lost.
-    #[serde(default)]
-    pub force: bool,
-}
 
 /// The JSON document that `saltern-minion adopt install` reads. It has no secret.
 #[derive(Debug, Serialize, Deserialize)]

@@ -7,10 +7,9 @@
 //! The secret itself is never transmitted, and the replicated state holds only the public key
 //! derived from it. A proof is valid for one minion id and one minion key only.
 
-use crate::access::TokenId;
+use crate::MinionId;
 use crate::crypto::{Identity, PublicKey, Signature};
-use crate::{LogicalTime, MinionId};
-use schemars::JsonSchema;
+use crate::id::TokenId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -18,10 +17,6 @@ use std::fmt;
 /// new minion accepted) that a minion may present in one session. It allows for a token and a few
 /// grains, and is small because each proof is a guess at a secret.
 pub const PROOFS_MAX: usize = 8;
-
-/// The maximum number of secrets in one [`EnrolmentRequest`]. This many fit into a Raft log entry
-/// with plenty of space to spare.
-pub const SECRETS_PER_REQUEST_MAX: usize = 1000;
 
 const TOKEN_PREFIX: &str = "sle_";
 
@@ -39,60 +34,6 @@ pub struct EnrolmentProof {
     /// The id of the secret.
     pub id: TokenId,
     signature: Signature,
-}
-
-/// A request to register enrolment secrets. A minion that proves it knows one of them has its key
-/// accepted automatically.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct EnrolmentRequest {
-    /// The public keys derived from the secrets. If a secret is already registered, its conditions
-    /// are replaced by those of this request.
-    pub keys: Vec<PublicKey>,
-    /// The name of the grain whose values are the secrets. Absent if the secrets are tokens.
-    #[serde(default)]
-    pub grain: Option<String>,
-    /// A glob that the id of an enrolling minion must match.
-    pub minions: String,
-    /// The number of minions that may enrol with each secret. Unlimited if absent.
-    #[serde(default)]
-    pub uses: Option<u32>,
-    /// The lifetime of the secrets, in milliseconds. If absent, they are valid until revoked.
-    #[serde(default)]
-    pub ttl_ms: Option<u64>,
-}
-
-/// A registered enrolment secret (a token or a grain value), which gets new minions accepted
-/// automatically. The cluster stores only the public key derived from the secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Enrolment {
-    /// The id of the secret, which is the first 8 bytes of `key`.
-    pub id: TokenId,
-    /// The public key that verifies a minion's proof that it knows the secret.
-    pub key: PublicKey,
-    /// The name of the grain whose value is the secret. Absent if the secret is a token.
-    pub grain: Option<String>,
-    /// A glob that the id of an enrolling minion must match.
-    pub minions: String,
-    /// The number of minions that may still enrol with this secret. Unlimited if absent.
-    pub uses: Option<u32>,
-    /// The cluster time at which the secret was created.
-    #[serde(default)]
-    pub created: LogicalTime,
-    /// The cluster time at which the secret expires. Absent if it never expires.
-    pub expires: Option<LogicalTime>,
-}
-
-/// A Raft command that registers, revokes or uses an enrolment secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum EnrolmentCommand {
-    /// Registers secrets with which minions may enrol.
-    Allow(EnrolmentRequest),
-    /// Revokes the secret with this id immediately.
-    Revoke(TokenId),
-    /// Accepts this key of this minion, if the proof is valid for both. The key must be pending,
-    /// unless the secret is a token for exactly this id and the id has no decided key.
-    Redeem(MinionId, PublicKey, EnrolmentProof),
 }
 
 impl EnrolmentSecret {
@@ -151,27 +92,11 @@ impl fmt::Debug for EnrolmentSecret {
     }
 }
 
-impl Enrolment {
-    /// Returns whether `proof` allows the minion with this id and key to enrol at `time`.
-    ///
-    /// The secret must not have expired, its glob must match the minion id, and the signature must
-    /// be valid. The number of remaining uses is not checked here.
-    pub fn admits(
-        &self,
-        minion: &MinionId,
-        key: &PublicKey,
-        proof: &EnrolmentProof,
-        time: LogicalTime,
-    ) -> bool {
-        self.expires.is_none_or(|expires| time < expires)
-            && crate::target::Glob::new(&self.minions).matches(minion.as_str())
-            && self.key.verify(CONTEXT, &message_to_sign(minion, key), &proof.signature).is_ok()
-    }
-
-    /// Returns whether this is a token for exactly the id `minion`. Only such a secret may displace
-    /// another pending key.
-    pub fn is_token_for(&self, minion: &MinionId) -> bool {
-        self.grain.is_none() && self.minions == minion.as_str()
+impl EnrolmentProof {
+    /// Returns whether this proof was made with the secret whose public key is `secret_key`, for
+    /// the minion with this id and key.
+    pub fn is_valid(&self, secret_key: &PublicKey, minion: &MinionId, key: &PublicKey) -> bool {
+        secret_key.verify(CONTEXT, &message_to_sign(minion, key), &self.signature).is_ok()
     }
 }
 

@@ -124,6 +124,11 @@ impl ParameterNames {
 }
 
 impl DescribedCall {
+    /// Returns the function's list from [`ParameterNames`].
+    pub fn parameters(&self) -> &[String] {
+        &self.parameters
+    }
+
     /// Looks up `call` in the catalog of this build, without its nested calls. The state machine
     /// must use the job's excerpt instead.
     pub fn look_up(call: &Invocation) -> Self {

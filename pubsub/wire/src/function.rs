@@ -288,7 +288,7 @@ impl Invocation {
     }
 
     /// Returns the argument for a first parameter that is called `name`.
-    pub(crate) fn name_argument(&self) -> Option<&Value> {
+    pub fn name_argument(&self) -> Option<&Value> {
         self.first_argument("name")
     }
 

@@ -5,10 +5,9 @@
 //! freeze, a hold does not stop the runs that operators start, except for a deployment that is
 //! older than the hold or that the minion catches up on late.
 
-use crate::freeze::name_some;
 use crate::job::Job;
 use crate::plan::{DEPLOY, STARTUP_KEYWORD};
-use crate::{JobId, LEFT_OUT, LogicalTime, MinionId};
+use crate::{JobId, LEFT_OUT, LogicalTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -27,18 +26,6 @@ pub struct Hold {
     pub by: String,
     /// The cluster time at which the hold began.
     pub since: LogicalTime,
-}
-
-/// A hold with the minions that it covers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HoldView {
-    /// The hold.
-    #[serde(flatten)]
-    pub hold: Hold,
-    /// The time since the hold began, in milliseconds of cluster time.
-    pub age_ms: u64,
-    /// The ids of the held minions, sorted.
-    pub minions: Vec<MinionId>,
 }
 
 /// The source of a state run, which decides whether a hold applies to it.
@@ -103,14 +90,6 @@ impl fmt::Display for Hold {
     /// Formats the hold as `held by rollout 20270301020000000001 of alice`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "held by rollout {} of {}", self.rollout, self.by)
-    }
-}
-
-impl fmt::Display for HoldView {
-    /// Formats the hold as `web-1 is held by rollout 20270301020000000001 of alice`.
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.minions.len() == 1 { "is" } else { "are" };
-        write!(out, "{} {verb} {}", name_some(&self.minions), self.hold)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Identifiers of minions, jobs, clusters, requests and masters. They are validated on
+//! Identifiers of minions, jobs, clusters, requests, masters and tokens. They are validated on
 //! construction, so code that holds one does not need to check it again.
 
 use crate::limits::MINION_ID_BYTES_MAX;
@@ -28,6 +28,11 @@ pub enum IdError {
     /// The request id is not 32 hexadecimal digits.
     #[error("invalid request id {0:?}: expected 32 hexadecimal digits")]
     Request(String),
+    /// The token id is not 16 hexadecimal digits in lower case.
+    #[error(
+        "invalid token id {0:?}; use the 16 hexadecimal digits that `saltern token list` shows"
+    )]
+    Token(String),
 }
 
 /// The id of a minion. It matches `[A-Za-z0-9._-]{1,253}` and is neither `.` nor `..`. It is never
@@ -474,6 +479,49 @@ number_id! {
 /// The id that templates on a master see as `grains.id`, and whose pillar orchestrations get. It is
 /// the same on every master, and no minion can have it.
 pub const MASTER_ID: &str = "saltern_master";
+
+/// The public id of an API token or an enrolment secret, written as 16 hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{16}$"))]
+pub struct TokenId(pub [u8; 8]);
+
+impl fmt::Display for TokenId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(&hex::encode(self.0))
+    }
+}
+
+impl fmt::Debug for TokenId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, out)
+    }
+}
+
+impl FromStr for TokenId {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        // Requiring lower case gives each id exactly one spelling.
+        let is_lowercase = !text.bytes().any(|byte| byte.is_ascii_uppercase());
+        let mut bytes = [0; 8];
+        match hex::decode_to_slice(text, &mut bytes) {
+            Ok(()) if is_lowercase => Ok(Self(bytes)),
+            Ok(()) | Err(_) => Err(IdError::Token(text.chars().take(80).collect())),
+        }
+    }
+}
+
+impl Serialize for TokenId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for TokenId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -3,53 +3,90 @@
 //! `saltern-api-types`.
 //!
 //! ```text
+//! Names and values
 //!   id, time, limits    identifiers, cluster time and size limits
-//!   target, job         target expressions, jobs and their returns
-//!   mine, event         the mine, and the tags and causes of events
-//!   submission          the request for a job
-//!   runner              calls of runner and wheel functions, and their catalog
-//!   reaction            the calls that a reaction file asks for
-//!   master_options      the options of Salt's master that jobs carry
-//!   lowstate            the options of a command in a reaction file or in a request to salt-api
-//!   minion_event        the events that minions send, and the tags that they may use
-//!   minion_schedule     a schedule that a minion keeps itself
-//!   access              authorization: roles, grants and tokens
-//!   agent               the status of a running minion, and clone detection
+//!   value, opaque       free-form values: their limits and display, and their encoded form
+//!   word, duration      the syntax of plain words, and of durations such as `5m`
 //!   config              the syntax of lists in configuration files
-//!   duration            the syntax of durations, such as `5m`
+//!   network             the classes of IP addresses
+//!   text, cast          wording for operators, and saturating integer conversions
 //!   trace               W3C trace context
-//!   files               revisions of files and pillar, as git objects
-//!   catalog             the execution functions, with their parameters and flags
-//!   build_table         the tables that the state machine must not read, such as the catalog
-//!   excerpt             the parts of the catalog that travel with a job
-//!   function            function calls, and the parsing of command-line arguments
-//!   args                the binding of arguments to parameters, and their conversion
-//!   test_states         the `test.*` states, which minions and masters both evaluate
-//!   value               nesting limits for values, and escaping of hidden characters
-//!   sensitive           values that are only stored sealed, and only printed masked
-//!   sealed_call         the arguments of calls that are sensitive
-//!   master, session     the master list, and messages between a master and one minion
-//!   fanout              messages that a master broadcasts to all of its minions
-//!   pillar              data that is private to one minion: pillar, labels and secrets
-//!   fetch               the revisions of a job, and requests for their files
-//!   template_answers    the answers of a host to its templates, for previews
-//!   binary              the names of minion binaries, for upgrades
-//!   cloud               the orders to cloud minions, and the user data of new machines
-//!   freeze              bans on state runs, for maintenance
-//!   state_result        the result of one state, in Salt's format
-//!   batch               jobs that run on a limited number of minions at a time
-//!   schedule            the due times of schedules
-//!   state_table         the packed results of a state run
-//!   live                the output of a job while it runs
-//!   cast                saturating integer conversions
-//!   text                wording shared by the command line and the web UI
+//!
+//! Encoding and cryptography
 //!   codec               the binary encoding: version, kind and body
 //!   decoder             the bounded decoding of JSON, MessagePack, YAML and forms
-//!   freshness           the proof that a master list is the newest
 //!   crypto              signatures, encryption, and a key shared among several masters
-//!   handshake           authentication at the start of a session
-//!   io                  traits for the clock, randomness, network and disk
 //!   feature_level       the features that every master of a cluster supports
+//!   build_table         the tables that the state machine must not read, such as the catalog
+//!
+//! Connections
+//!   master, freshness   the master list, and the proof that it is the newest
+//!   handshake           authentication at the start of a session
+//!   enrolment           the proofs with which a new minion gets its key accepted
+//!   session             messages between a master and one minion
+//!   fanout              messages that a master broadcasts to all of its minions
+//!   agent               the status of a running minion, and clone detection
+//!
+//! Jobs
+//!   target, job         target expressions, jobs and their returns
+//!   submission          the request for a job
+//!   batch               jobs that run on a limited number of minions at a time
+//!   live                the output of a job while it runs
+//!   failure             the summary of a failed return
+//!   returner            the names of the returners that a job asks for
+//!   master_options      the options of Salt's master that jobs carry
+//!   peer                the calls that a minion makes to other minions and to runners
+//!
+//! Functions and their arguments
+//!   function            function calls, and the parsing of command-line arguments
+//!   args                the binding of arguments to parameters, and their conversion
+//!   catalog             the execution functions, with their parameters and flags
+//!   excerpt             the parts of the catalog that travel with a job
+//!   authoriser          the arguments that a limited caller may pass
+//!   runner              calls of runner and wheel functions, and their catalog
+//!   sensitive           values that are only stored sealed, and only printed masked
+//!   sealed_call         the named arguments of a call, and the credentials among them
+//!   credentials         the passwords and tokens within one value
+//!   sanitize            the hiding of grains that identify a host
+//!
+//! States
+//!   state_call          the classes of calls that run or check states
+//!   state_result        the result of one state, in Salt's format
+//!   state_run           the outline of the results of a state run
+//!   state_table         the packed results of a state run
+//!   plan                plans and deployments
+//!   freeze, hold        bans on state runs, for maintenance and during rollouts
+//!   health_check        the health checks that a rollout asks a minion for
+//!   test_states         the `test.*` states, which minions and masters both evaluate
+//!   salt_states         the signatures of the `salt.*` states of orchestrations
+//!   template_answers    the answers of a host to its templates, for previews
+//!
+//! Data for and from minions
+//!   files, fetch        revisions of files and pillar as git objects, and requests for their files
+//!   stale               the environments whose changes are not being published
+//!   pillar              data that is private to one minion: pillar, labels and secrets
+//!   mine                values that minions publish for each other
+//!   statistics          the samples of a host
+//!   binary              the names of minion binaries, for upgrades
+//!   cloud               the orders to cloud minions, and the user data of new machines
+//!
+//! Events and schedules
+//!   event               the tags and causes of events
+//!   minion_event        the events that minions send, and the tags that they may use
+//!   reaction            the calls that a reaction file asks for
+//!   lowstate            the options of a command in a reaction file or in a request to salt-api
+//!   schedule            the due times of schedules
+//!   minion_schedule     a schedule that a minion keeps itself
+//!   run_report          the report that turns a run of such a schedule into a job
+//!
+//! Moving from Salt
+//!   stock               the kinds of minions, and the status of a stock minion
+//!   adoption            the messages that move a host to a native minion
+//!   shadow              the comparison of Salt's dry run with Saltern's
+//!   migration           the reports of `saltern assess` and `saltern state test`
+//!
+//! The environment of the code
+//!   io                  traits for the clock, randomness, network and disk
 //!   testing             fault injection, deliberate bugs, fuzzing and simulated fleets
 //! ```
 //!
@@ -62,7 +99,6 @@
 //! This crate does not depend on tokio, sockets, RocksDB or Raft. A type that needs any of them
 //! belongs in a higher-level crate.
 
-pub mod access;
 pub mod adoption;
 pub mod agent;
 pub mod args;
@@ -96,8 +132,6 @@ pub mod hold;
 pub mod id;
 pub mod io;
 pub mod job;
-#[cfg(test)]
-mod library_tests;
 pub mod limits;
 pub mod live;
 pub mod lowstate;

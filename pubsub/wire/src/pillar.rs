@@ -1,19 +1,13 @@
-//! Pillar, labels and secrets, as sent to a minion over its session and to operators through the
-//! API.
+//! Pillar, labels and secrets, as sent to a minion over its session.
 //!
 //! A pillar request contains no minion id, grains or revision. The session identifies the minion,
 //! and the replicated state supplies the rest. No type that holds a secret prints it with `Debug`.
 
-use crate::access::AccessError;
 use crate::codec::Encoded;
 use crate::files::Environment;
-use crate::word::{WordError, WordKind, check_word};
-
-use crate::limits::{LABELS_MAX, SECRET_BYTES_MAX, SECRET_CHARS_MIN};
-use crate::target::Glob;
+use crate::limits::{SECRET_BYTES_MAX, SECRET_CHARS_MIN};
 pub use crate::value::MASK;
-use crate::{JobId, LogicalTime, Map, MinionId, Value};
-use schemars::JsonSchema;
+use crate::{JobId, Map, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,36 +31,6 @@ pub fn set_labels(grains: &mut Map, labels: &Labels) {
     if !labels.is_empty() {
         grains.insert(LABELS_GRAIN.into(), labels.clone().into_iter().collect());
     }
-}
-
-/// The error for invalid minion labels, or for invalid conditions on which minions may read a
-/// secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum LabelsError {
-    /// There are more labels than a minion may have.
-    #[error("{0} labels exceed the limit of {LABELS_MAX} per minion; remove some")]
-    TooMany(usize),
-    /// A name or a value is not a plain word.
-    #[error(transparent)]
-    Word(#[from] WordError),
-    /// A pattern of minion ids is invalid.
-    #[error(transparent)]
-    Pattern(#[from] AccessError),
-}
-
-/// Checks the number, names and values of labels.
-///
-/// Fails if there are more than [`LABELS_MAX`] labels, or if a name or a value is not a plain word.
-pub fn check_labels(labels: &Labels) -> Result<(), LabelsError> {
-    if labels.len() > LABELS_MAX {
-        return Err(LabelsError::TooMany(labels.len()));
-    }
-
-    for (name, value) in labels {
-        check_word(WordKind::LabelName, name)?;
-        check_word(WordKind::LabelValue, value)?;
-    }
-    Ok(())
 }
 
 /// A minion's request for a part of its encoded pillar.
@@ -234,81 +198,6 @@ impl Encoded for Pillar {
     const KIND: u8 = 110;
 }
 
-/// The minions that may read a secret. A minion must meet every condition that is given. If no
-/// condition is given, no minion may read the secret.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct SecretReaders {
-    /// Globs for minion ids. Unless the list is empty, the minion's id must match at least one.
-    pub minions: Vec<String>,
-    /// Labels that the minion must all have.
-    pub labels: Labels,
-}
-
-impl SecretReaders {
-    /// Returns whether the minion with this id and these labels may read the secret.
-    pub fn include(&self, minion: &MinionId, labels: &Labels) -> bool {
-        let by_id = self.minions.is_empty()
-            || self.minions.iter().any(|glob| Glob::new(glob).matches(minion.as_str()));
-        let by_label = self.labels.iter().all(|(name, value)| labels.get(name) == Some(value));
-        *self != Self::default() && by_id && by_label
-    }
-
-    /// Validates the conditions that a minion must meet to read a secret.
-    ///
-    /// Fails if a minion id glob breaks the rules for target patterns in permission grants, or if
-    /// the labels are too many or are not plain words.
-    pub fn check(&self) -> Result<(), LabelsError> {
-        let as_targets = crate::access::Grant {
-            targets: self.minions.clone(),
-            ..crate::access::Grant::viewer()
-        };
-        as_targets.check()?;
-        check_labels(&self.labels)
-    }
-}
-
-impl fmt::Display for SecretReaders {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let labels: Vec<String> =
-            self.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        match (self.minions.join(", ").as_str(), labels.join(" and ").as_str()) {
-            ("", "") => f.write_str("no minion"),
-            (minions, "") => f.write_str(minions),
-            ("", labels) => write!(f, "minions with {labels}"),
-            (minions, labels) => write!(f, "{minions} with {labels}"),
-        }
-    }
-}
-
-/// The metadata of a secret, without its value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SecretRecord {
-    /// The name by which templates refer to the secret.
-    pub name: String,
-    /// The minions that may read the secret.
-    pub readers: SecretReaders,
-    /// The cluster time at which the value was set.
-    pub set: LogicalTime,
-    /// The operator who set the value.
-    pub by: String,
-}
-
-/// A request to set a secret's value, its readers, or both.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SetSecret {
-    /// The name by which templates refer to the secret.
-    pub name: String,
-    /// The new value. If absent, the value is unchanged.
-    #[serde(default)]
-    pub value: Option<String>,
-    /// The minions that may read the secret. If absent, they are unchanged, and a new secret is
-    /// readable by no minion.
-    #[serde(default)]
-    pub readers: Option<SecretReaders>,
-}
-
 /// The error for a value that cannot be used as a secret. The message does not repeat the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SecretValueError {
@@ -340,80 +229,6 @@ pub fn check_secret(value: &str) -> Result<(), SecretValueError> {
     Ok(())
 }
 
-/// A request that identifies a secret by name.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SecretName {
-    /// The name by which templates refer to the secret.
-    pub name: String,
-}
-
-/// A request to add, replace or remove labels of a minion.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct LabelChange {
-    /// Labels to add or replace.
-    pub set: Labels,
-    /// Names of labels to remove.
-    pub remove: Vec<String>,
-}
-
-/// A minion's pillar, or one key of it, as shown to operators. Secrets are replaced by `(secret)`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct PillarView {
-    /// The pillar data, or the value of the requested key.
-    pub value: Value,
-    /// The places that set the requested key, in merge order, so later ones take precedence. Empty
-    /// if the whole pillar was requested.
-    pub origins: Vec<PillarOrigin>,
-}
-
-/// A place in the pillar sources that set a pillar key.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct PillarOrigin {
-    /// The environment of the file. Empty for external pillar.
-    pub environment: String,
-    /// The location as `FILE:LINE`, or the entry of `ext_pillar`.
-    pub location: String,
-    /// The directory or remote that the file came from. Present only in an environment with
-    /// `git_pillar` repositories.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source: Option<String>,
-    /// The chain of includes and the top file target that led to this file, nearest first.
-    pub via: Vec<String>,
-    /// The value that was set at this place.
-    pub value: Value,
-}
-
-/// The problems that one master found when it rendered the pillar for the minions.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PillarReport {
-    /// The number of minions whose pillar was rendered.
-    pub rendered: u64,
-    /// The number of minions that were skipped because time ran out.
-    pub skipped: u64,
-    /// The distinct rendering errors, each with the affected minions.
-    pub errors: Vec<String>,
-    /// The top file entries whose pillar a minion could obtain by faking a grain.
-    pub exposed: Vec<String>,
-    /// The secrets that were set before the current cluster encryption key (the state secret) was
-    /// created. A master that has since been removed could read them.
-    pub old_secrets: Vec<String>,
-    /// The masters whose pillar configuration differs from this master's.
-    pub differing: Vec<String>,
-    /// The environments whose top file is used only if an admin selects them with `pillarenv`.
-    #[serde(default)]
-    pub unmerged: Vec<String>,
-    /// Whether `pillar_trust_job_pillar` is enabled. If so, any operator can use `pillar=` to
-    /// influence which pillar data a minion receives.
-    #[serde(default)]
-    pub trusts_job_pillar: bool,
-    /// Whether `pillar_trust_pillarenv` is enabled. If so, a minion can choose which top file is
-    /// used for its pillar.
-    #[serde(default)]
-    pub trusts_pillarenv: bool,
-}
-
 #[cfg(test)]
 saltern_formats::fixtures!(crate::codec, "wire-pillar" => Pillar);
 
@@ -429,20 +244,5 @@ mod tests {
         );
         assert_eq!(check_secret(&"x".repeat(SECRET_CHARS_MIN)), Ok(()));
         assert_eq!(check_secret(&"x".repeat(SECRET_BYTES_MAX + 1)), Err(SecretValueError::TooLong));
-    }
-
-    #[test]
-    fn too_many_labels_are_rejected() {
-        let labels: Labels =
-            (0..=LABELS_MAX).map(|number| (format!("label-{number}"), "on".to_owned())).collect();
-
-        assert!(matches!(check_labels(&labels), Err(LabelsError::TooMany(_))));
-    }
-
-    #[test]
-    fn a_label_that_needs_quoting_is_rejected() {
-        let labels = Labels::from([("role".to_owned(), "web server".to_owned())]);
-
-        assert!(matches!(check_labels(&labels), Err(LabelsError::Word(WordError { .. }))));
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! Among the arguments of a call, a sensitive value is a mapping with the only key `__sealed__`.
 //! It therefore travels through jobs, plans, rollouts and schedules like any other argument.
-//! [`crate::sealed_call`] decides which arguments are sealed.
+//! `store/model/src/sealed_call.rs` decides which arguments are sealed.
 //!
 //! **Invariants.** Only a master seals. It refuses a caller's arguments if they contain a sealed
 //! value, because the caller could have any ciphertext opened. Equal values have equal ciphertexts
@@ -142,20 +142,21 @@ impl Sensitive {
     }
 
     /// Returns what is shown in place of the value.
-    pub(crate) fn shown(&self) -> &Value {
+    pub fn shown(&self) -> &Value {
         &self.shown
     }
 
     /// Replaces what is shown in place of the value.
     #[must_use]
-    pub(crate) fn shown_as(self, shown: Value) -> Self {
+    pub fn shown_as(self, shown: Value) -> Self {
         Self { shown, ..self }
     }
 
-    /// Records that each of `declarations` accepts the value.
+    /// Records which declarations accept `value`, the sealed value, in a call whose first argument
+    /// is `name`.
     #[must_use]
-    pub(crate) fn declared_as(self, declarations: Vec<Accepts>) -> Self {
-        Self { declared_as: declarations, ..self }
+    pub fn declared_for(self, name: Option<&Value>, value: &Value) -> Self {
+        Self { declared_as: Accepts::all_for(name, value), ..self }
     }
 
     /// Returns whether the master that sealed the value has found that `declaration` accepts it.
@@ -165,24 +166,24 @@ impl Sensitive {
 
     /// Records that the value matches each of `patterns`.
     #[must_use]
-    pub(crate) fn matching<'a>(self, patterns: impl IntoIterator<Item = &'a String>) -> Self {
+    pub fn matching<'a>(self, patterns: impl IntoIterator<Item = &'a String>) -> Self {
         Self { matches: patterns.into_iter().map(|pattern| digest_of(pattern)).collect(), ..self }
     }
 
     /// Records that each of `patterns` spells the value out.
     #[must_use]
-    pub(crate) fn spelled_out_by<'a>(self, patterns: impl IntoIterator<Item = &'a String>) -> Self {
+    pub fn spelled_out_by<'a>(self, patterns: impl IntoIterator<Item = &'a String>) -> Self {
         let spelled_out = patterns.into_iter().map(|pattern| digest_of(pattern)).collect();
         Self { spelled_out, ..self }
     }
 
     /// Returns whether the master that sealed the value has found it spelled out by `pattern`.
-    pub(crate) fn is_spelled_out_by(&self, pattern: &str) -> bool {
+    pub fn is_spelled_out_by(&self, pattern: &str) -> bool {
         self.spelled_out.contains(&digest_of(pattern))
     }
 
     /// Returns whether the master that sealed the value has found that it matches `pattern`.
-    pub(crate) fn matches(&self, pattern: &str) -> bool {
+    pub fn matches(&self, pattern: &str) -> bool {
         self.matches.contains(&digest_of(pattern))
     }
 

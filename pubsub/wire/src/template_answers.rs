@@ -4,7 +4,6 @@
 //! A call is stored as a digest, so its answer can be found only by repeating the call exactly.
 //! The minion writes the record, so a reader must not trust its content.
 
-use crate::access::Grant;
 use crate::catalog::{self, Runner};
 use crate::codec::Encoded;
 use crate::function::Invocation;
@@ -88,7 +87,7 @@ impl CallDigest {
 
 impl TemplateAnswers {
     /// Returns the value that the host returned for `call`, or `None` if none is recorded. Check
-    /// [`Grant::may_read_answer`] first.
+    /// `Grant::may_read_answer` first.
     pub fn answer(&self, call: &Invocation) -> Option<&Value> {
         self.calls.get(&CallDigest::of(call))
     }
@@ -97,19 +96,6 @@ impl TemplateAnswers {
     pub fn opts(&self) -> Map {
         let withheld = self.withheld_options.iter().map(|name| (name.clone(), Value::Null));
         self.options.clone().into_iter().chain(withheld).collect()
-    }
-
-    /// Withholds the options of `minion` that are not public, unless `grant` allows reading them
-    /// there with `config.get`.
-    pub fn restrict_options(&mut self, grant: &Grant, minion: &MinionId) {
-        let read = |name: &str| Invocation {
-            function: "config.get".into(),
-            arguments: vec![name.into()],
-            keywords: Map::new(),
-        };
-        self.withhold_options(|name, _| {
-            !is_public_option(name) && !grant.may_read_answer(minion, &read(name))
-        });
     }
 
     /// Keeps only the name of each option for whose name and value `is_withheld` returns true.
@@ -187,20 +173,11 @@ saltern_formats::fixtures!(crate::codec, "wire-template-answers" => TemplateAnsw
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::Role;
     use serde_json::json;
 
     fn call(line: &str) -> Invocation {
         let words: Vec<String> = line.split(' ').map(Into::into).collect();
         Invocation::from_words(&words[0], &words[1..]).unwrap()
-    }
-
-    fn operator(function: &str, target: &str) -> Grant {
-        Grant {
-            functions: vec![function.into()],
-            targets: vec![target.into()],
-            ..Grant::from_role(Role::Operator)
-        }
     }
 
     #[test]
@@ -215,31 +192,5 @@ mod tests {
         {
             assert_eq!(answers.answer(&call(other)), None, "{other}");
         }
-    }
-
-    #[test]
-    fn reading_an_answer_needs_the_permission_to_make_the_call() {
-        let web = "web-1".parse().unwrap();
-        let may_read = |grant: Grant| grant.may_read_answer(&web, &call("cmd.run id"));
-
-        assert!(may_read(Grant::admin()));
-        assert!(may_read(operator("cmd.run", "web-*")));
-        assert!(!may_read(operator("cmd.run", "db-*")));
-        assert!(!may_read(operator("state.*", "*")));
-        assert!(!may_read(Grant::from_role(Role::Viewer)));
-    }
-
-    #[test]
-    fn a_private_option_needs_the_permission_for_config_get() {
-        let all = json!({"saltenv": "prod", "mysql.pass": "sesame"});
-        let seen_by = |grant: Grant| {
-            let options = all.as_object().unwrap().clone();
-            let mut answers = TemplateAnswers { options, ..TemplateAnswers::default() };
-            answers.restrict_options(&grant, &"web-1".parse().unwrap());
-            Value::from(answers.opts())
-        };
-
-        assert_eq!(seen_by(operator("config.get", "web-*")), all);
-        assert_eq!(seen_by(operator("pkg.*", "*")), json!({"saltenv": "prod", "mysql.pass": null}));
     }
 }

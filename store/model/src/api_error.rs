@@ -1,6 +1,5 @@
 //! API errors. They all have the same shape: a code, a message and a suggested fix.
 
-use crate::refusal::{CommandError, RefusalKind};
 use saltern_wire::id::IdError;
 use saltern_wire::sensitive::SensitiveError;
 use schemars::JsonSchema;
@@ -138,22 +137,6 @@ impl From<SensitiveError> for ApiError {
             | SensitiveError::AlreadySealed
             | SensitiveError::Masked(_)
             | SensitiveError::TooMany(_) => ApiErrorCode::Invalid,
-        };
-        Self::new(code, error.to_string())
-    }
-}
-
-impl From<CommandError> for ApiError {
-    fn from(error: CommandError) -> Self {
-        let code = match error.kind() {
-            RefusalKind::Invalid => ApiErrorCode::Invalid,
-            RefusalKind::NotFound => ApiErrorCode::NotFound,
-            RefusalKind::NoTargets => ApiErrorCode::NoMatch,
-            RefusalKind::Conflict | RefusalKind::RequestIdReused => ApiErrorCode::Conflict,
-            RefusalKind::Limit => ApiErrorCode::Busy,
-            RefusalKind::BadRow => ApiErrorCode::Internal,
-            RefusalKind::Token => ApiErrorCode::Denied,
-            RefusalKind::Denied => ApiErrorCode::Forbidden,
         };
         Self::new(code, error.to_string())
     }

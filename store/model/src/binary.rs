@@ -1,10 +1,10 @@
 //! The records of the minion binaries that the masters store. [`saltern_wire::binary`] explains how
 //! they are stored.
 
-use crate::environment::{EnvironmentRecord, Source};
+use crate::environment::EnvironmentRecord;
 use saltern_wire::LogicalTime;
 use saltern_wire::binary::{Architecture, BinaryId};
-use saltern_wire::files::{ObjectId, SourceKind, TreeKind};
+use saltern_wire::files::{ObjectId, Source, SourceKind, TreeKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,9 +3,7 @@
 //! Each record lists the usable revisions of an environment (git commits that hold all of its
 //! files) and the sources that each revision was built from. The records contain no file content.
 
-use saltern_wire::files::SourceKind;
-use saltern_wire::files::TopFileRule;
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::stale::StaleSource;
 use saltern_wire::{LogicalTime, MasterId};
 use schemars::JsonSchema;
@@ -81,26 +79,6 @@ pub struct FileRevision {
     /// The sources that were merged into this revision. If several contain the same file, the first
     /// source wins.
     pub sources: Vec<Source>,
-}
-
-/// A source of an environment's files, such as a pushed branch, a directory or a git remote.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Source {
-    /// The way in which the files reach the cluster.
-    pub kind: SourceKind,
-    /// The name of the branch, directory or remote.
-    pub name: String,
-    /// The priority of the source. If several sources contain the same file, the lowest rank wins.
-    pub rank: u32,
-    /// The id of a commit that holds only this source's files, in the same layout as a revision.
-    pub layer: ObjectId,
-    /// The commit in the operator's own git repository, if the source has one.
-    pub commit: Option<ObjectId>,
-    /// The name of the master that watches the source, if the source is a watched directory.
-    pub master: Option<String>,
-    /// The rule for the top file, if the source is a repository of `git_pillar`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub top_file: Option<TopFileRule>,
 }
 
 /// A file of one source that is not served, because another source has the same path.

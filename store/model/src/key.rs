@@ -1,9 +1,10 @@
 //! Minion keys and their acceptance status.
 
+use crate::stock::{ParkedKey, StockKey};
 use saltern_wire::crypto::{Fingerprint, PublicKey};
 use saltern_wire::id::{MinionId, Ordinal};
 use saltern_wire::runner::KeyChange;
-use saltern_wire::stock::{MinionKind, ParkedKey, StockKey};
+use saltern_wire::stock::MinionKind;
 use saltern_wire::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

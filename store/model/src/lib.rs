@@ -2,47 +2,80 @@
 //! tables. `saltern-store` applies the log to these records, and the API returns many of them.
 //!
 //! ```text
-//!   automation       rules, schedules, returners, orchestrations, rollouts and their windows
-//!   event            the events in the log; `event_types` lists the kinds
-//!   job, host        the outcome of a job, and the state runs and drift of a host
-//!   key              the keys of minions
-//!   environment      the revisions and sources of each environment
-//!   rollback         the selection of earlier revisions, and the hold after a rollback
-//!   binary           the minion binaries that admins upload for upgrades
-//!   cloud            the machines that the cluster creates at providers
-//!   saved_command    jobs that are stored under a name, to be run again
-//!   webhook          HTTP requests from other systems that become events
-//!   settings         the settings of the cluster
-//!   profile          timing profiles for the latency between masters
-//!   audit            the hash-chained audit log
-//!   archive          the backup format: all replicated state in one file
-//!   refusal, reason  why a command was refused, and why something failed, as codes with values
-//!   api_error        the error that a client gets for a refusal or a failure
+//! Permissions and secrets
+//!   access              roles, grants, API tokens and the access rules of users
+//!   sealed_call         the arguments of calls that are sensitive, and their sealing
+//!   secret              the records of secrets, and the minions that may read them
+//!   audit               the hash-chained audit log
+//!
+//! Minions
+//!   key                 the keys of minions
+//!   stock               the keys of stock minions, and their answers to a gateway's queries
+//!   enrolment           the secrets with which new minions get their keys accepted
+//!   label               the rules for the labels of minions
+//!   host                the state runs and the drift of a host
+//!   freeze, hold        bans on state runs, with the minions that they cover
+//!   binary              the minion binaries that admins upload for upgrades
+//!   cloud               the machines that the cluster creates at providers
+//!
+//! Jobs, events and automations
+//!   job, batch          the outcome of a job, and the rules and progress of a batch
+//!   saved_command       jobs that are stored under a name, to be run again
+//!   event, event_types  the events in the log, and the description of each type
+//!   webhook             HTTP requests from other systems that become events
+//!   automation          rules, schedules, returners, orchestrations, rollouts and their windows
+//!
+//! Files
+//!   environment         the revisions of each environment
+//!   rollback            the selection of earlier revisions, and the hold after a rollback
+//!
+//! The cluster
+//!   settings            the settings of the cluster
+//!   profile             timing profiles for the latency between masters
+//!   remote_write        the state of remote write, as masters report it to each other
+//!   archive             the backup format: all replicated state in one file
+//!
+//! Refusals and failures
+//!   refusal, reason     why a command was refused, and why something failed, as codes with values
+//!   message             a reason inside a record that is both stored and returned by the API
+//!   api_error           the error that a client gets for a refusal or a failure
 //! ```
 //!
 //! Minions do not link this crate. What they exchange with masters is in `saltern-wire`. Like that
 //! crate, this one performs no I/O, and links neither RocksDB nor Raft, so clients can use it.
 
+pub mod access;
 pub mod api_error;
 pub mod archive;
 pub mod audit;
 pub mod automation;
+pub mod batch;
 pub mod binary;
 #[cfg(debug_assertions)]
 #[cfg(test)]
 mod build_table_tests;
 pub mod cloud;
+pub mod enrolment;
 pub mod environment;
 pub mod event;
 pub mod event_types;
+pub mod freeze;
+pub mod hold;
 pub mod host;
 pub mod job;
 pub mod key;
+pub mod label;
+#[cfg(test)]
+mod library_tests;
 mod message;
 pub mod profile;
 pub mod reason;
 pub mod refusal;
+pub mod remote_write;
 pub mod rollback;
 pub mod saved_command;
+pub mod sealed_call;
+pub mod secret;
 pub mod settings;
+pub mod stock;
 pub mod webhook;

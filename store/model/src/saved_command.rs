@@ -4,7 +4,7 @@
 //! A saved command grants nothing. A client runs one by submitting its job with the client's own
 //! token, and the target is resolved at that time.
 
-use saltern_wire::access::Grant;
+use crate::access::Grant;
 use saltern_wire::codec::Encoded;
 use saltern_wire::submission::SubmitJobRequest;
 use saltern_wire::target::TargetKind;
@@ -158,7 +158,7 @@ saltern_formats::fixtures!(saltern_wire::codec, "wire-saved-command" => SavedCom
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::access::Role;
+    use crate::access::Role;
     use saltern_wire::target::Target;
 
     fn request(argument: &str) -> SaveCommandRequest {

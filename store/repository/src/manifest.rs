@@ -8,8 +8,9 @@ use crate::budget::read_as;
 use crate::draft::Draft;
 use crate::engine::{Repository, RepositoryError};
 use crate::view::read_commit;
-use saltern_model::environment::Source;
-use saltern_wire::files::{Commit, FormatError, ObjectId, ObjectKind, SourceKind, TopFileRule};
+use saltern_wire::files::{
+    Commit, FormatError, ObjectId, ObjectKind, Source, SourceKind, TopFileRule,
+};
 
 /// The text of the commit's message before the lines of the layers.
 const HEADING: &str = "Revision with repositories\n\n";

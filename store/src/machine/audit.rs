@@ -20,12 +20,12 @@ use crate::gateway::GatewayCommand;
 use crate::index::Index;
 use crate::table::{absent_if_bad, audit};
 use crate::webhook::WebhookCommand;
+use saltern_model::access::{Actor, Role};
 use saltern_model::audit::{
     AuditOutcome, AuditRecord, AuditTarget, GrantSummary, truncate_audit_text,
 };
 use saltern_model::automation::AutomationId;
 use saltern_wire::MinionId;
-use saltern_wire::access::{Actor, Role};
 use saltern_wire::crypto::{Fingerprint, Signed};
 use saltern_wire::job::Job;
 use saltern_wire::master::MasterList;

@@ -14,15 +14,15 @@ use crate::table::enrolment as table;
 use crate::table::timeline::{self, TimerKind};
 use crate::table::usable::UsableRows;
 use saltern_model::audit::AuditTarget;
+use saltern_model::enrolment::{
+    Enrolment, EnrolmentCommand, EnrolmentRequest, SECRETS_PER_REQUEST_MAX,
+};
 use saltern_model::key::{KeyRecord, KeyState};
 use saltern_model::refusal::{EnrolmentQuantity, KeyRefusal};
 use saltern_wire::MinionId;
-use saltern_wire::access::TokenId;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::enrolment::{
-    Enrolment, EnrolmentCommand, EnrolmentProof, EnrolmentRequest, SECRETS_PER_REQUEST_MAX,
-    secret_id_of,
-};
+use saltern_wire::enrolment::{EnrolmentProof, secret_id_of};
+use saltern_wire::id::TokenId;
 use saltern_wire::limits::{MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
 use std::time::Duration;
 

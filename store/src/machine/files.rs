@@ -20,17 +20,17 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::environment::{self, EnvironmentRow};
 use crate::table::master;
+use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::{AuditTarget, truncate_audit_text};
 use saltern_model::binary::architecture_of;
 use saltern_model::environment::{
     Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
-    SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source,
+    SOURCE_NAME_BYTES_MAX, SOURCES_MAX,
 };
 use saltern_model::refusal::FilesRefusal;
-use saltern_wire::access::{Actor, Denied, Grant, Role};
 use saltern_wire::binary::{BINARIES_KEPT, BinaryId};
 use saltern_wire::fetch::Revisions;
-use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::stale::{REASON_CHARS_MAX, StaleSource, Staleness};
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,11 +21,12 @@ use crate::table::bad_key;
 use crate::table::freeze::{self, FreezeRow};
 use crate::table::timeline::{self, TimerKind};
 use roaring::RoaringBitmap;
+use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::{AuditTarget, truncate_audit_text};
+use saltern_model::freeze::{FreezeChange, REASON_BYTES_MAX};
 use saltern_model::refusal::MinionRefusal;
 use saltern_wire::Ordinal;
-use saltern_wire::access::{Actor, Denied, Grant, Role};
-use saltern_wire::freeze::{Freeze, FreezeChange, REASON_BYTES_MAX, permission};
+use saltern_wire::freeze::{Freeze, permission};
 use std::time::Duration;
 
 /// The maximum number of freezes, each of any number of minions. All are held in memory, and every

@@ -10,13 +10,14 @@ use crate::gateway::{Claim, GatewayCommand, GatewayKey, RECENT_CLAIMS_MAX};
 use crate::index::Index;
 use crate::pillar::{SealedSecret, SealedValue};
 use crate::table::{gateway, meta};
+use saltern_model::access::Actor;
 use saltern_model::audit::AuditTarget;
 use saltern_model::key::{KeyRecord, KeyState};
 use saltern_model::refusal::KeyRefusal;
-use saltern_wire::access::Actor;
+use saltern_model::secret::{SecretReaders, SecretRecord};
+use saltern_model::stock::{ParkedKey, StockKey};
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::pillar::{SecretReaders, SecretRecord};
-use saltern_wire::stock::{MinionKind, ParkedKey, StockKey};
+use saltern_wire::stock::MinionKind;
 use saltern_wire::{MinionId, Ordinal};
 
 /// Applies a command that concerns the gateway. [`GatewayCommand`] says when each one is refused.

@@ -13,8 +13,8 @@ use crate::index::Index;
 use crate::table::hold::{self, HoldRow};
 use roaring::RoaringBitmap;
 use saltern_model::audit::truncate_audit_text;
+use saltern_model::freeze::NAMED_MAX;
 use saltern_model::refusal::RolloutRefusal;
-use saltern_wire::freeze::NAMED_MAX;
 use saltern_wire::hold::Hold;
 use saltern_wire::{JobId, Ordinal};
 

@@ -6,7 +6,7 @@
 //! a refusal, a reason or an audit target instead.
 
 use saltern_model::automation::AutomationId;
-use saltern_wire::access::TokenId;
+use saltern_wire::id::TokenId;
 use saltern_wire::{MasterId, MinionId, Value};
 
 /// The user under whose name the cluster itself ends jobs.

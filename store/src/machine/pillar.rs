@@ -7,13 +7,14 @@ use super::{ApplyError, Transaction, names};
 use crate::command::{CommandError, Effect, Reply};
 use crate::pillar::{PillarCommand, SealedSecret, SealedValue};
 use crate::table::{meta, pillar};
+use saltern_model::access::Actor;
 use saltern_model::audit::AuditTarget;
 use saltern_model::key::KeyState;
+use saltern_model::label::{LabelChange, check_labels};
 use saltern_model::refusal::{MinionRefusal, SecretRefusal};
+use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_wire::MinionId;
-use saltern_wire::access::Actor;
 use saltern_wire::limits::SECRETS_MAX;
-use saltern_wire::pillar::{LabelChange, SecretReaders, SecretRecord, check_labels};
 use saltern_wire::word::{WordKind, check_word};
 
 /// Applies a command that changes a minion's labels, or sets or deletes a pillar secret.

@@ -5,10 +5,10 @@
 use super::{ApplyError, Transaction, event};
 use crate::command::{CommandError, Reply, SavedCommandChange};
 use crate::table::saved_command;
+use saltern_model::access::Actor;
 use saltern_model::audit::AuditTarget;
 use saltern_model::refusal::JobRefusal;
 use saltern_model::saved_command::{SAVED_COMMANDS_MAX, SaveCommandRequest, SavedCommand};
-use saltern_wire::access::Actor;
 use saltern_wire::value::check_depth;
 
 /// Applies a change to the saved commands.

@@ -8,12 +8,12 @@ use super::{ApplyError, Transaction, event};
 use crate::command::{CommandError, Reply};
 use crate::table::{meta, webhook};
 use crate::webhook::{DeliveryDigest, StoredWebhook, WebhookCommand};
+use saltern_model::access::Actor;
 use saltern_model::audit::AuditTarget;
 use saltern_model::refusal::WebhookRefusal;
 use saltern_model::webhook::{
     WEBHOOKS_MAX, Webhook, check_name, check_tag_prefix, prefixes_overlap,
 };
-use saltern_wire::access::Actor;
 use saltern_wire::event::{Cursor, Origin, check_custom_tag};
 use saltern_wire::opaque::Opaque;
 

@@ -4,10 +4,11 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
+use saltern_model::access::{Grant, Identity, TokenRecord};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::{Grant, Identity, TokenId, TokenRecord};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::id::TokenId;
 use serde::{Deserialize, Serialize};
 
 /// The byte that follows the shard prefix in the row key of an API token.

@@ -11,7 +11,7 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::quota::Account;
 use crate::table::overlay::{Overlay, Read};
-use saltern_wire::access::TokenId;
+use saltern_wire::id::TokenId;
 use saltern_wire::{LogicalTime, Ordinal, cast};
 use std::collections::BTreeMap;
 

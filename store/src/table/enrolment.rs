@@ -4,9 +4,9 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
-use saltern_wire::access::TokenId;
+use saltern_model::enrolment::Enrolment;
 use saltern_wire::codec::Encoded;
-use saltern_wire::enrolment::Enrolment;
+use saltern_wire::id::TokenId;
 use serde::{Deserialize, Serialize};
 
 /// The byte that follows the shard prefix in the row key of an enrolment secret, which gets a new

@@ -6,9 +6,9 @@ use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use crate::table::timeline::{self, TimerKind};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::TokenId;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::id::TokenId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,9 +6,10 @@ use crate::machine::{access, login};
 use crate::table::login::StoredLogin;
 use crate::table::timeline::{self, TimerKind};
 use crate::tables::Tables;
+use saltern_model::access::{AccessRules, Actor, Identity, TokenRecord};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::{AccessRules, Actor, Identity, TokenId, TokenRecord};
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::id::TokenId;
 use std::sync::Arc;
 
 /// A stored API token, with the public key that authenticates it.

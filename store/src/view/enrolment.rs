@@ -3,8 +3,8 @@
 use crate::error::StoreError;
 use crate::table::enrolment;
 use crate::tables::Tables;
-use saltern_wire::access::TokenId;
-use saltern_wire::enrolment::Enrolment;
+use saltern_model::enrolment::Enrolment;
+use saltern_wire::id::TokenId;
 
 impl Tables {
     /// Returns the enrolment `id`, which is a token or grain value that lets new minions join.

@@ -6,8 +6,9 @@ use crate::error::StoreError;
 use crate::table::freeze::FreezeRow;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
+use saltern_model::freeze::{FreezeView, UnfreezeResult};
 use saltern_wire::catalog::{self, Flag};
-use saltern_wire::freeze::{Freeze, FreezeView, UnfreezeResult};
+use saltern_wire::freeze::Freeze;
 use saltern_wire::plan::PLAN;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, cast};
 

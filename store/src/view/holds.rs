@@ -3,7 +3,8 @@
 use crate::table::hold::HoldRow;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
-use saltern_wire::hold::{Hold, HoldView};
+use saltern_model::hold::HoldView;
+use saltern_wire::hold::Hold;
 use saltern_wire::{JobId, Ordinal, cast};
 
 impl Tables {

@@ -9,7 +9,7 @@ use crate::table::{job, returns};
 use crate::tables::Tables;
 use crate::view::batch;
 use roaring::RoaringBitmap;
-use saltern_wire::batch::BatchView;
+use saltern_model::batch::BatchView;
 use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress, ReturnRecord, Unexpanded};

@@ -3,10 +3,10 @@
 
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
+use saltern_model::freeze::{NAMED_MAX, name_some};
 use saltern_model::rollback::hold_notice;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::files::TreeKind;
-use saltern_wire::freeze::{NAMED_MAX, name_some};
 use saltern_wire::hold::RunSource;
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN};

@@ -6,6 +6,7 @@ use crate::index::Index;
 use crate::machine::automation::workflow;
 use crate::table::orchestration as table;
 use crate::tables::Tables;
+use saltern_model::access::Grant;
 use saltern_model::automation::orchestration::{
     LISTED_MAX, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus,
     OrchestrationSummary, OrchestrationTotals, OrchestrationView, SealedPart, StepRecord, Wait,
@@ -14,7 +15,6 @@ use saltern_model::automation::orchestration::{
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_model::automation::workflow::{Workflow, WorkflowKind};
 use saltern_model::automation::{Automation, AutomationId};
-use saltern_wire::access::Grant;
 use saltern_wire::{JobId, Ordinal, cast};
 
 /// The number of records that are read at once for a list of orchestrations.

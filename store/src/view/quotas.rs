@@ -8,7 +8,7 @@ use crate::quota::{Account, Allowance, OverQuota};
 use crate::table::overlay::Read;
 use crate::table::{job, returns, webhook};
 use crate::tables::Tables;
-use saltern_wire::access::Role;
+use saltern_model::access::Role;
 use saltern_wire::event::Origin;
 use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::{JobId, Ordinal};

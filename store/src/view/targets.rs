@@ -8,7 +8,7 @@
 use crate::error::StoreError;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
-use saltern_wire::access::ReadScope;
+use saltern_model::access::ReadScope;
 use saltern_wire::decoder::counted_bytes;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::{Budget, Matcher, NodeGroups, OverBudget, Target, TargetError};

@@ -6,12 +6,13 @@ use crate::world::{
     TestReplica, TestStorage, accept_job, accept_key, bootstrap_at, digest, job, minion_id,
     set_setting, sign, submit_key,
 };
+use saltern_model::access::{Actor, ApiToken, Grant, Role};
 use saltern_store::command::{
     AccessCommand, Applied, Command, CommandError, FreezeAction, FreezeCommand, JobCommand,
     MasterCommand, RefusalKind, Reply,
 };
-use saltern_wire::access::{Actor, ApiToken, Grant, Role, TokenId};
 use saltern_wire::feature_level::LEVEL;
+use saltern_wire::id::TokenId;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Map, Ordinal, Value};
 use serde_json::json;

@@ -4,6 +4,7 @@ use crate::world::{
     TestReplica, TestStorage, bootstrap, cluster, digest, fingerprint, job, master_list, minion_id,
     outcome, record_return, return_parts, set_setting, sign, submit_key,
 };
+use saltern_model::access::{Actor, ApiToken, Grant, Role};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::automation::step::{Action, Decision};
@@ -14,7 +15,6 @@ use saltern_store::command::{
     RefusalKind, Reply,
 };
 use saltern_store::quota::Account;
-use saltern_wire::access::{Actor, ApiToken, Grant, Role};
 use saltern_wire::event::{Cause, Cursor, Origin};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;

@@ -7,6 +7,7 @@ use crate::world::{
     public_key, record_return, reject_key, report_grains, report_mine, return_parts, set_setting,
     submit_key,
 };
+use saltern_model::access::{Grant, Role};
 use saltern_model::refusal::RepairRefusal;
 use saltern_store::archive::{Export, Import};
 use saltern_store::bad_row::RowId;
@@ -18,7 +19,6 @@ use saltern_store::kv::{Batch, Direction, KeyRange, Table};
 use saltern_store::quota::Account;
 use saltern_store::repair::{EntryId, RepairCommand};
 use saltern_store::{Payload, Snapshots, StoreError, StoreHealth, Tables};
-use saltern_wire::access::{Grant, Role};
 use saltern_wire::event::Cursor;
 use saltern_wire::job::ReturnVerdict;
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;

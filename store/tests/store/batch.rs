@@ -8,9 +8,10 @@ use crate::world::{
 };
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::test_runner::{Config, TestRunner};
+use saltern_model::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, EndReason};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{Command, Effect, JobCommand, RefusalKind};
-use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, BatchSize, EndReason, SlotVerdict};
+use saltern_wire::batch::{BatchSize, SlotVerdict};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::job::Progress::{
     self, Accepted, Expired, Failed, Held, Killed, Returned, Skipped, Unreachable, Waiting,

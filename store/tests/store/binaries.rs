@@ -3,9 +3,9 @@
 use crate::world::{
     TestReplica, TestStorage, bootstrap, job, outcome, record_return, return_parts, sign,
 };
+use saltern_model::access::{Actor, Role};
 use saltern_model::environment::Advance;
 use saltern_store::command::{Applied, Command, FilesCommand, JobCommand};
-use saltern_wire::access::{Actor, Role};
 use saltern_wire::binary::{Architecture, BINARIES_KEPT, BinaryId};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};

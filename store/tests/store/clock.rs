@@ -4,15 +4,16 @@ use crate::access::create_token;
 use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, job, outcome, return_parts, sign,
 };
+use saltern_model::access::{Actor, ApiToken, Grant, Role};
 use saltern_model::automation::window::WindowState;
 use saltern_model::automation::{self, AutomationId, Step};
+use saltern_model::batch::BatchPolicy;
 use saltern_model::refusal::{JobRefusal, RefusalKind};
 use saltern_store::clock::ClockCommand;
 use saltern_store::command::{
     Applied, AutomationCommand, Command, FreezeAction, FreezeCommand, JobCommand, MasterCommand,
 };
-use saltern_wire::access::{Actor, ApiToken, Grant, Role};
-use saltern_wire::batch::{BatchPolicy, SlotVerdict};
+use saltern_wire::batch::SlotVerdict;
 use saltern_wire::event::Cause;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::{JobId, Ordinal, Value, cast};

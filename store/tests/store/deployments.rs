@@ -6,9 +6,10 @@ use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, job, minion_id, outcome, public_key,
     record_return, reject_key, return_parts, sign, submit_key,
 };
+use saltern_model::enrolment::{EnrolmentCommand, EnrolmentRequest};
 use saltern_store::command::{Command, JobCommand, KeyCommand};
 use saltern_wire::JobId;
-use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentRequest, EnrolmentSecret};
+use saltern_wire::enrolment::EnrolmentSecret;
 use saltern_wire::job::Job;
 use saltern_wire::job::Progress::{self, Accepted, Held, Returned, Superseded, Waiting};
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};

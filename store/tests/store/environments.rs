@@ -4,10 +4,10 @@
 use crate::world::{
     TestReplica, TestStorage, bootstrap, job, outcome, record_return, return_parts, sign,
 };
-use saltern_model::environment::{Advance, ENVIRONMENTS_MAX, FileRevision, REVISIONS_KEPT, Source};
+use saltern_model::access::{Actor, Role};
+use saltern_model::environment::{Advance, ENVIRONMENTS_MAX, FileRevision, REVISIONS_KEPT};
 use saltern_store::command::{Applied, Command, FilesCommand, JobCommand};
-use saltern_wire::access::{Actor, Role};
-use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, MasterId};
 use std::time::Duration;

@@ -4,13 +4,13 @@ use crate::world::{
     TestReplica, TestStorage, bootstrap, outcome, public_key, record_return, return_parts,
     set_setting,
 };
+use saltern_model::access::{Actor, Role};
 use saltern_model::event::Event;
 use saltern_model::webhook::{DELIVERIES_REMEMBERED, WEBHOOKS_MAX, WebhookKind};
 use saltern_store::command::{Applied, Command, EventCommand, Reply};
 use saltern_store::pillar::SealedValue;
 use saltern_store::webhook::{DeliveryDigest, WebhookCommand};
 use saltern_store::{Snapshots, StoreHealth, Tables};
-use saltern_wire::access::{Actor, Role};
 use saltern_wire::event::{Cursor, Origin};
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::{RequestId, Value};

@@ -6,11 +6,12 @@ use crate::world::{
     report_grains, return_parts, submit_key,
 };
 use saltern_model::key::KeyState::{self, Accepted, Pending, Rejected};
+use saltern_model::stock::StockKey;
 use saltern_store::command::{Command, JobCommand, KeyCommand, RefusalKind, Reply};
 use saltern_store::gateway::{Claim, GatewayCommand, RECENT_CLAIMS_MAX};
 use saltern_store::pillar::SealedValue;
 use saltern_wire::job::Progress;
-use saltern_wire::stock::{MinionKind, StockKey};
+use saltern_wire::stock::MinionKind;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
 fn import(keys: &[(&str, KeyState)]) -> Command {

@@ -4,6 +4,7 @@ use crate::access::{assert_denied, create_token, open_job_as};
 use crate::bad_rows::spoil_value;
 use crate::clock::{YEAR, compare, confirm};
 use crate::world::{TestReplica, TestStorage, bootstrap_at, cluster, digest, job, sign};
+use saltern_model::access::{AccessRules, Actor, Grant, Identity, Provider, Role};
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_store::command::{
@@ -11,9 +12,9 @@ use saltern_store::command::{
     Proposal, RefusalKind, Reply,
 };
 use saltern_store::quota::Allowance;
-use saltern_wire::access::{AccessRules, Actor, Grant, Identity, Provider, Role, TokenId};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::feature_level::LEVEL;
+use saltern_wire::id::TokenId;
 use saltern_wire::job::Job;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, MasterId, Ordinal};

@@ -5,6 +5,7 @@ use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, cluster, job, master_list, minion_id, outcome,
     public_key, return_parts, set_setting, sign, submit_key,
 };
+use saltern_model::access::{Actor, ApiToken, Grant, Role};
 use saltern_model::automation::reaction::ActionSource;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::automation::step::{Action, Decision};
@@ -12,18 +13,18 @@ use saltern_model::automation::workflow::WorkflowChange;
 use saltern_model::automation::{AutomationId, Step};
 use saltern_model::cloud::operation::TaskStatus::{self, Changed, Failed, Skipped, Unchanged};
 use saltern_model::cloud::{MachinePhase, Operation, OrphanKind};
+use saltern_model::enrolment::EnrolmentCommand;
 use saltern_store::archive::{Export, Import};
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, KeyCommand, MasterCommand, MinionCommand,
 };
 use saltern_store::view::MachineStep;
-use saltern_wire::access::{Actor, ApiToken, Grant, Role};
 use saltern_wire::cloud::driver::{
     CHANGE, Change, ChangeReply, ChangeRequest, INSPECT, InspectReply, Order, Outcome,
     ProviderReport, REQUEST, Validated,
 };
 use saltern_wire::cloud::{Instance, MachineId};
-use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentSecret};
+use saltern_wire::enrolment::EnrolmentSecret;
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;

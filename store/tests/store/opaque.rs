@@ -4,6 +4,7 @@ use crate::world::{
     TestReplica, TestStorage, bootstrap, digest, minion_id, outcome, report_grains, report_mine,
     return_parts,
 };
+use saltern_model::access::ReadScope;
 use saltern_store::archive::Export;
 use saltern_store::command::{
     Command, JobCommand, MineCommand, MinionCommand, MinionEvents, Proposal, ProposedEvent,
@@ -12,7 +13,6 @@ use saltern_store::grains::OpaqueGrains;
 use saltern_store::returns::ProposedReturn;
 use saltern_store::view::MineReader;
 use saltern_store::{Payload, Tables};
-use saltern_wire::access::ReadScope;
 use saltern_wire::codec::Encoded;
 use saltern_wire::decoder::memory_of;
 use saltern_wire::event::Cursor;

@@ -6,6 +6,7 @@ use crate::world::{
     TestReplica, TestStorage, bootstrap, cluster, job, master_list, outcome, record_return,
     return_parts, set_setting, sign,
 };
+use saltern_model::access::{Actor, Grant, Role};
 use saltern_model::automation::Step;
 use saltern_model::automation::orchestration::{
     Ending, OrchestrationChange, OrchestrationStart, OrchestrationStatus, OrchestrationStep,
@@ -16,7 +17,6 @@ use saltern_model::automation::step::Action;
 use saltern_model::automation::workflow::{WorkflowChange, WorkflowKind};
 use saltern_store::command::{Applied, AutomationCommand, Command, JobCommand, MasterCommand};
 use saltern_store::quota::Account;
-use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Cursor;
 use saltern_wire::feature_level::LEVEL;

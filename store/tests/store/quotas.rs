@@ -6,13 +6,13 @@ use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, delete_key, fingerprint, job, minion_id,
     outcome, record_return, report_mine, return_parts, set_setting, sign,
 };
+use saltern_model::access::{Actor, ApiToken, Grant, Role};
 use saltern_model::automation::AutomationId;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_store::command::{
     AccessCommand, AutomationCommand, Command, EventCommand, JobCommand, Proposal, Reply,
 };
 use saltern_store::quota::{Account, Allowance};
-use saltern_wire::access::{Actor, ApiToken, Grant, Role};
 use saltern_wire::event::{Cause, Origin};
 use saltern_wire::job::{Job, Outcome, ReturnPart};
 use saltern_wire::plan::STARTUP_USER;

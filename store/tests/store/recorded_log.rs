@@ -8,6 +8,7 @@ use crate::world::{
     TestReplica, TestStorage, accept_key, bootstrap, digest, job, minion_id, outcome, return_parts,
     sign, submit_key, test_data_path,
 };
+use saltern_model::access::{AccessRules, Actor, ApiToken, Identity, Provider, Role};
 use saltern_model::automation::orchestration::{OrchestrationChange, StepUpdate};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_model::automation::rollout::RolloutControl;
@@ -19,7 +20,6 @@ use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, FreezeAction, FreezeCommand, JobCommand,
     LoginOwner, Proposal,
 };
-use saltern_wire::access::{AccessRules, Actor, ApiToken, Identity, Provider, Role};
 use saltern_wire::catalog::{self, Entry, Parameter, value};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::feature_level::LEVEL;

@@ -6,6 +6,7 @@ use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, cluster, digest, job, master_list, outcome,
     public_key, record_return, return_parts, set_setting, sign,
 };
+use saltern_model::access::{Actor, Grant, ReadScope, Role};
 use saltern_model::automation::Step;
 use saltern_model::automation::rollout::record::{RolloutExcerpt, Wave};
 use saltern_model::automation::rollout::{
@@ -16,10 +17,10 @@ use saltern_model::automation::workflow::{WorkflowChange, WorkflowKind};
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, JobCommand, MasterCommand,
 };
-use saltern_wire::access::{Actor, Grant, ReadScope, Role, TokenId};
 use saltern_wire::event::Cursor;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
+use saltern_wire::id::TokenId;
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
 use saltern_wire::target::Target;

@@ -2,9 +2,9 @@
 
 use crate::wording::refusal_kind;
 use crate::world::{TestReplica, TestStorage, bootstrap_at};
+use saltern_model::access::{Actor, Role};
 use saltern_model::saved_command::{SAVED_COMMANDS_MAX, SaveCommandRequest};
 use saltern_store::command::{Command, RefusalKind, SavedCommandChange};
-use saltern_wire::access::{Actor, Role};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::submission::SubmitJobRequest;
 use saltern_wire::target::Target;

@@ -12,11 +12,14 @@ use crate::world::{
     test_data_path,
 };
 use goldenscript::{ArgumentConsumer, Context};
+use saltern_model::access::{Actor, Role};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::automation::step::{Action, Decision};
 use saltern_model::automation::{self, AutomationId, Counts, Step};
-use saltern_model::environment::{Advance, Source};
+use saltern_model::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
+use saltern_model::environment::Advance;
+use saltern_model::freeze::name_some;
 use saltern_model::key::KeyRecord;
 use saltern_store::AppliedEntry;
 use saltern_store::command::{
@@ -24,12 +27,10 @@ use saltern_store::command::{
     KeyCommand, MasterCommand, MineAffirmation, MineCommand, Reply, SecretCommand,
 };
 use saltern_store::secret::DrawnSecret;
-use saltern_wire::access::{Actor, Role};
-use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::{Cause, Cursor};
-use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
-use saltern_wire::freeze::{Freeze, name_some};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
+use saltern_wire::freeze::Freeze;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::master::MasterState;
 use saltern_wire::mine::MineStamp;

@@ -5,6 +5,7 @@ use crate::wording::refusal_kind;
 use crate::world::{
     TestReplica, TestStorage, bootstrap_at, identity, job, master_list, public_key, sign,
 };
+use saltern_model::secret::SecretReaders;
 use saltern_store::command::{
     Applied, Command, JobCommand, MasterCommand, RefusalKind, Reply, SecretCommand,
 };
@@ -16,7 +17,6 @@ use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders, Sha
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::Address;
 use saltern_wire::master::{MasterList, MasterState, RetiredMaster};
-use saltern_wire::pillar::SecretReaders;
 use saltern_wire::{LogicalTime, MasterId};
 
 fn rotate(epoch: u64) -> Command {

@@ -6,18 +6,18 @@ use crate::world::{
     public_key, set_setting, sign, submit_key,
 };
 use crate::{fixtures, orchestrations, rollouts};
+use saltern_model::access::{Actor, ApiToken, Grant, Role};
 use saltern_model::audit::{AuditEntry, ChainVerifier};
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::automation::rollout::RolloutControl;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::enrolment::{EnrolmentCommand, EnrolmentRequest};
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, CommandError, JobCommand, KeyCommand,
     MasterCommand, RefusalKind, SecretCommand,
 };
 use saltern_store::{CommittedEntry, Tables};
-use saltern_wire::access::{Actor, ApiToken, Grant, Role};
 use saltern_wire::crypto::Signed;
-use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentRequest};
 use saltern_wire::event::Cursor;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::testing::rewording::{self, MARK};

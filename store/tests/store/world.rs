@@ -1,6 +1,7 @@
 //! Test helpers: storage engines in temporary directories, builders of commands, and a replica that
 //! applies them.
 
+use saltern_model::access::Actor;
 use saltern_store::command::{
     Applied, Command, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand,
     MinionCommand, Proposal, Reply, SettingsCommand,
@@ -10,7 +11,6 @@ use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::returns::ProposedReturn;
 use saltern_store::{AppliedEntry, CommittedEntry, Payload, StoreHealth, Tables};
-use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::excerpt::Excerpt;
 use saltern_wire::feature_level::LEVEL;

@@ -15,7 +15,7 @@
 //! checks the token's patterns, using the [`Actor`] that accompanies every command.
 //!
 //! A client either sends its token as a bearer token, or proves that it has the token for one TLS
-//! connection ([`saltern_wire::access::proof`]).
+//! connection ([`saltern_model::access::proof`]).
 //!
 //! Secrets are compared in constant time. A token overrides the socket's user, so a wrong token is
 //! refused even for root.
@@ -33,9 +33,10 @@ use saltern_api_types::ApiErrorCode;
 use saltern_consensus::admission::Client;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::replica::Replica;
-use saltern_wire::access::proof::{ChannelBinding, TokenProof, public_key_of};
-use saltern_wire::access::{Actor, ApiToken, Grant, ReadScope, Role, TOKEN_PREFIX, TokenId};
+use saltern_model::access::proof::{ChannelBinding, TokenProof, public_key_of};
+use saltern_model::access::{Actor, ApiToken, Grant, ReadScope, Role, TOKEN_PREFIX};
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::id::TokenId;
 use saltern_wire::io::Clock;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use super::error::HttpError;
 use saltern_api_types::ApiErrorCode;
 use saltern_consensus::admission::rate::Buckets;
 use saltern_system::lock::Mutex;
-use saltern_wire::access::TokenId;
+use saltern_wire::id::TokenId;
 use saltern_wire::io::Clock;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -125,7 +125,7 @@ impl ApiRateLimiter {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use saltern_wire::access::{ReadScope, Role};
+    use saltern_model::access::{ReadScope, Role};
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 

@@ -9,9 +9,9 @@ use super::authorise::Operator;
 use super::error::HttpError;
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiErrorCode, JobEvent, JobSummary, JobView};
+use saltern_model::access::Role;
 use saltern_model::event::Event;
 use saltern_store::Tables;
-use saltern_wire::access::Role;
 use saltern_wire::cast;
 use saltern_wire::event::Origin;
 use saltern_wire::value::MASK;
@@ -207,7 +207,7 @@ impl Operator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::access::Grant;
+    use saltern_model::access::Grant;
     use saltern_wire::{LogIndex, LogicalTime};
     use serde_json::json;
 

@@ -15,10 +15,10 @@ use saltern_api_types::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, SubmitJobRe
 use saltern_consensus::admission::rejections::RejectionLog;
 use saltern_consensus::handle::{ProposeError, Quorum, RaftStatus};
 use saltern_consensus::space::DiskSpace;
+use saltern_model::access::Denied;
 use saltern_model::refusal::{JobRefusal, MasterRefusal, MinionRefusal};
 use saltern_store::command::CommandError;
 use saltern_system::clock::SystemClock;
-use saltern_wire::access::Denied;
 use saltern_wire::io::Clock;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use saltern_wire::master::MasterState;

@@ -6,9 +6,9 @@
 //! are kept, so the cache holds no secret, and a stranger cannot fill it.
 
 use lru::LruCache;
+use saltern_model::access::ApiToken;
+use saltern_model::access::proof::{ChannelBinding, TokenProof};
 use saltern_system::lock::Mutex;
-use saltern_wire::access::ApiToken;
-use saltern_wire::access::proof::{ChannelBinding, TokenProof};
 use saltern_wire::crypto::PublicKey;
 use std::num::NonZeroUsize;
 use subtle::ConstantTimeEq;

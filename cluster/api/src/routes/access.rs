@@ -6,8 +6,8 @@ use crate::http::{HttpError, JsonBody, Operator};
 use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
+use saltern_model::access::AccessRules;
 use saltern_store::command::{AccessCommand, Command};
-use saltern_wire::access::AccessRules;
 use std::sync::Arc;
 
 /// Handles `GET /v1/access`: returns the access rules.

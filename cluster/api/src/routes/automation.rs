@@ -16,6 +16,7 @@ use saltern_api_types::reactor::{
     PushAutomationsRequest, REACTIONS_PAGE_MAX, RetryReactionRequest, TryRuleRequest, is_rule,
 };
 use saltern_api_types::{ApiError, ApiErrorCode, ClusterWarning};
+use saltern_model::access::Role;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_model::automation::schedule::seal_definition;
 use saltern_model::automation::window::WindowView;
@@ -23,7 +24,6 @@ use saltern_model::automation::{self, Automation, AutomationId, Definition, Defi
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::Value;
-use saltern_wire::access::Role;
 use saltern_wire::event::Cursor;
 use saltern_wire::sensitive::{self, Sensitive, SensitiveError};
 use saltern_wire::value::MASK;

@@ -7,9 +7,10 @@ use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
+use saltern_model::enrolment::{Enrolment, EnrolmentCommand, EnrolmentRequest};
 use saltern_store::command::{Command, KeyCommand};
-use saltern_wire::access::TokenId;
-use saltern_wire::enrolment::{Enrolment, EnrolmentCommand, EnrolmentRequest, secret_id_of};
+use saltern_wire::enrolment::secret_id_of;
+use saltern_wire::id::TokenId;
 use std::sync::Arc;
 
 /// Handles `GET /v1/enrolments`: returns all enrolments, the rules by which a minion that knows a

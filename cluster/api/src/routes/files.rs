@@ -16,12 +16,12 @@ use saltern_api_types::files::{
     EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, PushResult, RemoveSources,
     ResumeRequest, RollbackRequest,
 };
+use saltern_model::access::{Grant, Role};
 use saltern_model::environment::{EnvironmentRecord, FileRevision};
 use saltern_sources::browse::Browser;
 use saltern_sources::upload::{self, Upload};
 use saltern_sources::{Pusher, Sources};
 use saltern_system::panic;
-use saltern_wire::access::{Grant, Role};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
 use schemars::JsonSchema;
 use serde::Deserialize;

@@ -7,15 +7,15 @@ use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::freeze::{FreezeRequest, UnfreezeRequest};
 use saltern_delivery::submit::no_match;
+use saltern_model::access::Denied;
 use saltern_model::audit::truncate_audit_text;
+use saltern_model::freeze::{FreezeView, UnfreezeResult, name_some};
+use saltern_model::hold::HoldView;
 use saltern_store::command::{Command, CommandError, FreezeAction, FreezeCommand, Reply};
 use saltern_wire::RequestId;
-use saltern_wire::access::Denied;
-use saltern_wire::freeze::{
-    FreezeRequest, FreezeView, UnfreezeRequest, UnfreezeResult, name_some, permission,
-};
-use saltern_wire::hold::HoldView;
+use saltern_wire::freeze::permission;
 use saltern_wire::target::Target;
 use std::sync::Arc;
 

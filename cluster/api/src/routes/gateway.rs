@@ -16,12 +16,13 @@ use saltern_api_types::gateway::{
 use saltern_api_types::{ApiErrorCode, MemberStatus};
 use saltern_gateway::keys::{KeyError, MasterKey, set_key_command, stock_key};
 use saltern_model::key::{KeyRecord, KeyState};
+use saltern_model::stock::StockKey;
 use saltern_store::Tables;
 use saltern_store::command::{AuditCommand, Command, CommandError, Reply};
 use saltern_store::gateway::{GatewayCommand, GatewayKey};
 use saltern_wire::RequestId;
 use saltern_wire::opaque::Opaque;
-use saltern_wire::stock::{MinionKind, StockKey};
+use saltern_wire::stock::MinionKind;
 use saltern_wire::time::LogicalTime;
 use std::sync::Arc;
 use zeroize::Zeroizing;

@@ -13,9 +13,9 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::handle::Consensus;
 use saltern_identity::LoginError;
+use saltern_model::access::{Actor, Identity, Provider, Role};
 use saltern_model::audit::truncate_audit_text;
 use saltern_system::lock::Mutex;
-use saltern_wire::access::{Actor, Identity, Provider, Role};
 use saltern_wire::io::Clock;
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use crate::http::request_context::{DeadlineState, with_deadline};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use saltern_wire::access::Role;
+use saltern_model::access::Role;
 use saltern_wire::crypto::Fingerprint;
 use std::sync::Arc;
 

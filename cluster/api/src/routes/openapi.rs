@@ -22,7 +22,7 @@ use axum::response::Response;
 use axum::routing::MethodRouter;
 use saltern_api_types::branch::{PreviewEvent, PreviewRequest};
 use saltern_api_types::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, REQUEST_HEADER};
-use saltern_wire::access::Role;
+use saltern_model::access::Role;
 use saltern_wire::text::truncate;
 use saltern_wire::{JobId, RequestId, Value};
 use schemars::generate::SchemaSettings;

@@ -6,7 +6,7 @@
 
 use crate::http::HttpError;
 use saltern_api_types::ApiErrorCode;
-use saltern_wire::access::{AccessRules, Grant};
+use saltern_model::access::{AccessRules, Grant};
 
 /// The characters that have a meaning in Salt's permissions, and occur in no function or minion id.
 const SALT_SYNTAX: [char; 7] = ['\\', '|', '^', '$', '(', '@', ','];

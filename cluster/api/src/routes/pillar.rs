@@ -7,15 +7,15 @@ use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::pillar::{PillarReport, PillarView, SecretName, SetSecret};
 use saltern_consensus::pki::secrets::DataKeys;
+use saltern_model::label::{LabelChange, check_labels};
+use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_store::command::Command;
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_wire::MinionId;
 use saltern_wire::files::Environment;
-use saltern_wire::pillar::{
-    LabelChange, Labels, PillarReport, PillarView, SecretName, SecretReaders, SecretRecord,
-    SetSecret, check_labels, check_secret,
-};
+use saltern_wire::pillar::{Labels, check_secret};
 use saltern_wire::word::{WordKind, check_word};
 use schemars::JsonSchema;
 use serde::Deserialize;

@@ -1,7 +1,7 @@
 //! The warnings about remote write in the cluster's status, which `saltern doctor` shows.
 
 use saltern_api_types::ClusterWarning;
-use saltern_wire::statistics::remote_write::{DropReason, RemoteWriteStatus};
+use saltern_model::remote_write::{DropReason, RemoteWriteStatus};
 use saltern_wire::time::human;
 use std::time::Duration;
 

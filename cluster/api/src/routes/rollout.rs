@@ -10,13 +10,13 @@ use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
 use saltern_api_types::ApiErrorCode;
+use saltern_model::access::Denied;
 use saltern_model::automation::rollout::{
     RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutSummary, RolloutView,
 };
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::JobId;
-use saltern_wire::access::Denied;
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::APPLY_PLAN;

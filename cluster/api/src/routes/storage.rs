@@ -4,9 +4,9 @@
 use super::Api;
 use saltern_api_types::{ClusterWarning, HistoryStep, HistoryStepKind, JobHistory};
 use saltern_consensus::space::{DiskSpace, SpaceLevel};
+use saltern_model::access::ReadScope;
 use saltern_store::quota::{Account, OverQuota};
 use saltern_wire::MinionId;
-use saltern_wire::access::ReadScope;
 use saltern_wire::job::Progress;
 use saltern_wire::master::MasterList;
 

@@ -9,8 +9,8 @@ use super::{
     webhook,
 };
 use crate::http::json::Json;
+use saltern_model::access::Role::{Operator, Viewer};
 use saltern_wire::Value;
-use saltern_wire::access::Role::{Operator, Viewer};
 use saltern_wire::trace::TRACE_HEADER;
 use std::sync::LazyLock;
 

@@ -6,10 +6,11 @@ use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::{ApiErrorCode, NewToken, TokenRequest, WhoAmI};
+use saltern_model::access::{ApiToken, Grant, TokenRecord};
 use saltern_model::refusal::AccessRefusal;
 use saltern_store::Tables;
 use saltern_store::command::{AccessCommand, Command, CommandError, Reply};
-use saltern_wire::access::{ApiToken, Grant, TokenId, TokenRecord};
+use saltern_wire::id::TokenId;
 use saltern_wire::io::draw;
 use std::sync::Arc;
 

@@ -3,12 +3,12 @@
 use super::Api;
 use saltern_api_types::ClusterWarning;
 use saltern_api_types::reactor::{failure_text, is_failing, is_rule, pause_text};
+use saltern_model::access::ReadScope;
 use saltern_model::automation::orchestration::OrchestrationSummary;
 use saltern_model::automation::rollout::{RolloutStatus, RolloutSummary};
 use saltern_model::automation::window::WindowView;
 use saltern_model::automation::{Automation, DefinitionKind, PauseReason};
 use saltern_model::settings::ConfiguredSettings;
-use saltern_wire::access::ReadScope;
 use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, MasterId};

@@ -48,7 +48,7 @@ impl OrchestrationKind {
         context: &Context,
         workflow: &Workflow,
         record: &OrchestrationRecord,
-        grant: &saltern_wire::access::Grant,
+        grant: &saltern_model::access::Grant,
     ) -> Result<Progress, Blocked> {
         let current = self.session.take().filter(|session| session.stamp == record.stamp);
         let mut session = match current {

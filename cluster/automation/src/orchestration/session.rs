@@ -12,6 +12,7 @@ use crate::kinds::WAITING_FOR_SLOTS;
 use crate::pillar_values::PillarValues;
 use crate::reaction::encoded_size;
 use crate::runners::OrchestrateCall;
+use saltern_model::access::Grant;
 use saltern_model::automation::orchestration::{
     Ending, OrchestrationChange, OrchestrationRecord, OrchestrationStep, SealedPart, StateEntry,
     StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
@@ -21,7 +22,6 @@ use saltern_model::automation::workflow::Workflow;
 use saltern_sls::compile::State;
 use saltern_sls::run::{Call, FinishedState, Outcome};
 use saltern_store::view::StoredOrchestration;
-use saltern_wire::access::Grant;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::{Cursor, check_event};
 use saltern_wire::fetch::Revisions;

@@ -7,8 +7,8 @@
 use super::{Batch, Destination, Setup, WriteError};
 use crate::runners::{PythonSession, Runners};
 use saltern_bridge::Request;
+use saltern_model::access::Grant;
 use saltern_system::lock::Mutex;
-use saltern_wire::access::Grant;
 use saltern_wire::event::Cursor;
 use saltern_wire::{Map, Value};
 use serde::Deserialize;

@@ -6,6 +6,7 @@
 use super::arguments::Arguments;
 use super::invalid;
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::access::Grant;
 use saltern_model::automation::runner::RunnerWork;
 use saltern_model::cloud::map::parse_map;
 use saltern_model::cloud::operation::{
@@ -13,7 +14,6 @@ use saltern_model::cloud::operation::{
 };
 use saltern_model::cloud::{ENROL_WITHIN, MachineRequest};
 use saltern_render::orchestrations::{CompileRequest, Rendered, Source};
-use saltern_wire::access::Grant;
 use saltern_wire::cloud::{MachineSpec, parse_name};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, SaltUrl};

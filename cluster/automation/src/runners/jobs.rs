@@ -6,10 +6,10 @@
 use super::{RESULT_BYTES_MAX, Reading, invalid};
 use saltern_api_types::{ApiError, ApiErrorCode, JobSummary, JobView};
 use saltern_delivery::watch::view::{Returns, ViewError, job_view, no_such_job, summary};
+use saltern_model::access::Role;
 use saltern_model::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_store::view::JobSearch;
-use saltern_wire::access::Role;
 use saltern_wire::config::list_items;
 use saltern_wire::decoder::counted_bytes;
 use saltern_wire::id::MASTER_ID;

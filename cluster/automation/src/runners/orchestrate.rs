@@ -3,10 +3,10 @@
 use super::arguments::Arguments;
 use super::invalid;
 use saltern_api_types::ApiError;
+use saltern_model::access::Grant;
 use saltern_model::automation::orchestration::OrchestrationStart;
 use saltern_render::orchestrations::{CompileRequest, Source};
 use saltern_store::Tables;
-use saltern_wire::access::Grant;
 use saltern_wire::config::list_items;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::Environment;

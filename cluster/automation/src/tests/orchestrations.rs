@@ -6,6 +6,7 @@ use crate::Context;
 use crate::context::{Blocked, Renderer};
 use crate::runners::plan_call;
 use saltern_consensus::replica::Replica;
+use saltern_model::access::{Actor, Grant, Role};
 use saltern_model::automation::orchestration::{
     OrchestrationStatus, OrchestrationView, StepStatus,
 };
@@ -19,11 +20,10 @@ use saltern_render::orchestrations::{CompileRequest, Rendered, Source};
 use saltern_sls::compile::Low;
 use saltern_store::command::{AccessCommand, Applied, AutomationCommand, Command, JobCommand};
 use saltern_system::lock::Mutex;
-use saltern_wire::access::{Actor, Grant, Role, TokenId};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Cause;
 use saltern_wire::files::Environment;
-use saltern_wire::id::MASTER_ID;
+use saltern_wire::id::{MASTER_ID, TokenId};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::reaction::RenderedFile;
 use saltern_wire::runner::RunnerCall;

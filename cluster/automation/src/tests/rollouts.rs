@@ -5,17 +5,18 @@ use crate::runners::Outside;
 use saltern_api_types::ApiError;
 use saltern_consensus::mesh::presence::AttachedMinion;
 use saltern_delivery::watch::changes::changes;
+use saltern_model::access::ReadScope;
 use saltern_model::automation::rollout::{
     MinionState, RolloutControl, RolloutRequest, RolloutStatus, RolloutView, RolloutWait,
     StopReason,
 };
-use saltern_model::environment::{Advance, FilesCommand, Source};
+use saltern_model::environment::{Advance, FilesCommand};
 use saltern_store::command::{
     AccessCommand, Applied, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
 };
-use saltern_wire::access::{ReadScope, TokenId};
-use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::health_check::{HEALTH_KEYWORD, HEALTH_TAG, UNCHECKED_KEY};
+use saltern_wire::id::TokenId;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart};
 use saltern_wire::plan::PlanId;
 use saltern_wire::runner::RunnerCall;

@@ -8,8 +8,8 @@ use crate::reaction;
 use saltern_consensus::handle::ProposeError;
 use saltern_model::automation::step::Action;
 use saltern_store::command::AccessCommand;
-use saltern_wire::access::TokenId;
 use saltern_wire::event::Origin;
+use saltern_wire::id::TokenId;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogIndex, LogicalTime};
 

@@ -5,10 +5,10 @@ use super::{Consensus, ProposeRequest};
 use crate::admission::Client;
 use crate::admission::rate::{Bucket, Buckets};
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::access::{Actor, Role};
 use saltern_model::audit::truncate_audit_text;
 use saltern_store::command::{AuditCommand, Command, CommandError};
 use saltern_wire::MasterId;
-use saltern_wire::access::{Actor, Role};
 use std::time::Duration;
 
 /// The number of denied requests by one operator that a master writes to the audit log in a burst.

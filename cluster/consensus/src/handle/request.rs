@@ -1,8 +1,8 @@
 //! The argument of [`Consensus::propose`](super::Consensus::propose).
 
+use saltern_model::access::Actor;
 use saltern_store::command::Command;
 use saltern_wire::RequestId;
-use saltern_wire::access::Actor;
 use saltern_wire::opaque::Opaque;
 use std::time::Duration;
 

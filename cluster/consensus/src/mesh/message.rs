@@ -187,7 +187,7 @@ pub enum Request {
     },
     /// Passes on a stock minion's answer to a query that the receiver's gateway has published. The
     /// response is [`Response::Done`].
-    StockAnswer(Box<saltern_wire::stock::QueryAnswer>),
+    StockAnswer(Box<saltern_model::stock::QueryAnswer>),
     /// Requests a page of live output from one of the peer's minions. The response is
     /// [`Response::Output`].
     ReadOutput {
@@ -345,7 +345,7 @@ pub enum Response {
         bad_rows: Vec<saltern_store::bad_row::BadRow>,
         /// The status of remote write, if the master uses it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        remote_write: Option<Box<saltern_wire::statistics::remote_write::RemoteWriteStatus>>,
+        remote_write: Option<Box<saltern_model::remote_write::RemoteWriteStatus>>,
         /// The status of the ports for stock minions, if the master has them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         gateway: Option<Box<saltern_api_types::GatewayPorts>>,

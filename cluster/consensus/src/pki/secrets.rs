@@ -239,10 +239,10 @@ fn retained(mut keys: Vec<DataKey>, secrets: &[SealedSecret]) -> Vec<DataKey> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_model::secret::{SecretReaders, SecretRecord};
     use saltern_store::StoreHealth;
     use saltern_store::kv::memory::MemoryEngine;
     use saltern_wire::LogicalTime;
-    use saltern_wire::pillar::{SecretReaders, SecretRecord};
     use std::path::Path;
 
     #[test]

@@ -6,11 +6,12 @@
 use super::roster::SendQueue;
 use super::{RETRY_AFTER_MS, SessionsState};
 use saltern_consensus::handle::ProposeRequest;
+use saltern_model::enrolment::EnrolmentCommand;
 use saltern_model::key::KeyState;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentProof, PROOFS_MAX};
+use saltern_wire::enrolment::{EnrolmentProof, PROOFS_MAX};
 use saltern_wire::session::{KeyStatus, ToMinion};
 
 /// Proposes to accept the minion's key if one of `proofs` shows that it has a valid enrolment token

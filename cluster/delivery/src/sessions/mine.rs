@@ -6,10 +6,10 @@
 use super::calls::Caller;
 use super::{RETRY_AFTER_MS, SessionsState};
 use crate::inbox::{deadline_expired, unreadable_table_error};
+use saltern_model::access::ReadScope;
 use saltern_store::Tables;
 use saltern_store::view::{MineReader, SelectError};
 use saltern_wire::MinionId;
-use saltern_wire::access::ReadScope;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use saltern_wire::mine::{ALLOW, MineEntry, MineReport, readers_of};
 use saltern_wire::session::CallError;

@@ -14,6 +14,7 @@ use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
+use saltern_model::access::{Actor, Grant, Role};
 use saltern_model::audit::truncate_audit_text;
 use saltern_model::automation::peers::is_runner_for_peers;
 use saltern_render::ReadingRunners;
@@ -21,7 +22,6 @@ use saltern_store::Tables;
 use saltern_store::command::{AuditCommand, Command, Reply};
 use saltern_store::view::SelectError;
 use saltern_system::lock::Mutex;
-use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::peer::{

@@ -12,6 +12,7 @@ use super::{Sessions, SessionsState, enrolment};
 use crate::inbox::{to_call_result, unreadable_table_error};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
+use saltern_model::stock::{INCARNATION, StockKey};
 use saltern_store::command::Command;
 use saltern_store::gateway::GatewayCommand;
 use saltern_system::lock::Mutex;
@@ -22,7 +23,7 @@ use saltern_wire::feature_level::LEVEL;
 use saltern_wire::session::{
     Attach, Call, CallError, CallResponse, KeyStatus, SessionRole, ToMinion,
 };
-use saltern_wire::stock::{INCARNATION, StockKey, StockReport};
+use saltern_wire::stock::StockReport;
 use saltern_wire::{MinionId, Ordinal, Value};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -5,10 +5,9 @@
 
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest};
+use saltern_model::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, OFFER_CUTOFF_MS, WAIT_MS_MAX};
 use saltern_wire::RequestId;
-use saltern_wire::batch::{
-    BATCH_DURATION_MS_MAX, Batch, BatchPolicy, OFFER_CUTOFF_MS, WAIT_MS_MAX,
-};
+use saltern_wire::batch::Batch;
 use saltern_wire::cast;
 use saltern_wire::time::human_millis;
 

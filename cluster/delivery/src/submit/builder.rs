@@ -10,12 +10,13 @@ use super::spec::{Batching, JobSpec, Minions, check_user};
 use super::{Jobs, batch, no_match};
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::access::Actor;
 use saltern_model::automation::returner;
 use saltern_model::automation::step::Action;
+use saltern_model::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
+use saltern_model::sealed_call;
 use saltern_store::Tables;
 use saltern_store::command::JobCommand;
-use saltern_wire::access::Actor;
-use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::binary::{BinaryError, BinaryId};
 use saltern_wire::crypto::Signed;
 use saltern_wire::decoder::memory_of;
@@ -26,9 +27,10 @@ use saltern_wire::job::Job;
 use saltern_wire::limits::JOB_BYTES_MAX;
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
+use saltern_wire::sealed_call::texts_of;
 use saltern_wire::sensitive::{self, Sensitive};
 use saltern_wire::value::MASK;
-use saltern_wire::{JobId, LogicalTime, Map, sealed_call};
+use saltern_wire::{JobId, LogicalTime, Map};
 
 /// The maximum memory that the decoded arguments of a job may take, in bytes. A list of jobs
 /// decodes dozens at once, and deeply nested lists take hundreds of times their length.
@@ -118,7 +120,7 @@ impl Jobs {
             let is_hidden =
                 Sensitive::of(argument).is_some_and(|sealed| sealed.to_string() == MASK);
 
-            let texts = sealed_call::texts_of(&opened);
+            let texts = texts_of(&opened);
             let is_within = |secret: &String| texts.iter().any(|text| text.contains(secret));
             if is_hidden || !credentials.iter().any(is_within) {
                 continue;
@@ -414,7 +416,7 @@ fn name_binary(
         let message = format!(
             "stock minions cannot be upgraded to a minion binary: {}; target only native minions \
              with -G 'saltern_version:*', or replace Salt with `saltern minion adopt`",
-            saltern_wire::freeze::name_some(&stock)
+            saltern_model::freeze::name_some(&stock)
         );
         return Err(ApiError::new(ApiErrorCode::Invalid, message));
     }

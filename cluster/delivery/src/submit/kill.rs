@@ -7,7 +7,7 @@
 use super::{JobOrigin, JobSpec, Jobs};
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode, SubmittedJob};
-use saltern_wire::access::Actor;
+use saltern_model::access::Actor;
 use saltern_wire::function::{Invocation, KILL_JOB};
 use saltern_wire::{JobId, LogIndex, Map, RequestId, Value};
 use std::time::Duration;
@@ -56,8 +56,8 @@ mod tests {
     use saltern_api_types::SubmitJobRequest;
     use saltern_consensus::handle::PROPOSE_TIMEOUT;
     use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
+    use saltern_model::access::Role;
     use saltern_wire::MinionId;
-    use saltern_wire::access::Role;
     use saltern_wire::crypto::Identity;
     use saltern_wire::target::Target;
     use std::sync::Arc;

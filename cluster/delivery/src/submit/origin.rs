@@ -9,6 +9,7 @@
 use super::plan::PlanProperties;
 use super::resolve::Caller;
 use roaring::RoaringBitmap;
+use saltern_model::access::{Actor, Grant, Role};
 use saltern_model::automation::rollout::Rollout;
 use saltern_model::automation::rollout::view::JobPurpose;
 use saltern_model::automation::runner::StartedRunner;
@@ -16,7 +17,6 @@ use saltern_model::automation::schedule::SCHEDULE_USER;
 use saltern_model::automation::workflow::{Starter, Workflow};
 use saltern_model::automation::{AutomationId, REACTOR_USER};
 use saltern_store::Tables;
-use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::event::{Cause, WorkflowStep};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::fetch::Revisions;

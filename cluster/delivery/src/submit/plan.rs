@@ -7,9 +7,9 @@
 use super::Jobs;
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::access::Actor;
 use saltern_model::rollback::History;
 use saltern_store::Tables;
-use saltern_wire::access::Actor;
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};

@@ -14,9 +14,9 @@ use saltern_api_types::changes::{Drift, JobChanges};
 use saltern_api_types::grouping::{
     ChangesBuilder, DISTINCT_BYTES_MAX, parse_leftovers, parse_state_results, used_stale,
 };
+use saltern_model::access::ReadScope;
 use saltern_store::view::PlanFinding;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::access::ReadScope;
 use saltern_wire::cast;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::plan::{AT_KEYWORD, PLAN, PlanId};

@@ -10,9 +10,9 @@
 
 use crate::presence::MinionPresence;
 use saltern_api_types::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
+use saltern_model::batch::OFFER_CUTOFF_MS;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::agent::{CLONED, remedy_for_clone};
-use saltern_wire::batch::OFFER_CUTOFF_MS;
 use saltern_wire::job::{OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::master::MasterList;
 use saltern_wire::time::human_millis;

@@ -6,11 +6,11 @@
 
 use super::{Sender, Texts, invalid, is_trimmed, target, unexpected_response};
 use saltern_delivery::inbox::{to_call_error, unreadable_table_error};
+use saltern_model::stock::INCARNATION;
 use saltern_wire::decoder::counted_bytes;
 use saltern_wire::limits::{MINE_VALUE_BYTES_MAX, RETURN_BYTES_MAX};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::session::{Call, CallError, CallResponse};
-use saltern_wire::stock::INCARNATION;
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, Value};
 use serde::Deserialize;

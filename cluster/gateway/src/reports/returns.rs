@@ -7,11 +7,12 @@
 use super::{Sender, hash, invalid, is_trimmed, unexpected_response};
 use crate::context::{Context, Minion, unreadable};
 use crate::pillar::mask_texts;
+use saltern_model::sealed_call::mask_reported_call;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict, ScheduledRun};
 use saltern_wire::lowstate::KEYWORDS_MARK;
 use saltern_wire::run_report::{RunReport, RunVerdict, SALT_CALL, UNNUMBERED};
-use saltern_wire::sealed_call::{hidden_in_return, mask_reported_call};
+use saltern_wire::sealed_call::hidden_in_return;
 use saltern_wire::sensitive::{self, SensitiveError};
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::stock::RECOMMENDED_MAX_EVENT_SIZE;

@@ -18,10 +18,10 @@ use crate::queries::Query;
 use crate::reports;
 use crate::translate::{Translation, translate};
 use saltern_delivery::inbox::unreadable_table_error;
+use saltern_model::stock::Finding;
 use saltern_wire::JobId;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress};
 use saltern_wire::session::CallError;
-use saltern_wire::stock::Finding;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -20,7 +20,7 @@ pub(crate) use connection::read_certificates;
 use crate::{LoginError, check_credentials};
 use ldap3::{LdapError, Scope, SearchEntry, SearchOptions, dn_escape, ldap_escape};
 use saltern_config::auth::{DN_PLACEHOLDER, LdapConfig, USER_PLACEHOLDER};
-use saltern_wire::access::{Identity, Provider};
+use saltern_model::access::{Identity, Provider};
 use saltern_wire::io::{Disk, read_secret};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use openidconnect::core::{
 };
 use openidconnect::{AdditionalClaims, ClientId, IssuerUrl, Nonce, NonceVerifier};
 use saltern_config::oidc::OidcConfig;
-use saltern_wire::access::{Identity, Provider};
+use saltern_model::access::{Identity, Provider};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;

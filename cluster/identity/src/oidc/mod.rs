@@ -19,7 +19,7 @@ use openidconnect::core::CoreDeviceAuthorizationResponse;
 use openidconnect::{PkceCodeChallenge, PkceCodeVerifier};
 use saltern_api_types::DeviceLogin;
 use saltern_config::oidc::OidcConfig;
-use saltern_wire::access::Identity;
+use saltern_model::access::Identity;
 use saltern_wire::cast;
 use saltern_wire::io::{Disk, Io, draw, read_secret};
 use serde::{Deserialize, Serialize};

@@ -6,12 +6,12 @@
 
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_fileserver::Files;
+use saltern_model::access::{Actor, ReadScope};
 use saltern_model::automation::orchestration::OrchestrationSummary;
 use saltern_model::automation::rollout::{RolloutControl, RolloutStatus};
 use saltern_model::automation::{AutomationId, DefinitionKind};
 use saltern_store::command::{AutomationCommand, Command, JobCommand};
 use saltern_wire::Value;
-use saltern_wire::access::{Actor, ReadScope};
 use saltern_wire::files::{Environment, TreeKind};
 use std::time::Duration;
 

@@ -12,9 +12,9 @@ use crate::worker::preview::{
     PreviewRequest, PreviewTask, Side, Sides, Trees, Verdict, encode_index,
 };
 use crate::worker::{MasterAccess, MasterResponse, WorkerRequest, WorkerTask, Workers};
+use saltern_model::access::{Grant, ReadScope, Role};
 use saltern_sls::Tree;
 use saltern_store::StoreError;
-use saltern_wire::access::{Grant, ReadScope, Role};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
@@ -258,7 +258,7 @@ impl Session {
             has_bridge: true,
             ..TemplateAnswers::default()
         });
-        answers.restrict_options(&self.grant, minion);
+        self.grant.restrict_options(&mut answers, minion);
         answers
     }
 

@@ -3,8 +3,8 @@
 use super::Fixture;
 use super::reactions::EchoRunners;
 use crate::orchestrations::{CompileRequest, Rendered, Source};
+use saltern_model::access::{Grant, Role};
 use saltern_sls::data::to_json;
-use saltern_wire::access::{Grant, Role};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
 use saltern_wire::id::MASTER_ID;

@@ -5,7 +5,7 @@ use crate::preview::{Branch, Comparison};
 use crate::worker::preview::StateComparer;
 use saltern_api_types::preview::{Preview, PreviewProgress};
 use saltern_consensus::admission::rate::Buckets;
-use saltern_wire::access::{Grant, Role};
+use saltern_model::access::{Grant, Role};
 use saltern_wire::function::Invocation;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::template_answers::{CallDigest, TemplateAnswers, default_options};

@@ -1,9 +1,9 @@
 //! Tests of pillar environments that have several repositories of `git_pillar`.
 
 use super::*;
-use saltern_model::environment::{Advance, Source};
+use saltern_model::environment::Advance;
 use saltern_repository::{manifest, overlay};
-use saltern_wire::files::{SourceKind, TopFileRule};
+use saltern_wire::files::{Source, SourceKind, TopFileRule};
 
 /// A source: its name, the rule for its top file (`None` for `pillar_roots`), and its files.
 type Layer<'a> = (&'a str, Option<TopFileRule>, &'a [(&'a str, &'a str)]);

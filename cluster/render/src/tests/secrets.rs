@@ -3,7 +3,7 @@
 use super::*;
 use saltern_api_types::ApiError;
 use saltern_consensus::admission::workers::FairWorkers;
-use saltern_wire::access::ReadScope;
+use saltern_model::access::ReadScope;
 use saltern_wire::pillar::MASK;
 use saltern_wire::target::{Budget, Target, TargetKind};
 

@@ -11,10 +11,9 @@ use crate::publish::{
 use crate::spool::{SpaceAllowance, read_part};
 use saltern_api_types::files::PushResult;
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_model::environment::Source;
 use saltern_repository::layer::{self, ImportOptions};
 use saltern_repository::{Repository, RepositoryError, UntrustedPack, read_commit};
-use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use std::fs::File;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};

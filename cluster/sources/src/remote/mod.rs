@@ -20,8 +20,8 @@ use saltern_api_types::ApiError;
 use saltern_config::sources::{RefMapping, Refs};
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Repositories;
-use saltern_model::environment::{ENVIRONMENTS_MAX, Source};
-use saltern_wire::files::{Environment, ObjectId, ObjectKind, SourceKind, TreeKind};
+use saltern_model::environment::ENVIRONMENTS_MAX;
+use saltern_wire::files::{Environment, ObjectId, ObjectKind, Source, SourceKind, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

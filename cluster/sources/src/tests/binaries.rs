@@ -3,10 +3,10 @@
 use super::{Fixture, operator, pusher_with};
 use crate::binaries::{receive, remove};
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::access::Grant;
 use saltern_model::binary::BinaryRecord;
 use saltern_repository::View;
 use saltern_wire::RequestId;
-use saltern_wire::access::Grant;
 use saltern_wire::binary::{Architecture, BinaryId, FILE_NAME};
 use saltern_wire::files::TreeKind;
 use std::sync::Arc;

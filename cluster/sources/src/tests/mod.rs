@@ -12,11 +12,10 @@ use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::pillar::PillarConfig;
 use saltern_config::sources::SourcesConfig;
 use saltern_fileserver::testing::TestCluster;
-use saltern_model::environment::Source;
+use saltern_model::access::{Actor, Grant, Role};
 use saltern_render::Pillars;
 use saltern_repository::View;
-use saltern_wire::access::{Actor, Grant, Role};
-use saltern_wire::files::{Environment, SourceKind, TreeKind};
+use saltern_wire::files::{Environment, Source, SourceKind, TreeKind};
 use std::sync::Arc;
 
 /// A test cluster of one master, with helpers that change the environment `base` of one tree.

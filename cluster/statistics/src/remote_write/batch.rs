@@ -5,7 +5,7 @@
 //! fault are dropped.
 
 use super::protocol::{HostRow, Reply, Verdict, encode};
-use saltern_wire::statistics::remote_write::DropReason;
+use saltern_model::remote_write::DropReason;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

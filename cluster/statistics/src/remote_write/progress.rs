@@ -1,9 +1,9 @@
 //! The progress of remote write, which the sender records, and which metrics and other masters
 //! read.
 
+use saltern_model::remote_write::{DropReason, RemoteWriteStatus};
 use saltern_system::lock::Mutex;
 use saltern_wire::cast;
-use saltern_wire::statistics::remote_write::{DropReason, RemoteWriteStatus};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

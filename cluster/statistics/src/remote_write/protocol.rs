@@ -4,10 +4,10 @@
 
 use crate::export::exported;
 use prost::Message;
+use saltern_model::remote_write::DropReason;
 use saltern_wire::MinionId;
 use saltern_wire::cast;
 use saltern_wire::statistics::Schema;
-use saltern_wire::statistics::remote_write::DropReason;
 use std::sync::Arc;
 
 /// The headers of every request.

@@ -3,8 +3,8 @@
 //! A master stores a copy of a row only after the master that received it. So if that master has
 //! caught up since a certain moment, it has sent every row of which a copy was here at that moment.
 
+use saltern_model::remote_write::RemoteWriteStatus;
 use saltern_wire::MasterId;
-use saltern_wire::statistics::remote_write::RemoteWriteStatus;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

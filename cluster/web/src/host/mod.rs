@@ -33,7 +33,7 @@ use saltern_api::routes::{Api, host, job, minion};
 use saltern_api_types::host::{Condition, HostView};
 use saltern_api_types::{ApiErrorCode, JobPage, MinionView, Presence, ReturnView};
 use saltern_delivery::watch::Returns;
-use saltern_wire::access::Role;
+use saltern_model::access::Role;
 use saltern_wire::agent::CLONED;
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use std::sync::Arc;

@@ -24,8 +24,8 @@ use saltern_api_types::JobSummary;
 use saltern_api_types::wording::{
     field_text, millis_text, minion_schedule_state, minion_schedule_timing,
 };
+use saltern_model::access::Role;
 use saltern_model::event::Event;
-use saltern_wire::access::Role;
 use saltern_wire::text::truncate;
 use saltern_wire::{LogicalTime, Map, Value, run_report};
 

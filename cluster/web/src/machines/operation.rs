@@ -13,10 +13,10 @@ use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::machine::{self, OperationQuery};
+use saltern_model::access::Role;
 use saltern_model::cloud::operation::{OperationStage, TaskStatus};
 use saltern_model::cloud::{MachineRequest, Operation};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::Role;
 use saltern_wire::text::plural;
 use std::sync::Arc;
 

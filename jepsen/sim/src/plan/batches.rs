@@ -2,7 +2,7 @@
 
 use super::{Host, NemesisAction, PlanBuilder};
 use rand::RngExt;
-use saltern_wire::batch::OFFER_CUTOFF_MS;
+use saltern_model::batch::OFFER_CUTOFF_MS;
 use std::time::Duration;
 
 /// The number of faults in one round of the plan for batched jobs: a one-way cut, a killed leader,

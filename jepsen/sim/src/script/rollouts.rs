@@ -11,12 +11,12 @@ use anyhow::{Context, bail};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_api_types::SubmitJobRequest;
+use saltern_model::access::ReadScope;
 use saltern_model::automation::rollout::{
     MinionState, PREVIOUS, RolloutControl, RolloutMinion, RolloutRequest, RolloutStatus,
     RolloutView,
 };
 use saltern_store::command::{AutomationCommand, Command};
-use saltern_wire::access::ReadScope;
 use saltern_wire::batch::BatchSize;
 use saltern_wire::plan::{PLAN, PlanId};
 use saltern_wire::target::Target;

@@ -10,7 +10,7 @@ use super::{Attempt, CostAttack};
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use saltern_lab::fleet::jobs;
-use saltern_wire::access::{CallPattern, Grant, PATTERNS_MAX, Role};
+use saltern_model::access::{CallPattern, Grant, PATTERNS_MAX, Role};
 use saltern_wire::crypto::Identity;
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::{TARGET_BYTES_MAX, TARGET_GLOB_BYTES_MAX, TARGET_STEPS_MAX};

@@ -44,7 +44,7 @@ async fn wait_until(
 }
 
 /// Returns the batch status of a job. Fails if the job is not a batch.
-fn batch_of(view: &JobView) -> anyhow::Result<saltern_wire::batch::BatchView> {
+fn batch_of(view: &JobView) -> anyhow::Result<saltern_model::batch::BatchView> {
     view.summary.batch.context("it is a batch")
 }
 

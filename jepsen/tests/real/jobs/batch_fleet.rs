@@ -11,8 +11,9 @@ use saltern_jepsen::real::{
 };
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::swarm::Swarm;
+use saltern_model::batch::{BatchView, EndReason};
 use saltern_wire::JobId;
-use saltern_wire::batch::{Batch, BatchView, EndReason};
+use saltern_wire::batch::Batch;
 use saltern_wire::job::Progress;
 use saltern_wire::testing::swarm::RunStats;
 use std::process::{Command, Stdio};

@@ -10,11 +10,11 @@ use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::keyring::{Keyring, SHARES_FILE};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
+use saltern_model::access::{Actor, Role};
 use saltern_store::command::{
     Applied, Command, MasterCommand, Proposal, SecretCommand, SettingsCommand,
 };
 use saltern_system::disk::SystemDisk;
-use saltern_wire::access::{Actor, Role};
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::{LogicalTime, MasterId};

@@ -186,11 +186,11 @@ impl Thief {
                 },
             },
             Request::Dispatch { minions: vec![Ordinal(1)], to: Some(*master) },
-            Request::StockAnswer(Box::new(saltern_wire::stock::QueryAnswer {
+            Request::StockAnswer(Box::new(saltern_model::stock::QueryAnswer {
                 jid: saltern_wire::JobId::mint(LogicalTime::ZERO, 0),
                 minion: "minion-1".parse()?,
                 identity: saltern_wire::crypto::PublicKey([0; 32]),
-                finding: saltern_wire::stock::Finding::Found,
+                finding: saltern_model::stock::Finding::Found,
             })),
             Request::HandOver { to: Some(leader) },
         ];

@@ -4,8 +4,8 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document, nested};
+use saltern_model::access::{AccessRules, Grant, Identity, Provider};
 use saltern_wire::Value;
-use saltern_wire::access::{AccessRules, Grant, Identity, Provider};
 use saltern_wire::text::plural;
 use std::path::{Path, PathBuf};
 

@@ -387,8 +387,8 @@ impl Printable for Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_model::access::Role;
     use saltern_model::audit::{AuditHash, AuditOutcome, AuditRecord, AuditTarget};
-    use saltern_wire::access::Role;
     use saltern_wire::{LogIndex, LogicalTime};
 
     /// Returns a valid chain with one entry for each of `minions`.

@@ -6,7 +6,7 @@ use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_api_types::{JobState, JobSummary};
-use saltern_wire::batch::{BatchView, EndReason};
+use saltern_model::batch::{BatchView, EndReason};
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, Value};
 use serde_json::json;
@@ -86,7 +86,8 @@ impl Printable for BatchProgressPage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::batch::{BatchPolicy, BatchSize, JobStatus};
+    use saltern_model::batch::{BatchPolicy, JobStatus};
+    use saltern_wire::batch::BatchSize;
 
     #[test]
     fn the_progress_line_shows_counts_and_why_a_batch_stopped() {

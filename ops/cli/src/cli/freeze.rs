@@ -7,7 +7,8 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_wire::freeze::{FreezeRequest, FreezeView, UnfreezeRequest, UnfreezeResult, name_some};
+use saltern_api_types::freeze::{FreezeRequest, UnfreezeRequest};
+use saltern_model::freeze::{FreezeView, UnfreezeResult, name_some};
 use saltern_wire::{Value, cast};
 use std::time::Duration;
 

@@ -5,8 +5,8 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::pillar::{PillarOrigin, PillarView};
 use saltern_client::{query, segment};
-use saltern_wire::pillar::{PillarOrigin, PillarView};
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 

@@ -18,17 +18,17 @@ use saltern_api_types::{
 };
 use saltern_drill::report::Report;
 use saltern_drill::scenario::Scenario;
+use saltern_model::access::TokenRecord;
 use saltern_model::audit::AuditEntry;
 use saltern_model::automation::orchestration::{OrchestrationSummary, OrchestrationView};
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::automation::rollout::{RolloutPreview, RolloutSummary, RolloutView};
 use saltern_model::cloud::{Machine, MachineList, ProviderStatus};
+use saltern_model::enrolment::Enrolment;
 use saltern_model::environment::FileRevision;
 use saltern_model::event::Event;
 use saltern_model::settings::Settings;
 use saltern_wire::Map;
-use saltern_wire::access::TokenRecord;
-use saltern_wire::enrolment::Enrolment;
 use saltern_wire::mine::MineEntry;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema};
@@ -40,8 +40,8 @@ use std::path::{Path, PathBuf};
 /// Creates `dir` if it is missing. Fails if the directory or a file cannot be written.
 pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let commands = [
-        ("access-check", single::<saltern_wire::access::Grant>()),
-        ("access-export", single::<saltern_wire::access::AccessRules>()),
+        ("access-check", single::<saltern_model::access::Grant>()),
+        ("access-export", single::<saltern_model::access::AccessRules>()),
         ("assess", single::<saltern_wire::migration::Assessment>()),
         ("audit", list::<AuditEntry>()),
         ("audit-verify", single::<audit::Verdict>()),
@@ -75,10 +75,10 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("files-list", list::<FileView>()),
         ("files-log", list::<FileRevision>()),
         ("files-push", single::<PushResult>()),
-        ("freezes", list::<saltern_wire::freeze::FreezeView>()),
+        ("freezes", list::<saltern_model::freeze::FreezeView>()),
         ("gateway-init", single::<saltern_api_types::gateway::GatewayKeyChange>()),
         ("gateway-status", single::<saltern_api_types::gateway::GatewayView>()),
-        ("holds", list::<saltern_wire::hold::HoldView>()),
+        ("holds", list::<saltern_model::hold::HoldView>()),
         ("import", list::<saltern_salt_config::ImportReport>()),
         ("import-keys", single::<super::import_keys::KeyReport>()),
         ("job-active", with_lines::<JobPage, JobSummary>()),
@@ -105,7 +105,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("orchestration-show", single::<OrchestrationView>()),
         ("peer-list", list::<saltern_api_types::wording::PeerPermissionView>()),
         ("plan", single::<JobChanges>()),
-        ("pillar-explain", single::<saltern_wire::pillar::PillarView>()),
+        ("pillar-explain", single::<saltern_api_types::pillar::PillarView>()),
         ("preview", single::<saltern_api_types::branch::PreviewReport>()),
         ("reactor-history", list::<ReactionRecord>()),
         ("reactor-list", list::<AutomationView>()),
@@ -125,7 +125,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("ssh-plan", single::<super::ssh::PlanDocument>()),
         ("ssh-run", with_lines::<super::ssh::RunDocument, super::ssh::RunLine>()),
         ("schedule-show", single::<AutomationView>()),
-        ("secret-list", list::<saltern_wire::pillar::SecretRecord>()),
+        ("secret-list", list::<saltern_model::secret::SecretRecord>()),
         ("snapshot-inspect", single::<snapshot::ArchiveFacts>()),
         ("state-test", list::<saltern_wire::migration::TestCase>()),
         ("stats-group", with_lines::<GroupStatistics, Graph>()),
@@ -133,7 +133,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("stats-top", with_lines::<Ranking, RankedHost>()),
         ("token-list", list::<TokenRecord>()),
         ("token-whoami", single::<WhoAmI>()),
-        ("unfreeze", single::<saltern_wire::freeze::UnfreezeResult>()),
+        ("unfreeze", single::<saltern_model::freeze::UnfreezeResult>()),
         ("window-list", list::<saltern_model::automation::window::WindowView>()),
     ];
 

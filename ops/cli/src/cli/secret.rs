@@ -6,10 +6,12 @@ use super::minion::label::parse_label;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::pillar::{SecretName, SetSecret};
+use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_system::terminal::prompt_secret;
 use saltern_wire::Value;
 use saltern_wire::limits::SECRET_BYTES_MAX;
-use saltern_wire::pillar::{SecretName, SecretReaders, SecretRecord, SetSecret, check_secret};
+use saltern_wire::pillar::check_secret;
 use serde_json::json;
 use std::io::{self, IsTerminal, Read};
 

@@ -8,7 +8,7 @@
 use super::EXIT_MISSING;
 use crate::output::document;
 use saltern_api_types::{JobEvent, JobView, MissingMinion, ReturnView, SubmittedJob};
-use saltern_wire::batch::BatchView;
+use saltern_model::batch::BatchView;
 use saltern_wire::job::Progress;
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, MinionId, Value};

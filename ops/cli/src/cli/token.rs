@@ -5,8 +5,8 @@ use crate::output::table::Table;
 use crate::output::{Format, Printable, document, nested};
 use saltern_api_types::{ClientToken, NewToken, TokenRequest, WhoAmI};
 use saltern_client::segment;
+use saltern_model::access::{ApiToken, CallPattern, Role, TokenRecord};
 use saltern_wire::Value;
-use saltern_wire::access::{ApiToken, CallPattern, Role, TokenRecord};
 use saltern_wire::cast;
 use std::time::Duration;
 

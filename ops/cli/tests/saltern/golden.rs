@@ -9,7 +9,8 @@
 
 use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
 use crate::waiting::{done_event, return_event};
-use saltern_wire::batch::{BatchPolicy, BatchSize, BatchView, JobStatus};
+use saltern_model::batch::{BatchPolicy, BatchView, JobStatus};
+use saltern_wire::batch::BatchSize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -5,7 +5,7 @@ use crate::fake_master::{FakeApiService, ok_reply};
 use crate::shell::{saltern, saltern_with_env};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PKCS_ED25519};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use saltern_wire::access::proof::TokenProof;
+use saltern_model::access::proof::TokenProof;
 use saltern_wire::crypto::PublicKey;
 use serde_json::json;
 use std::sync::Arc;

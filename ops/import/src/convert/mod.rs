@@ -14,12 +14,12 @@ pub(crate) use access::review_steps;
 pub(crate) use sign_in::{LDAP_PASSWORD_FILE, ldap_password};
 
 use crate::takeover;
+use saltern_model::access::AccessRules;
 use saltern_salt_config::SaltConfig;
 use saltern_salt_config::convert::{
     Check, Class, Conversion, Converter, FILE_TREE, PILLAR_TREE, to_yaml,
 };
 use saltern_wire::Map;
-use saltern_wire::access::AccessRules;
 use std::path::PathBuf;
 
 /// The result of converting a master's configuration.

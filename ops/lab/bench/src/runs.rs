@@ -251,7 +251,7 @@ impl<'a> Testbed<'a> {
         for _ in 0..101 {
             let began = clock.monotonic();
             let view = client
-                .get::<saltern_wire::pillar::PillarView>("/v1/minions/minion-1/pillar", "")
+                .get::<saltern_api_types::pillar::PillarView>("/v1/minions/minion-1/pillar", "")
                 .await?;
             times.push(clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3);
             ensure_occurrences(&view.value.value.to_string(), "minion-1", names.len())?;

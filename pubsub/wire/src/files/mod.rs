@@ -23,7 +23,7 @@ mod url;
 
 pub use name::{Environment, TreeKind, check_name, entries_below, split_path};
 pub use object::{Commit, Object, ObjectHasher, ObjectId, ObjectKind};
-pub use source::{SourceKind, TopFileRule};
+pub use source::{Source, SourceKind, TopFileRule};
 pub use tree::{Entry, EntryKind, Modes, Root, Tree};
 pub use url::SaltUrl;
 

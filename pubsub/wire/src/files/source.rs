@@ -1,5 +1,6 @@
-//! The kinds of sources that a revision is made from.
+//! The sources that a revision is made from.
 
+use super::ObjectId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -49,4 +50,24 @@ impl SourceKind {
     pub fn is_configured(self) -> bool {
         matches!(self, Self::Roots | Self::Remote)
     }
+}
+
+/// A source of an environment's files, such as a pushed branch, a directory or a git remote.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Source {
+    /// The way in which the files reach the cluster.
+    pub kind: SourceKind,
+    /// The name of the branch, directory or remote.
+    pub name: String,
+    /// The priority of the source. If several sources contain the same file, the lowest rank wins.
+    pub rank: u32,
+    /// The id of a commit that holds only this source's files, in the same layout as a revision.
+    pub layer: ObjectId,
+    /// The commit in the operator's own git repository, if the source has one.
+    pub commit: Option<ObjectId>,
+    /// The name of the master that watches the source, if the source is a watched directory.
+    pub master: Option<String>,
+    /// The rule for the top file, if the source is a repository of `git_pillar`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_file: Option<TopFileRule>,
 }

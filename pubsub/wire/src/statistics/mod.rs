@@ -6,7 +6,6 @@
 //!
 //! Statistics are not part of the replicated state, and never enter the Raft log (ADR 86).
 
-pub mod remote_write;
 mod selector;
 mod validate;
 

@@ -20,6 +20,7 @@
 //! as "no match", which under `not` selects every minion. Every kind of target has the same meaning
 //! everywhere, but its origin decides what it may use (see [`Target::matcher`] and its neighbours).
 
+mod anchored;
 mod budget;
 pub mod compound;
 pub mod glob;
@@ -27,12 +28,13 @@ pub mod grain;
 mod nodegroup;
 mod python_regex;
 mod regex;
-pub(crate) mod regex_cost;
+mod regex_cost;
 mod subnet;
 
 use crate::Map;
 use crate::id::{IdError, MinionId};
 use crate::limits::{TARGET_BYTES_MAX, TARGET_DEPTH_MAX, TARGET_GLOB_BYTES_MAX};
+pub use anchored::compile_anchored;
 pub use budget::{Budget, OverBudget};
 pub use glob::Glob;
 use grain::{Comparison, DELIMITERS_MAX, GrainPattern};

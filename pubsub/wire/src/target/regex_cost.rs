@@ -44,13 +44,13 @@ const TABLE_STEPS: u64 = 40_000;
 const FOLD_STEPS: u64 = 2_000_000;
 
 /// The reason why a regular expression was rejected before compilation.
-pub(crate) enum ParseError {
+pub(super) enum ParseError {
     Syntax(Box<ast::Error>),
     Cost(OverBudget),
 }
 
 /// A parsed regular expression whose compilation has already been charged to the budget.
-pub(crate) struct ParsedRegex {
+pub(super) struct ParsedRegex {
     pub ast: Ast,
     /// Whether the expression must be compiled with Unicode classes.
     pub unicode: bool,
@@ -61,7 +61,7 @@ pub(crate) struct ParsedRegex {
 
 /// The kind of text that a regular expression will be matched against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub(super) enum Subject {
     /// A minion id. Ids are ASCII, so `\w` needs no Unicode table.
     Id,
     /// A pillar value, which is matched case-insensitively.
@@ -74,7 +74,7 @@ pub(crate) enum Subject {
 /// will take.
 ///
 /// Fails on a syntax error, or if the steps or the temporary memory exceed the budget.
-pub(crate) fn parse(
+pub(super) fn parse(
     pattern: &str,
     subject: Subject,
     budget: &mut Budget,

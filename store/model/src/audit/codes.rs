@@ -6,17 +6,18 @@
 #![expect(missing_docs, reason = "the text of a variant documents it and its fields")]
 
 use super::{AUDIT_TEXT_BYTES_MAX, DONE};
+use crate::access::{Grant, Role};
 use crate::automation::AutomationId;
 use crate::automation::workflow::WorkflowKind;
 use crate::reason::code;
 use crate::refusal::CommandError;
-use saltern_wire::access::{Grant, Role, TokenId};
+use crate::secret::SecretReaders;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::duration::write_millis;
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::id::TokenId;
 use saltern_wire::master::Role as MasterRole;
-use saltern_wire::pillar::SecretReaders;
 use saltern_wire::stock::MinionKind;
 use saltern_wire::target::TargetKind;
 use saltern_wire::text::plural;

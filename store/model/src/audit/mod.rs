@@ -17,9 +17,10 @@ mod codes;
 
 pub use codes::{AuditOutcome, AuditTarget, GrantSummary};
 
+use crate::access::Role;
 use crate::reason::code;
-use saltern_wire::access::{Role, TokenId};
 use saltern_wire::codec::Encoded;
+use saltern_wire::id::TokenId;
 use saltern_wire::{LogIndex, LogicalTime, MasterId};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;

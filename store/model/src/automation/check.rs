@@ -3,8 +3,8 @@
 use super::definition::{PhasedRule, Rule, Trigger};
 use super::senders::is_no_minion;
 use super::{AutomationId, Definition, DefinitionKind};
+use crate::access::{AccessError, Grant};
 use crate::event_types::{EVENT_TYPES, Source, tag_matches};
-use saltern_wire::access::{AccessError, Grant};
 use saltern_wire::pillar::LABELS_GRAIN;
 use saltern_wire::reaction::Request;
 use saltern_wire::target::{Budget, Matcher, Target};

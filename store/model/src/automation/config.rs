@@ -17,7 +17,7 @@ use super::definition::{Phase, PhasedRule, Rule, Transition, Trigger, ValueSourc
 use super::schedule::{self, Schedule};
 use super::window::{Window, parse_name};
 use super::{AutomationId, Definition, DefinitionKind};
-use saltern_wire::access::{CallPattern, Grant, Role};
+use crate::access::{CallPattern, Grant, Role};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, Value, cast, duration};
 use serde::de::{DeserializeOwned, Error as _};

@@ -16,13 +16,13 @@
 
 use super::check::{DefinitionError, uses_only_ids_and_labels};
 use super::{AutomationId, Definition, DefinitionKind};
-use saltern_wire::access::{CallPattern, Grant, compile_anchored, spells_out};
+use crate::access::{CallPattern, Grant, spells_out};
 use saltern_wire::authoriser::{Excess, Permit, Verdict, authorise};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, DEPLOY, PLAN};
 use saltern_wire::runner::catalog::{RUNNERS, Work};
-use saltern_wire::target::{Budget, Matcher, OverBudget, Target, TargetKind};
+use saltern_wire::target::{Budget, Matcher, OverBudget, Target, TargetKind, compile_anchored};
 use saltern_wire::{Map, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! Calls of runner and wheel functions, as the log and the replicated state hold them.
 
 use super::orchestration::OrchestrationStart;
+use crate::access::Actor;
 use crate::cloud::MachineRequest;
-use saltern_wire::access::Actor;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::Cause;
 use saltern_wire::opaque::Opaque;

@@ -10,6 +10,7 @@
 use super::AutomationId;
 use super::window::parse_name;
 use super::{Definition, DefinitionKind};
+use crate::sealed_call::{refuse_masks, refuse_runner_masks, seal_job_call, seal_runner_call};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::function::Invocation;
 use saltern_wire::reaction::Request;
@@ -17,9 +18,6 @@ use saltern_wire::returner::parse_names;
 use saltern_wire::runner::catalog::classify;
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::schedule::Timing;
-use saltern_wire::sealed_call::{
-    refuse_masks, refuse_runner_masks, seal_job_call, seal_runner_call,
-};
 use saltern_wire::sensitive::{SealingKeys, SensitiveError};
 use saltern_wire::submission::SubmitJobRequest;
 use saltern_wire::target::{Budget, Target, TargetKind};

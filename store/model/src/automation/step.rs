@@ -5,7 +5,7 @@ use super::schedule::Occurrences;
 use super::workflow::WorkflowChange;
 use crate::automation::reaction::{ActionSource, SkipReason};
 use crate::automation::runner::RunnerAction;
-use saltern_wire::batch::BatchPolicy;
+use crate::batch::BatchPolicy;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::job::Job;

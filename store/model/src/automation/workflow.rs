@@ -7,11 +7,12 @@
 use super::orchestration::OrchestrationChange;
 use super::rollout::RolloutAction;
 use super::{AutomationId, user_of};
+use crate::access::Actor;
 use saltern_wire::JobId;
-use saltern_wire::access::{Actor, TokenId};
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::{Cause, WorkflowStep};
 use saltern_wire::files::ObjectId;
+use saltern_wire::id::TokenId;
 pub use saltern_wire::id::WorkflowKind;
 use saltern_wire::job::Job;
 use schemars::JsonSchema;

@@ -1,8 +1,9 @@
 //! The refusals of commands on tokens, logins or access rules.
 
 use super::RefusalKind;
+use crate::access::AccessError;
 use saltern_wire::LogicalTime;
-use saltern_wire::access::{AccessError, TokenId};
+use saltern_wire::id::TokenId;
 use saltern_wire::time::human_millis;
 use serde::{Deserialize, Serialize};
 

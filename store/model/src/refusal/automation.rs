@@ -1,12 +1,12 @@
 //! The refusals of commands on rules, schedules, windows, runner calls or orchestrations.
 
 use super::RefusalKind;
+use crate::access::Denied;
 use crate::automation::AutomationId;
 use crate::automation::orchestration::DEPTH_MAX;
 use crate::automation::step::STEP_ACTIONS_MAX;
 use crate::automation::workflow::{WORKFLOWS_MAX, WorkflowKind};
 use saltern_wire::JobId;
-use saltern_wire::access::Denied;
 use saltern_wire::event::Cursor;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! The refusals of commands on minion keys, enrolments or the gateway.
 
 use super::RefusalKind;
-use saltern_wire::access::TokenId;
 use saltern_wire::crypto::Fingerprint;
+use saltern_wire::id::TokenId;
 use saltern_wire::stock::MinionKind;
 use saltern_wire::{JobId, MinionId};
 use serde::{Deserialize, Serialize};

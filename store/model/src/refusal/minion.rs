@@ -1,9 +1,9 @@
 //! The refusals of commands on grains, labels, mine values or freezes of minions.
 
 use super::RefusalKind;
-use saltern_wire::freeze::REASON_BYTES_MAX;
+use crate::freeze::REASON_BYTES_MAX;
+use crate::label::LabelsError;
 use saltern_wire::limits::{FACTS_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
-use saltern_wire::pillar::LabelsError;
 use saltern_wire::{MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 

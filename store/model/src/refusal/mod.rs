@@ -39,9 +39,10 @@ pub use rollout::RolloutRefusal;
 pub use secret::SecretRefusal;
 pub use webhook::WebhookRefusal;
 
+use crate::access::Denied;
+use crate::api_error::{ApiError, ApiErrorCode};
 use crate::automation::peers::PeerDenied;
 use crate::settings::SettingError;
-use saltern_wire::access::Denied;
 use saltern_wire::event::EventError;
 use saltern_wire::testing::rewording;
 use saltern_wire::value::TooDeep;
@@ -212,4 +213,20 @@ wrap! {
     Rollout(RolloutRefusal),
     Secret(SecretRefusal),
     Webhook(WebhookRefusal),
+}
+
+impl From<CommandError> for ApiError {
+    fn from(error: CommandError) -> Self {
+        let code = match error.kind() {
+            RefusalKind::Invalid => ApiErrorCode::Invalid,
+            RefusalKind::NotFound => ApiErrorCode::NotFound,
+            RefusalKind::NoTargets => ApiErrorCode::NoMatch,
+            RefusalKind::Conflict | RefusalKind::RequestIdReused => ApiErrorCode::Conflict,
+            RefusalKind::Limit => ApiErrorCode::Busy,
+            RefusalKind::BadRow => ApiErrorCode::Internal,
+            RefusalKind::Token => ApiErrorCode::Denied,
+            RefusalKind::Denied => ApiErrorCode::Forbidden,
+        };
+        Self::new(code, error.to_string())
+    }
 }

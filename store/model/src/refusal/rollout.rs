@@ -2,7 +2,7 @@
 
 use super::RefusalKind;
 use crate::automation::rollout::{RolloutControl, RolloutStatus};
-use saltern_wire::freeze::name_first;
+use crate::freeze::name_first;
 use saltern_wire::hold::Hold;
 use saltern_wire::{JobId, MinionId};
 use serde::{Deserialize, Serialize};

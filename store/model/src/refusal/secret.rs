@@ -1,9 +1,9 @@
 //! The refusals of commands on pillar secrets, the cluster encryption key or the CA's key.
 
 use super::RefusalKind;
+use crate::label::LabelsError;
 use saltern_wire::MasterId;
 use saltern_wire::limits::SECRETS_MAX;
-use saltern_wire::pillar::LabelsError;
 use saltern_wire::word::WordError;
 use serde::{Deserialize, Serialize};
 

@@ -43,6 +43,7 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::names;
 use crate::table::automation::{self, AutomationRow};
+use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::AuditTarget;
 use saltern_model::automation::{
     Automation, AutomationId, Counts, Definition, DefinitionKind, Pause, PauseReason,
@@ -50,7 +51,6 @@ use saltern_model::automation::{
 };
 use saltern_model::refusal::AutomationRefusal;
 use saltern_wire::LogicalTime;
-use saltern_wire::access::{Actor, Denied, Grant, Role};
 use saltern_wire::event::Cursor;
 use std::collections::BTreeSet;
 use std::mem::discriminant;

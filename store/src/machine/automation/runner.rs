@@ -10,6 +10,7 @@ use crate::command::{CommandError, Effect, KeyCommand, Reply};
 use crate::error::StoreError;
 use crate::machine::{ApplyError, Transaction, access, audit, event, key};
 use crate::table::automation;
+use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::AuditTarget;
 use saltern_model::automation::orchestration::ORCHESTRATE;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
@@ -18,9 +19,9 @@ use saltern_model::automation::{Automation, AutomationId, Definition, Definition
 use saltern_model::event::SentEvent;
 use saltern_model::reason::{Message, Reason};
 use saltern_model::refusal::AutomationRefusal;
-use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::{Cause, Origin, check_custom_tag};
+use saltern_wire::id::TokenId;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::runner::{Client, Form, KeyChange};
 use saltern_wire::sensitive::Sensitive;

@@ -15,6 +15,7 @@ use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, audit, job, names, quota};
 use crate::table::automation::{self, AutomationRow};
 use crate::table::overlay::Read;
+use saltern_model::access::Denied;
 use saltern_model::audit::{AuditOutcome, AuditTarget};
 use saltern_model::automation::reaction::{
     ActionOutcome, ActionRecord, ActionSource, ReactionRecord, SkipReason,
@@ -25,11 +26,10 @@ use saltern_model::automation::workflow::Starter;
 use saltern_model::automation::{
     AutomationId, Definition, DefinitionKind, LastError, Pause, PauseReason, Step,
 };
+use saltern_model::batch::BatchPolicy;
 use saltern_model::event::SentEvent;
 use saltern_model::reason::{Message, Reason};
 use saltern_model::refusal::{AutomationRefusal, RefusalKind};
-use saltern_wire::access::Denied;
-use saltern_wire::batch::BatchPolicy;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::{Cause, Cursor, Origin};
 use saltern_wire::job::Job;

@@ -18,6 +18,7 @@ use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, audit, batch};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{self, job};
+use saltern_model::access::{Actor, Grant};
 use saltern_model::audit::{AuditOutcome, AuditTarget};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_model::automation::rollout::RolloutControl;
@@ -26,7 +27,7 @@ use saltern_model::automation::workflow::{Starter, Workflow, WorkflowChange, Wor
 use saltern_model::automation::{AutomationId, Definition, DefinitionKind, Step};
 use saltern_model::reason::Interruption;
 use saltern_model::refusal::AutomationRefusal;
-use saltern_wire::access::{Actor, Grant, TokenId};
+use saltern_wire::id::TokenId;
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, LogicalTime};
 use std::collections::BTreeMap;

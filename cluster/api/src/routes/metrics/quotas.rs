@@ -4,7 +4,7 @@ use crate::routes::{Api, storage};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
-use saltern_wire::access::ReadScope;
+use saltern_model::access::ReadScope;
 use saltern_wire::cast;
 
 /// Registers the usage of the few accounts in `scope` that are over their quotas.

@@ -6,7 +6,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::{Registry, Unit};
-use saltern_wire::statistics::remote_write::DropReason;
+use saltern_model::remote_write::DropReason;
 use std::time::Duration;
 
 /// The metric label for the reason why rows were dropped.

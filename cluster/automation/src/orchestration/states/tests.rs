@@ -2,11 +2,11 @@
 
 use super::results::Absence;
 use super::*;
+use saltern_model::access::Grant;
 use saltern_model::event::Event;
 use saltern_render::orchestrations::{CompileRequest, Source};
 use saltern_sls::run::{Run, StateRunOptions};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::Grant;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::job::{Outcome as JobOutcome, OutcomeKind};
 use serde_json::json;

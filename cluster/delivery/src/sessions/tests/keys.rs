@@ -3,9 +3,10 @@
 
 use super::*;
 use saltern_api_types::Presence as Presentness;
+use saltern_model::enrolment::{EnrolmentCommand, EnrolmentRequest};
 use saltern_model::key::KeyState;
 use saltern_store::command::{Command, KeyCommand, MinionCommand};
-use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentRequest, EnrolmentSecret};
+use saltern_wire::enrolment::EnrolmentSecret;
 
 fn accept(keys: Vec<(MinionId, saltern_wire::crypto::Fingerprint)>) -> KeyCommand {
     KeyCommand::Accept { keys, by: "root".into() }

@@ -3,9 +3,10 @@
 use super::jobs::send_return;
 use super::scheduled_runs::{cluster_of, job_of, report};
 use super::*;
+use saltern_model::access::{Actor, Role};
 use saltern_store::command::{AccessCommand, Command, SettingsCommand};
 use saltern_store::quota::{Account, Allowance};
-use saltern_wire::access::{Actor, Role, TokenId};
+use saltern_wire::id::TokenId;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
@@ -161,7 +162,7 @@ async fn a_token_that_asks_for_large_returns_loses_only_the_output_of_its_own_jo
         id: token,
         public_key: key_of("ci").public_key(),
         name: "ci".into(),
-        grant: saltern_wire::access::Grant::admin(),
+        grant: saltern_model::access::Grant::admin(),
         ttl_ms: 3_600_000,
     };
     cluster.masters[0].consensus.apply(Command::Access(create), None).applied.expect("created");

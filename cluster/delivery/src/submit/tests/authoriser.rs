@@ -9,6 +9,7 @@ use saltern_api_types::ApiErrorCode;
 use saltern_consensus::handle::PROPOSE_TIMEOUT;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
+use saltern_model::access::{self, AccessRules, Actor, Grant, Provider, Role};
 use saltern_model::automation::orchestration::{
     OrchestrationChange, OrchestrationStart, OrchestrationStep, SealedPart, StepRecord, StepStatus,
     StepUpdate, Wait,
@@ -25,13 +26,13 @@ use saltern_model::cloud::MachineRequest;
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, LoginOwner, MinionCommand, SettingsCommand,
 };
-use saltern_wire::access::{self, AccessRules, Actor, Grant, Provider, Role, TokenId};
 use saltern_wire::authoriser::check_for_stock;
 use saltern_wire::catalog::{self, Entry, Runner};
 use saltern_wire::crypto::{Identity, PublicKey};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
+use saltern_wire::id::TokenId;
 use saltern_wire::job::ScheduledRun;
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
 use saltern_wire::runner::{Form, RunnerCall};

@@ -4,7 +4,7 @@ use super::pages::ListPage;
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
 use saltern_model::automation::window::seconds_text;
-use saltern_wire::hold::HoldView;
+use saltern_model::hold::HoldView;
 
 /// Runs `saltern holds`. Returns the exit code 0.
 ///

@@ -13,7 +13,7 @@ use saltern_api_types::reactor::{
 };
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_model::automation::to_config;
-use saltern_wire::freeze::name_some;
+use saltern_model::freeze::name_some;
 use saltern_wire::reaction::Request;
 use saltern_wire::{LogicalTime, Value};
 use serde::Serialize;

@@ -4,7 +4,7 @@ use super::pages::ListPage;
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
 use saltern_model::automation::window::WindowView;
-use saltern_wire::freeze::name_some;
+use saltern_model::freeze::name_some;
 
 /// The subcommands of `saltern window`.
 #[derive(Debug, clap::Subcommand)]

@@ -2,8 +2,8 @@
 
 use super::Finding;
 use saltern_api_types::files::EnvironmentView;
+use saltern_model::freeze::FreezeView;
 use saltern_model::rollback::hold_notice;
-use saltern_wire::freeze::FreezeView;
 use saltern_wire::time::human_millis;
 
 /// The age from which a freeze gets a warning, in milliseconds. Few incidents outlast a day.

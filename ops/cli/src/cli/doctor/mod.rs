@@ -197,7 +197,8 @@ pub(super) async fn examine(
         Err(error) => findings.push(disks::unchecked(&error)),
     }
 
-    let freezes: Vec<saltern_wire::freeze::FreezeView> = client.get("/v1/freezes", "").await?.value;
+    let freezes: Vec<saltern_model::freeze::FreezeView> =
+        client.get("/v1/freezes", "").await?.value;
     findings.extend(freezes.iter().map(holds::judge_freeze));
     let environments: Vec<saltern_api_types::files::EnvironmentView> =
         client.get("/v1/files/environments", "").await?.value;

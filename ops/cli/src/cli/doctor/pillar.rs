@@ -2,7 +2,7 @@
 //! uses neither gets no findings.
 
 use super::Finding;
-use saltern_wire::pillar::PillarReport;
+use saltern_api_types::pillar::PillarReport;
 use saltern_wire::text::plural;
 
 const CHECK: &str = "pillar";

@@ -11,13 +11,12 @@ use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_api_types::{ApiErrorCode, KeyView};
 use saltern_client::Client;
+use saltern_model::enrolment::{Enrolment, EnrolmentRequest, SECRETS_PER_REQUEST_MAX};
 use saltern_model::key::KeyState;
-use saltern_wire::access::TokenId;
 use saltern_wire::cast;
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::enrolment::{
-    Enrolment, EnrolmentRequest, EnrolmentSecret, SECRETS_PER_REQUEST_MAX, secret_id_of,
-};
+use saltern_wire::enrolment::{EnrolmentSecret, secret_id_of};
+use saltern_wire::id::TokenId;
 use saltern_wire::io::{Address, AddressError};
 use saltern_wire::{MinionId, Value};
 use serde_json::json;

@@ -4,9 +4,10 @@ use crate::output::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult};
-use saltern_model::environment::{FileRevision, Source};
+use saltern_model::environment::FileRevision;
 use saltern_model::rollback::hold_notice;
 use saltern_wire::Value;
+use saltern_wire::files::Source;
 use saltern_wire::stale::StaleSource;
 
 /// The output of `files environments`.

@@ -7,10 +7,10 @@ use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_api_types::{Answer, ApiError, ApiErrorCode, WhoAmI};
 use saltern_client::ClientError;
+use saltern_model::access::Role;
 use saltern_model::audit::truncate_audit_text;
 use saltern_model::binary::{BinaryRecord, BinaryView};
 use saltern_wire::Value;
-use saltern_wire::access::Role;
 use saltern_wire::binary::{
     Architecture, BINARY_BYTES_MAX, BinaryError, BinaryId, ELF_HEADER_BYTES,
 };

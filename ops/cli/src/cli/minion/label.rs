@@ -4,7 +4,8 @@ use crate::cli::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_client::segment;
-use saltern_wire::pillar::{LabelChange, Labels};
+use saltern_model::label::LabelChange;
+use saltern_wire::pillar::Labels;
 use saltern_wire::{MinionId, Value};
 
 /// Splits `NAME=VALUE` into the name and the value. Fails if there is no `=`.

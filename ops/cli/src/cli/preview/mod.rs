@@ -18,8 +18,8 @@ use saltern_api_types::branch::{PreviewEvent, PreviewReport, PreviewRequest};
 use saltern_api_types::preview::PreviewProgress;
 use saltern_api_types::{ApiError, ApiErrorCode, WhoAmI};
 use saltern_client::ClientError;
+use saltern_model::access::Role;
 use saltern_wire::Decoder;
-use saltern_wire::access::Role;
 
 /// The arguments of `saltern preview`.
 #[derive(Debug, clap::Args)]

@@ -9,7 +9,7 @@ use saltern_model::automation::rollout::{
     MinionState, RolloutMinion, RolloutPreview, RolloutSummary, RolloutView, RolloutWait,
     WaveStatus, WaveView,
 };
-use saltern_wire::freeze::name_some;
+use saltern_model::freeze::name_some;
 use saltern_wire::text::plural;
 use saltern_wire::time::human_millis;
 use saltern_wire::{LogicalTime, MinionId, Value};

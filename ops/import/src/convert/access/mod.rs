@@ -13,10 +13,10 @@ use super::MasterConverter;
 use patterns::{GLOB_SYNTAX, REGEX_SYNTAX, may_overlap, to_glob};
 use permissions::{Entry, Permissions};
 use saltern_config_loader::salt::is_true;
+use saltern_model::access::{AccessRule, AccessRules, Grant, Provider, Role};
 use saltern_salt_config::convert::{Class, to_text};
 use saltern_salt_config::items;
 use saltern_wire::Map;
-use saltern_wire::access::{AccessRule, AccessRules, Grant, Provider, Role};
 
 /// The master's keys that this module converts.
 pub(super) const KEYS: [&str; 4] =

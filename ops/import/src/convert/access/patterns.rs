@@ -1,7 +1,7 @@
 //! Translates the patterns of Salt's access control lists. A translation never matches more than
 //! the original does in Salt. An error is a clause with the reason and the remedy.
 
-use saltern_wire::access::{CallPattern, Grant, Role};
+use saltern_model::access::{CallPattern, Grant, Role};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::{Invocation, check_name};
 use saltern_wire::target::Glob;

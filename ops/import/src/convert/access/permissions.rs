@@ -1,9 +1,9 @@
 //! Collects the permissions in the list of one user or group, and turns them into grants.
 
 use super::patterns::{call_pattern, exact_name, may_overlap, target_globs, to_glob};
+use saltern_model::access::{CallPattern, Grant, Role};
 use saltern_salt_config::items;
 use saltern_wire::Value;
-use saltern_wire::access::{CallPattern, Grant, Role};
 use saltern_wire::catalog;
 use saltern_wire::runner::catalog::{RUNNERS, Runner};
 use saltern_wire::target::Glob;

@@ -2,8 +2,8 @@
 
 use crate::MasterConversion;
 use crate::tests::convert_text;
+use saltern_model::access::{AccessRules, Grant, Identity, Provider};
 use saltern_wire::MinionId;
-use saltern_wire::access::{AccessRules, Grant, Identity, Provider};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use serde_json::json;

@@ -11,9 +11,10 @@ pub use record::{
     SealedPart, StateEntry, StateEvent, StepRecord, StepUpdate, Wait,
 };
 
+use crate::access::ReadScope;
 use crate::message::Message;
-use saltern_wire::access::{ReadScope, TokenId};
 use saltern_wire::event::Cause;
+use saltern_wire::id::TokenId;
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

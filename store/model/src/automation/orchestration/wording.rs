@@ -1,9 +1,9 @@
 //! The wording for orchestrations that the command line and the web UI share.
 
 use super::{OrchestrationStep, OrchestrationSummary, OrchestrationView};
+use crate::access::{Actor, Role};
 use crate::api_error::{ApiError, ApiErrorCode};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::{Actor, Role};
 use saltern_wire::event::Cause;
 use std::collections::BTreeMap;
 use std::time::Duration;

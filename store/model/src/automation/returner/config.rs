@@ -11,9 +11,9 @@
 //! Several keys together define one returner, so they are read in one pass over the whole file.
 
 use super::{EventSelection, Returner, check_options, id_of, is_password_option, secret_name};
+use crate::access::Grant;
 use crate::automation::check::DefinitionError;
 use crate::automation::{Definition, DefinitionKind};
-use saltern_wire::access::Grant;
 use saltern_wire::event::check_tag;
 use saltern_wire::returner::{check_count, check_name, parse_names};
 use saltern_wire::word::{WordKind, check_word};

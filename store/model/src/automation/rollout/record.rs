@@ -6,10 +6,11 @@
 
 use super::RolloutRequest;
 use super::view::{JobPurpose, RollbackTarget, RolloutStatus, Stop, StopReason};
+use crate::access::Actor;
+use crate::batch::{BatchPolicy, OFFER_CUTOFF_MS};
 use roaring::RoaringBitmap;
-use saltern_wire::access::Actor;
 use saltern_wire::authoriser::Excess;
-use saltern_wire::batch::{BatchPolicy, BatchSize, OFFER_CUTOFF_MS};
+use saltern_wire::batch::BatchSize;
 use saltern_wire::crypto::Signed;
 use saltern_wire::excerpt::{DescribedCall, ParameterNames};
 use saltern_wire::fetch::Revisions;

@@ -4,8 +4,8 @@ use super::RolloutControl;
 use super::view::{
     MinionState, RolloutMinion, RolloutPreview, RolloutStatus, RolloutSummary, WaveView,
 };
+use crate::freeze::name_some;
 use saltern_wire::MinionId;
-use saltern_wire::freeze::name_some;
 use saltern_wire::text::plural;
 
 impl RolloutPreview {

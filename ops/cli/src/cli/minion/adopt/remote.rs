@@ -1,9 +1,9 @@
 //! The requests of an adoption for one host: jobs, and changes of its key. Every wait is bounded.
 
 use crate::cli::CliError;
+use saltern_api_types::adoption::{ParkKey, SwitchMinion};
 use saltern_api_types::{ApiErrorCode, JobView, ReturnView, SubmitJobRequest, SubmittedJob};
 use saltern_client::{Client, ClientError, segment};
-use saltern_wire::adoption::{ParkKey, SwitchMinion};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::job::Progress;
 use saltern_wire::stock::MinionKind;

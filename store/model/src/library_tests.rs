@@ -4,13 +4,12 @@
 //! the regular expressions of new access rules. No specification covers all that it observes there,
 //! so these tests record it. They fail when an update of a crate or of Rust changes it.
 
-use crate::access::compile_anchored;
-use crate::feature_level::LEVEL;
-use crate::job::bitmap;
-use crate::target::{Budget, Target, TargetKind};
-use crate::{LogicalTime, Map, MinionId};
 use regex_syntax::hir::{Class, HirKind};
 use roaring::RoaringBitmap;
+use saltern_wire::feature_level::LEVEL;
+use saltern_wire::job::bitmap;
+use saltern_wire::target::{Budget, Target, TargetKind, compile_anchored};
+use saltern_wire::{LogicalTime, Map, MinionId};
 use serde_json::json;
 use std::net::IpAddr;
 use std::path::Path;

@@ -2,8 +2,9 @@
 //! identity allows nothing by itself. The access rules give it a grant.
 
 use super::NameKind;
-use super::{AccessError, TokenId, excerpt};
-use crate::limits::USER_NAME_BYTES_MAX;
+use super::{AccessError, excerpt};
+use saltern_wire::id::TokenId;
+use saltern_wire::limits::USER_NAME_BYTES_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -6,11 +6,11 @@ use super::MasterAction;
 use super::PatternList;
 use super::format_patterns;
 use super::{AccessError, Denied, Grant, PATTERNS_MAX, ReadScope, Role, check_globs, excerpt};
-use crate::MinionId;
-use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX};
-use crate::sensitive::Sensitive;
-use crate::target::Glob;
-use crate::value::MASK;
+use saltern_wire::MinionId;
+use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX};
+use saltern_wire::sensitive::Sensitive;
+use saltern_wire::target::Glob;
+use saltern_wire::value::MASK;
 
 /// The maximum length in bytes of a glob of event tags, and of a URL prefix.
 const PATTERN_BYTES_MAX: usize = 255;

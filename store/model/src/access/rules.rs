@@ -15,13 +15,13 @@ use super::NameKind;
 use super::PatternList;
 use super::identity::is_valid_name;
 use super::{AccessError, CallPattern, Grant, Identity, Provider, Role, check_glob_cost, excerpt};
-use crate::codec::Encoded;
-use crate::limits::{
+use saltern_wire::codec::Encoded;
+use saltern_wire::limits::{
     EVENT_TAG_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX,
     USER_NAME_BYTES_MAX,
 };
-use crate::target::{Budget, Glob};
-use crate::{Value, cast, duration, value};
+use saltern_wire::target::{Budget, Glob};
+use saltern_wire::{Value, cast, duration, value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -160,7 +160,7 @@ impl AccessRules {
             return Err(RulesError::TokenExpire(duration::write_millis(self.token_expire_ms)));
         }
 
-        let bytes = crate::encode(self).len();
+        let bytes = saltern_wire::encode(self).len();
         if self.rules.len() > RULES_MAX || bytes > RULES_BYTES_MAX {
             return Err(RulesError::TooLarge(self.rules.len(), bytes));
         }
@@ -388,4 +388,4 @@ impl From<AccessRule> for RuleEntry {
 }
 
 #[cfg(test)]
-saltern_formats::fixtures!(crate::codec, "wire-access-rules" => AccessRules);
+saltern_formats::fixtures!(saltern_wire::codec, "wire-access-rules" => AccessRules);

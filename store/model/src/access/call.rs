@@ -9,30 +9,16 @@
 
 use super::PatternList;
 use super::{AccessError, PATTERNS_MAX, excerpt};
-use crate::Value;
-use crate::excerpt::DescribedCall;
-use crate::limits::FUNCTION_NAME_BYTES_MAX;
-use crate::sensitive::{self, Sensitive};
-use crate::target::regex_cost::{self, ParseError, Subject};
-use crate::target::{Budget, Glob, OverBudget};
-use regex::{Regex, RegexBuilder};
+use saltern_wire::Value;
+use saltern_wire::excerpt::DescribedCall;
+use saltern_wire::limits::FUNCTION_NAME_BYTES_MAX;
+use saltern_wire::sensitive::{self, Sensitive};
+use saltern_wire::target::{Budget, Glob, OverBudget, compile_anchored};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-
-/// The maximum memory for one compiled argument pattern, in bytes. It is limited because the state
-/// machine compiles a function's patterns again for every job.
-const REGEX_BYTES_MAX: usize = 1024 * 1024;
-
-/// The factor by which the cost of compiling an argument regex is multiplied before it is charged
-/// to the request's limit on matching work ([`Budget`]).
-///
-/// Compilation happens in the state machine, where it delays every other write. With this factor,
-/// compiling an API token's patterns may take about 30 ms, an eighth of the time allowed for
-/// matching a target expression.
-const COMPILE_WEIGHT: u64 = 8;
 
 /// A permission to run certain functions only with arguments that match regular expressions. An
 /// argument is checked in the same way whether it is passed by position or by name. A missing
@@ -101,7 +87,8 @@ impl CallPattern {
         described: &DescribedCall,
         budget: &mut Budget,
     ) -> Result<bool, OverBudget> {
-        let DescribedCall { call, parameters, .. } = described;
+        let call = &described.call;
+        let parameters = described.parameters();
 
         // Key both sides by parameter, so that an argument meets its pattern whether it is passed
         // by position or by name.
@@ -152,7 +139,8 @@ impl CallPattern {
     /// Returns the names of the arguments whose values these patterns spell out. The patterns must
     /// [allow](Self::allows) the call.
     pub fn pinned(&self, described: &DescribedCall) -> Vec<String> {
-        let DescribedCall { call, parameters, .. } = described;
+        let call = &described.call;
+        let parameters = described.parameters();
         let patterns = key_by_parameter(parameters, &self.args, &self.kwargs);
 
         let mut names = Vec::new();
@@ -271,35 +259,10 @@ fn key_by_parameter<'a, T>(
         .collect()
 }
 
-/// Compiles `pattern` into a regex that must match a whole string. Returns the regex and its
-/// worst-case number of steps per input byte, or `None` if the pattern is invalid or too large.
-///
-/// Fails if compiling exceeds `budget`.
-pub fn compile_anchored(
-    pattern: &str,
-    budget: &mut Budget,
-) -> Result<Option<(Regex, u64)>, OverBudget> {
-    let steps_before = budget.steps();
-
-    // Parse the pattern without the anchors first, because `a)|(b` would break out of them.
-    let nodes = match regex_cost::parse(pattern, Subject::Argument, budget) {
-        Ok(parsed) => parsed.nodes,
-        Err(ParseError::Syntax(_)) => return Ok(None),
-        Err(ParseError::Cost(over)) => return Err(over),
-    };
-
-    // Parsing has charged the cost once. Charge the rest of `COMPILE_WEIGHT`.
-    budget.spend((budget.steps() - steps_before).saturating_mul(COMPILE_WEIGHT - 1))?;
-
-    let regex =
-        RegexBuilder::new(&format!(r"\A(?:{pattern})\z")).size_limit(REGEX_BYTES_MAX).build();
-    Ok(regex.ok().map(|regex| (regex, nodes)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::function::Invocation;
+    use saltern_wire::function::Invocation;
 
     #[test]
     fn only_patterns_that_are_expensive_to_compile_are_rejected() {

@@ -5,9 +5,9 @@
 //! therefore keeps one set of [`JobPermissions`] for each of its grants.
 
 use super::{CallPattern, Denied, Grant, Role, excerpt, format_patterns};
-use crate::authoriser::{Permit, Verdict, authorise};
-use crate::excerpt::DescribedCall;
-use crate::target::{Budget, Glob, OverBudget};
+use saltern_wire::authoriser::{Permit, Verdict, authorise};
+use saltern_wire::excerpt::DescribedCall;
+use saltern_wire::target::{Budget, Glob, OverBudget};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -13,12 +13,13 @@
 //! An empty list never gives an operator permission. An operator without function patterns or
 //! without target patterns can run nothing, and no operator may submit a job that targets no
 //! minion. A job is authorized by checking each minion that it targets, never by comparing its
-//! target expression with a pattern. The [authoriser](crate::authoriser) decides which arguments a
-//! permission for a function covers.
+//! target expression with a pattern. The [authoriser](saltern_wire::authoriser) decides which
+//! arguments a permission for a function covers.
 //!
 //! A user who signs in has an [`Identity`], to which the [`AccessRules`] give a grant. The user is
 //! then stored as a token without a key, so that all checks treat users and tokens alike.
 
+mod answers;
 mod call;
 mod codes;
 mod identity;
@@ -29,8 +30,8 @@ mod rules;
 mod union;
 
 pub(crate) use call::match_sealed;
+pub use call::spells_out;
 pub use call::{CallPattern, CallPatternError};
-pub use call::{compile_anchored, spells_out};
 pub use codes::{MasterAction, NameKind, PatternList};
 pub use identity::{Identity, Provider, user_token_id};
 pub(crate) use masters::masked_url;
@@ -39,15 +40,16 @@ pub use rules::{AccessRule, AccessRules, RulesError};
 pub use union::JobPermissions;
 
 use crate::access::proof::public_key_of;
-use crate::authoriser::{Excess, Verdict};
-use crate::crypto::PublicKey;
-use crate::excerpt::DescribedCall;
-use crate::function::Invocation;
-use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
-use crate::target::{Budget, Glob, OverBudget};
-use crate::{LogicalTime, MinionId};
+use saltern_wire::authoriser::{Excess, Verdict};
+use saltern_wire::crypto::PublicKey;
+use saltern_wire::excerpt::DescribedCall;
+use saltern_wire::function::Invocation;
+use saltern_wire::id::TokenId;
+use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
+use saltern_wire::target::{Budget, Glob, OverBudget};
+use saltern_wire::{LogicalTime, MinionId};
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -116,7 +118,8 @@ pub enum AccessError {
     /// The string is not the name of a role.
     #[error("invalid role {0:?}; use viewer, operator or admin")]
     Role(String),
-    /// The string is not a token id.
+    /// The string is not a token id. Only stored refusals
+    /// can have this variant, because parsing an id fails with an `IdError`.
     #[error(
         "invalid token id {0:?}; use the 16 hexadecimal digits that `saltern token list` shows"
     )]
@@ -727,51 +730,10 @@ fn or_none(patterns: &str) -> &str {
     if patterns.is_empty() { "none" } else { patterns }
 }
 
-/// The public id of an API token or an enrolment secret, written as 16 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
-#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{16}$"))]
-pub struct TokenId(pub [u8; 8]);
-
-impl fmt::Display for TokenId {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.pad(&hex::encode(self.0))
-    }
-}
-
-impl fmt::Debug for TokenId {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, out)
-    }
-}
-
-impl FromStr for TokenId {
-    type Err = AccessError;
-
-    fn from_str(text: &str) -> Result<Self, AccessError> {
-        let mut bytes = [0; 8];
-        match hex::decode_to_slice(text, &mut bytes) {
-            Ok(()) if is_lowercase(text) => Ok(Self(bytes)),
-            Ok(()) | Err(_) => Err(AccessError::Id(excerpt(text))),
-        }
-    }
-}
-
-/// Returns whether `text` has no upper-case letters. Requiring this gives each hexadecimal id or
-/// token exactly one spelling.
+/// Returns whether `text` has no upper-case letters. Requiring this gives each token exactly one
+/// spelling.
 fn is_lowercase(text: &str) -> bool {
     !text.bytes().any(|byte| byte.is_ascii_uppercase())
-}
-
-impl Serialize for TokenId {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for TokenId {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
-    }
 }
 
 /// A complete API token, consisting of a public id and a secret. `Debug` does not print the secret.
@@ -878,6 +840,10 @@ pub struct TokenRecord {
     pub identity: Option<Identity>,
 }
 
+#[cfg(test)]
+mod cost_tests;
+#[cfg(test)]
+mod excess_tests;
 #[cfg(test)]
 mod rules_tests;
 #[cfg(test)]

@@ -7,8 +7,9 @@
 //! to a client. A proof that such a master receives is valid on that one connection only, and its
 //! disk holds only the tokens' public keys. This protection does not need a quorum.
 
-use crate::access::{ApiToken, TokenId};
-use crate::crypto::{Identity, PublicKey, Signature};
+use crate::access::ApiToken;
+use saltern_wire::crypto::{Identity, PublicKey, Signature};
+use saltern_wire::id::TokenId;
 use std::fmt;
 
 /// The label under which both ends export a [`ChannelBinding`] from TLS (RFC 9266).

@@ -3,9 +3,9 @@
 
 use super::PatternList;
 use super::{AccessError, Denied, Grant, PATTERNS_MAX, Role, excerpt, format_patterns};
-use crate::files::{Environment, TreeKind};
-use crate::limits::NAME_BYTES_MAX;
-use crate::target::Glob;
+use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::limits::NAME_BYTES_MAX;
+use saltern_wire::target::Glob;
 
 /// A parsed push permission, such as `files/base` or `pillar/dev-*`. As in git refspecs, a leading
 /// `+` also allows force pushes.

@@ -1,12 +1,12 @@
 //! Tests of access rules, and of the unions of grants that they give to users.
 
-use crate::MinionId;
 use crate::access::{AccessError, AccessRule, AccessRules, Grant, Identity, Provider, Role};
-use crate::excerpt::DescribedCall;
-use crate::files::TreeKind;
-use crate::function::Invocation;
 use proptest::prelude::*;
 use proptest::sample::subsequence;
+use saltern_wire::MinionId;
+use saltern_wire::excerpt::DescribedCall;
+use saltern_wire::files::TreeKind;
+use saltern_wire::function::Invocation;
 
 const RULES: &str = "
 token_expire: 8h
@@ -213,7 +213,7 @@ proptest! {
                 grant: grant.clone(),
             });
         }
-        let stored: AccessRules = crate::decode(&crate::encode(&rules)).unwrap();
+        let stored: AccessRules = saltern_wire::decode(&saltern_wire::encode(&rules)).unwrap();
         let union = stored.grant_for(&ldap("operator1", &[])).unwrap();
 
         let by_rule: Vec<Vec<bool>> = grants.iter().map(verdicts).collect();

@@ -1,0 +1,605 @@
+//! Decides which arguments of a call are sensitive, and seals them (ADR 121).
+//!
+//! | argument | shown as |
+//! |---|---|
+//! | `pillar` of a job or a runner | the mask |
+//! | the states of `state.high` with a `pillar`, which an orchestration may print there | the mask |
+//! | the URL of `http.query`, if it has more than a host | its host |
+//! | the other arguments of `http.query`, except for its harmless options | the mask |
+//! | any other that has credentials | itself, with the credentials masked |
+//!
+//! The arguments of a nested call, such as the one that `schedule.add` schedules, are sealed one by
+//! one, so that the authoriser still finds that call.
+
+use crate::access::{Grant, masked_url, match_sealed};
+use saltern_wire::catalog;
+use saltern_wire::function::Invocation;
+use saltern_wire::pillar::MARKS_KEY;
+use saltern_wire::runner::RunnerCall;
+use saltern_wire::sealed_call::{
+    Argument, arguments_of, pillar_of_state_high, runner_arguments_of, texts_of,
+};
+use saltern_wire::sensitive::{self, SealingKeys, Sensitive, SensitiveError};
+use saltern_wire::value::{MASK, from_word};
+use saltern_wire::{Map, Value};
+
+/// The name of the execution function and the runner that send an HTTP request.
+const HTTP_QUERY: &str = "http.query";
+
+/// The beginning of every mask.
+const MASK_START: &str = "(secret";
+
+/// The beginning of the masks in a saved command. The name and `)` follow.
+const SAVED_MASK_START: &str = "(secret of ";
+
+/// The maximum length of an argument's name in an error, in characters.
+const NAME_CHARS_MAX: usize = 64;
+
+/// The maximum number of sealed arguments in one call. Each is matched against all patterns of the
+/// caller.
+const SEALED_ARGUMENTS_MAX: usize = 64;
+
+/// The keywords of `http.query` that are not sealed. Any other may hold a password or a token.
+const PUBLIC_HTTP_KEYWORDS: [&str; 14] = [
+    "method",
+    "username",
+    "status",
+    "headers",
+    "text",
+    "decode",
+    "decode_type",
+    "raise_error",
+    "verify_ssl",
+    "timeout",
+    "test",
+    "backend",
+    "ca_bundle",
+    "agent",
+];
+
+/// Fails if a caller's arguments contain a sealed value, which only a master may make.
+pub fn refuse_sealed(arguments: &[Value], keywords: &Map) -> Result<(), SensitiveError> {
+    if sensitive::is_among(arguments, keywords) {
+        return Err(SensitiveError::AlreadySealed);
+    }
+    Ok(())
+}
+
+/// Fails if a person has copied the mask of a credential into `call` from an earlier job. The job
+/// would run with the mask as its password. A template may pass masks on, as parts of an event.
+pub fn refuse_masks(call: &mut Invocation) -> Result<(), SensitiveError> {
+    let sensitive = sensitive_among(arguments_of(call), MASK)?;
+    sensitive.iter().try_for_each(|(argument, _)| refuse_mask(argument))
+}
+
+/// Does the same as [`refuse_masks`] for a runner `call`.
+pub fn refuse_runner_masks(call: &mut RunnerCall) -> Result<(), SensitiveError> {
+    let sensitive = sensitive_among(runner_arguments_of(call), MASK)?;
+    sensitive.iter().try_for_each(|(argument, _)| refuse_mask(argument))
+}
+
+/// Seals the sensitive arguments of a job's `call`. `regexes` are the argument patterns in the
+/// permissions of its caller.
+///
+/// Fails if an argument is already sealed, if the pillar is a mask, or if there is no key.
+pub fn seal_job_call(
+    call: &mut Invocation,
+    regexes: &[String],
+    keys: &dyn SealingKeys,
+) -> Result<(), SensitiveError> {
+    refuse_sealed(&call.arguments, &call.keywords)?;
+    let name = call.name_argument().cloned();
+    let seal = |value: &Value, matched: &Value, shown: Value| -> Result<Value, SensitiveError> {
+        let sealed = Sensitive::seal(value, keys)?.shown_as(shown);
+        let sealed = sealed.declared_for(name.as_ref(), value);
+        Ok(match_sealed(sealed, matched, regexes).to_argument())
+    };
+
+    if pillar_of_state_high(call).is_some_and(has_pillar_data)
+        && let Some(states) = call.arguments.first_mut()
+    {
+        *states = seal(states, states, MASK.into())?;
+    }
+
+    for (argument, shown) in sensitive_among(arguments_of(call), MASK)? {
+        let mut matched = argument.value.clone();
+        if argument.is_pillar() {
+            refuse_mask(&argument)?;
+            matched = without_marks(&matched);
+        }
+        *argument.value = seal(argument.value, &matched, shown)?;
+    }
+    Ok(())
+}
+
+/// Seals the sensitive arguments of a runner `call`, whose caller has the permissions `grant`.
+///
+/// Fails if an argument is already sealed, if the pillar is a mask, or if there is no key.
+pub fn seal_runner_call(
+    call: &mut RunnerCall,
+    grant: &Grant,
+    keys: &dyn SealingKeys,
+) -> Result<(), SensitiveError> {
+    refuse_sealed(&call.arguments, &call.keywords)?;
+
+    if call.function != HTTP_QUERY {
+        for (argument, shown) in sensitive_among(runner_arguments_of(call), MASK)? {
+            if argument.is_pillar() {
+                refuse_mask(&argument)?;
+            }
+            *argument.value = Sensitive::seal(argument.value, keys)?.shown_as(shown).to_argument();
+        }
+        return Ok(());
+    }
+
+    // Unlike the execution function, the runner seals every keyword that is not public, even null.
+    let RunnerCall { arguments, keywords, .. } = call;
+    for url in arguments.iter_mut().chain(keywords.get_mut("url")) {
+        if let Some(text) = url.as_str()
+            && let Some(sealed) = seal_url(text, grant, keys)?
+        {
+            *url = sealed.to_argument();
+        }
+    }
+    for (name, value) in keywords {
+        if name != "url" && !PUBLIC_HTTP_KEYWORDS.contains(&name.as_str()) {
+            *value = Sensitive::seal(value, keys)?.to_argument();
+        }
+    }
+    Ok(())
+}
+
+/// Seals `url` for a caller with the permissions `grant`. Returns `None` if the URL has no user
+/// information, path or query, and so no place for a password.
+///
+/// Fails if there is no key.
+pub fn seal_url(
+    url: &str,
+    grant: &Grant,
+    keys: &dyn SealingKeys,
+) -> Result<Option<Sensitive>, SensitiveError> {
+    let Some(shown) = shown_url(url) else { return Ok(None) };
+
+    let sealed = Sensitive::seal(&url.into(), keys)?;
+    Ok(Some(sealed.shown_as(shown.into()).matching(grant.url_prefixes_of(url))))
+}
+
+/// Seals the sensitive arguments of `call`, which is to be saved as the command `name`. Their masks
+/// name the command, so that a client can pass them back to run it.
+///
+/// Fails if an argument is already sealed or masked, or if there is no key.
+pub fn seal_saved_call(
+    call: &mut Invocation,
+    name: &str,
+    keys: &dyn SealingKeys,
+) -> Result<(), SensitiveError> {
+    refuse_sealed(&call.arguments, &call.keywords)?;
+
+    let mask = format!("{SAVED_MASK_START}{name})");
+    for (argument, shown) in sensitive_among(arguments_of(call), &mask)? {
+        refuse_mask(&argument)?;
+        *argument.value = Sensitive::seal(argument.value, keys)?.shown_as(shown).to_argument();
+    }
+    Ok(())
+}
+
+/// Returns the name of the saved command whose mask is in an argument of `call`, if there is one.
+pub fn saved_command_of(call: &Invocation) -> Option<String> {
+    let mut texts = call.arguments.iter().chain(call.keywords.values()).flat_map(texts_of);
+    texts.find_map(|text| Some(text.split_once(SAVED_MASK_START)?.1.split_once(')')?.0.to_owned()))
+}
+
+/// Gives each argument of `call` its value from the command `saved`, if it is exactly what that
+/// command shows for the same argument.
+///
+/// Fails if a value cannot be opened.
+pub fn fill_in_saved(
+    call: &mut Invocation,
+    mut saved: Invocation,
+    keys: &dyn SealingKeys,
+) -> Result<(), SensitiveError> {
+    let mut sealed = Vec::new();
+    for argument in arguments_of(&mut saved) {
+        sealed.extend(Sensitive::of(argument.value).map(|value| (argument.name, value)));
+    }
+
+    for argument in arguments_of(call) {
+        let is_same = |(name, value): &&(String, Sensitive)| {
+            *name == argument.name && value.shown() == &*argument.value
+        };
+        if let Some((_, value)) = sealed.iter().find(is_same) {
+            *argument.value = value.open(keys)?;
+        }
+    }
+    Ok(())
+}
+
+/// Masks the sensitive arguments of `call`, which a minion has reported and which is only shown.
+pub fn mask_reported_call(call: &mut Invocation) {
+    sensitive::mask(&mut call.arguments, &mut call.keywords);
+
+    // Stock `salt-call` reports its arguments as they were typed.
+    let entry = catalog::find(&call.function);
+    for word in &mut call.arguments {
+        let Some((name, text)) = word.as_str().and_then(|word| word.split_once('=')) else {
+            continue;
+        };
+        let value = &mut from_word(text).unwrap_or_else(|_| text.into());
+        if let Some(shown) = shown_with(&Argument { entry, name: name.into(), value }, MASK) {
+            let shown = shown.as_str().map_or_else(|| shown.to_string(), str::to_owned);
+            *word = format!("{name}={shown}").into();
+        }
+    }
+
+    for argument in arguments_of(call) {
+        if let Some(shown) = shown_with(&argument, MASK) {
+            *argument.value = shown;
+        }
+    }
+}
+
+/// Returns the credentials outside the pillar of the opened runner `call`, which are masked in what
+/// is stored about its result.
+pub fn hidden_in_result(call: &RunnerCall) -> Vec<String> {
+    let mut call = call.clone();
+    let arguments = runner_arguments_of(&mut call).into_iter().filter(|each| !each.is_pillar());
+    arguments.flat_map(|argument| argument.redacted(MASK).1).collect()
+}
+
+/// Returns `pillar` as a pattern sees it. Anything but a mapping of texts stays under the key of
+/// the marks, because merging it would erase the marks of the minion's own pillar.
+fn without_marks(pillar: &Value) -> Value {
+    let marks = pillar.get(MARKS_KEY).and_then(Value::as_object);
+    let has_marks = marks.is_some_and(|marks| marks.values().all(Value::is_string));
+
+    let mut data = pillar.clone();
+    if has_marks && let Some(map) = data.as_object_mut() {
+        map.shift_remove(MARKS_KEY);
+    }
+    data
+}
+
+/// Returns the sensitive ones of `arguments`, each with what is shown in its place.
+///
+/// Fails if there are too many.
+fn sensitive_among<'a>(
+    arguments: Vec<Argument<'a>>,
+    mask: &str,
+) -> Result<Vec<(Argument<'a>, Value)>, SensitiveError> {
+    let with_shown =
+        |argument: Argument<'a>| shown_with(&argument, mask).map(|shown| (argument, shown));
+    let sensitive: Vec<_> = arguments.into_iter().filter_map(with_shown).collect();
+
+    if sensitive.len() > SEALED_ARGUMENTS_MAX {
+        return Err(SensitiveError::TooMany(SEALED_ARGUMENTS_MAX));
+    }
+    Ok(sensitive)
+}
+
+/// Returns what is shown in place of `argument`, with `mask` for each of its secret parts.
+/// Returns `None` if the value is not sensitive, or is sealed already.
+fn shown_with(argument: &Argument<'_>, mask: &str) -> Option<Value> {
+    if sensitive::is_within(argument.value) {
+        return None;
+    }
+    if argument.is_pillar() {
+        return has_pillar_data(argument.value).then(|| mask.into());
+    }
+
+    let is_request = argument.entry.is_some_and(|entry| entry.name == HTTP_QUERY);
+    if is_request && !PUBLIC_HTTP_KEYWORDS.contains(&argument.name.as_str()) {
+        return match argument.value.as_str().filter(|_| argument.name == "url") {
+            Some(url) => shown_url(url).map(|shown| shown.replace(MASK, mask).into()),
+            None => {
+                (!argument.value.is_null() && !argument.value.is_boolean()).then(|| mask.into())
+            }
+        };
+    }
+
+    // An edited mask of a saved command counts too, so that it is refused.
+    let (shown, credentials) = argument.redacted(mask);
+    (!credentials.is_empty() || has_saved_mask(argument)).then_some(shown)
+}
+
+/// Fails if the sensitive `argument` is a mask, or has one in place of a credential.
+fn refuse_mask(argument: &Argument<'_>) -> Result<(), SensitiveError> {
+    let is_mask = |text: &str| text.starts_with(MASK_START) || text.ends_with(MASK);
+    if has_saved_mask(argument)
+        || argument.value.as_str().is_some_and(is_mask)
+        || (!argument.is_pillar() && argument.redacted(MASK).1.iter().any(|text| is_mask(text)))
+    {
+        return Err(SensitiveError::Masked(argument.name.chars().take(NAME_CHARS_MAX).collect()));
+    }
+    Ok(())
+}
+
+fn has_saved_mask(argument: &Argument<'_>) -> bool {
+    texts_of(argument.value).iter().any(|text| text.contains(SAVED_MASK_START))
+}
+
+/// Returns what is shown in place of the URL of a request, or `None` if it has no secret part.
+fn shown_url(url: &str) -> Option<String> {
+    Some(masked_url(url)).filter(|shown| shown != url)
+}
+
+/// Returns whether `pillar` has data or is a mask. A mapping with a typing error arrives as a
+/// string.
+fn has_pillar_data(pillar: &Value) -> bool {
+    match pillar {
+        Value::String(text) => text.starts_with('{') || text.starts_with(MASK_START),
+        Value::Object(map) => !map.is_empty(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::{CallPattern, Role};
+    use saltern_wire::authoriser::excesses;
+    use saltern_wire::excerpt::DescribedCall;
+    use saltern_wire::plan::deployment_scope;
+    use saltern_wire::sealed_call::hidden_in_return;
+    use saltern_wire::sensitive::FixedKey;
+    use saltern_wire::stock::MinionKind;
+    use saltern_wire::target::Budget;
+    use serde_json::json;
+    use zeroize::Zeroizing;
+
+    const PILLAR: &str = "pillar";
+    const STATE_HIGH: &str = "state.high";
+
+    fn key() -> FixedKey {
+        FixedKey(Zeroizing::new([1; 32]))
+    }
+
+    fn call(function: &str, arguments: &Value, keywords: &Value) -> Invocation {
+        let call = json!({ "function": function, "arguments": arguments, "keywords": keywords });
+        serde_json::from_value(call).unwrap()
+    }
+
+    fn typed(line: &str) -> Invocation {
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        Invocation::from_words(&words[0], &words[1..]).unwrap()
+    }
+
+    /// Returns a sealed call of `function` with `pillar`, for a caller with the pattern `regex`.
+    fn sealed(function: &str, pillar: &Value, regex: &str) -> Invocation {
+        let mut call = call(function, &json!([]), &json!({ "pillar": pillar }));
+        seal_job_call(&mut call, &[regex.to_owned()], &key()).unwrap();
+        call
+    }
+
+    #[test]
+    fn a_pillar_is_sealed_wherever_a_job_passes_it() {
+        let pillar = json!({ "a": "Zebra7Quartz" });
+        let parameters = catalog::parameters_of("state.apply").unwrap();
+        let position = parameters.iter().position(|each| each.name == PILLAR).unwrap();
+        let mut positional = vec![Value::Null; position];
+        positional.push(pillar.clone());
+
+        for plain in [
+            call("state.apply", &json!(["web"]), &json!({ "pillar": pillar })),
+            call("state.apply", &json!(positional), &json!({})),
+            call("state.apply", &json!([]), &json!({ "pillar": "{a: Zebra7Quartz" })),
+            call("custom.run", &json!([]), &json!({ "pillar": pillar })),
+            call("schedule.add", &json!(["a"]), &json!({ "job_kwargs": { "pillar": pillar } })),
+            call(STATE_HIGH, &json!([{ "Zebra7Quartz": {} }]), &json!({ "pillar": pillar })),
+        ] {
+            let mut call = plain.clone();
+            seal_job_call(&mut call, &[], &key()).unwrap();
+            assert!(!format!("{call:?}").contains("Zebra"), "{call:?}");
+
+            sensitive::open(&mut call.arguments, &mut call.keywords, &key()).unwrap();
+            assert_eq!(call, plain);
+        }
+    }
+
+    #[test]
+    fn a_caller_can_pass_neither_a_sealed_value_nor_a_mask() {
+        let stolen = sealed("state.apply", &json!({ "a": 1 }), "").keywords["pillar"].clone();
+        let mut nested = call("test.arg", &json!([[stolen]]), &json!({}));
+        let mut masked = call("state.apply", &json!([]), &json!({ "pillar": MASK }));
+
+        assert_eq!(seal_job_call(&mut nested, &[], &key()), Err(SensitiveError::AlreadySealed));
+        let refusal = SensitiveError::Masked(PILLAR.into());
+        assert_eq!(seal_job_call(&mut masked, &[], &key()), Err(refusal));
+    }
+
+    #[test]
+    fn only_the_credentials_among_a_jobs_arguments_are_hidden() {
+        for (line, expected) in [
+            ("git.clone /srv https://me:Zebra7@h/a", "git.clone /srv https://me:(secret)@h/a"),
+            ("git.clone /srv url=u https_pass=Zebra7", "git.clone /srv url=u https_pass=(secret)"),
+            ("shadow.set_password ann Zebra7", "shadow.set_password ann (secret)"),
+            ("cmd.run id env={\"TOKEN\":\"Zebra7\"}", "cmd.run id env={\"TOKEN\":\"(secret)\"}"),
+            ("custom.run a db_password=Zebra7", "custom.run a db_password=(secret)"),
+            (
+                "http.query http://h/Zebra7 PUT data=Zebra7",
+                "http.query http://h/(secret) PUT data=(secret)",
+            ),
+            ("mine.send custom.run token=Zebra7", "mine.send custom.run token=(secret)"),
+            (
+                "schedule.add a function=shadow.set_password job_args=[\"ann\",\"Zebra7\"]",
+                "schedule.add a function=shadow.set_password job_args=[\"ann\",\"(secret)\"]",
+            ),
+        ] {
+            let mut call = typed(line);
+            seal_job_call(&mut call, &[], &key()).unwrap();
+            assert!(!format!("{call:?}").contains("Zebra"), "{call:?}");
+            assert_eq!(call.nested().len(), typed(line).nested().len(), "{line}");
+
+            let mut shown = call.clone();
+            sensitive::mask(&mut shown.arguments, &mut shown.keywords);
+            assert_eq!(shown, typed(expected));
+            let repeated = refuse_masks(&mut shown);
+            assert!(matches!(repeated, Err(SensitiveError::Masked(_))), "{line}");
+
+            let mut reported = typed(line);
+            mask_reported_call(&mut reported);
+            assert_eq!(reported, typed(expected));
+
+            sensitive::open(&mut call.arguments, &mut call.keywords, &key()).unwrap();
+            assert_eq!(call, typed(line));
+        }
+
+        for line in ["disk.blkid token=TYPE=ext4", "http.query http://h/", "test.echo (secret)"] {
+            let mut call = typed(line);
+            seal_job_call(&mut call, &[], &key()).unwrap();
+            assert_eq!(call, typed(line));
+        }
+    }
+
+    #[test]
+    fn sealing_gives_a_limited_caller_nothing_and_takes_nothing() {
+        for line in [
+            "git.clone /srv https://me:pw@h/a",
+            "git.clone /srv https://me:$(id)@h/a",
+            "archive.unzip /a.zip /srv password=plain",
+            "archive.unzip /a.zip /srv password=a;id",
+            "virt.list_domains connection=qemu://me:pw@h/",
+            "schedule.add a function=git.clone job_args=[\"/srv\",\"-://me:pw@h\"]",
+            "beacons.add ps [{\"processes\":{\"vault-token\":\"running\"}}]",
+            "beacons.add load [{\"beacon_module\":\"log\",\"token\":\"a\"}]",
+        ] {
+            let plain = typed(line);
+            let mut sealed = plain.clone();
+            seal_job_call(&mut sealed, &[], &key()).unwrap();
+            assert_ne!(sealed, plain);
+
+            for kind in [MinionKind::Native, MinionKind::Stock] {
+                let excesses_of = |call: &Invocation| {
+                    excesses(&[call].into_iter().chain(&call.nested()).collect::<Vec<_>>(), kind)
+                };
+                assert_eq!(excesses_of(&sealed), excesses_of(&plain), "{line}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_unchanged_masks_of_a_saved_command_stand_for_its_values() {
+        let plain = typed("custom.copy a://me:first@h a://me:second@h token=third");
+        let mut saved = plain.clone();
+        seal_saved_call(&mut saved, "copy", &key()).unwrap();
+        let mut shown = saved.clone();
+        sensitive::mask(&mut shown.arguments, &mut shown.keywords);
+        assert_eq!(saved_command_of(&shown).as_deref(), Some("copy"));
+
+        let mut edited = shown.clone();
+        edited.arguments[0] = "a://me:(secret of copy)@other".into();
+        fill_in_saved(&mut edited, saved.clone(), &key()).unwrap();
+        fill_in_saved(&mut shown, saved, &key()).unwrap();
+
+        assert_eq!(shown, plain);
+        let refusal = SensitiveError::Masked("0".into());
+        assert_eq!(refuse_masks(&mut edited), Err(refusal));
+    }
+
+    #[test]
+    fn a_pattern_allows_a_sealed_pillar_only_if_it_matches_the_value() {
+        let regex = r#"\{"version":"[0-9.]+"\}"#;
+        let allows = |regex: &str, call: &Invocation| {
+            let kwargs = [("pillar".to_owned(), regex.to_owned())].into();
+            let pattern = CallPattern { function: "state.apply".into(), args: Vec::new(), kwargs };
+            pattern.allows(&DescribedCall::look_up(call), &mut Budget::full()).unwrap()
+        };
+
+        let good = sealed("state.apply", &json!({ "version": "1.5" }), regex);
+        let bad = sealed("state.apply", &json!({ "version": "1; id" }), regex);
+
+        assert!(allows(regex, &good));
+        assert!(!allows(regex, &bad));
+        assert!(!allows("[^;]*", &bad), "a pattern must not be matched against the ciphertext");
+    }
+
+    #[test]
+    fn marks_are_sealed_with_their_pillar_but_neither_matched_nor_searched_for() {
+        let regex = r#"\{"version":"[0-9.]+"\}"#;
+        let matches = |call: &Invocation| {
+            Sensitive::of(&call.keywords[PILLAR]).is_some_and(|sealed| sealed.matches(regex))
+        };
+        let pillar = json!({ "version": "1.5", MARKS_KEY: { "0a1b": "[[0,3]]" } });
+        let erasing = json!({ "version": "1.5", MARKS_KEY: 1 });
+
+        let mut call = sealed(STATE_HIGH, &pillar, regex);
+        assert!(matches(&call));
+        assert!(!matches(&sealed(STATE_HIGH, &erasing, regex)));
+
+        sensitive::open(&mut call.arguments, &mut call.keywords, &key()).unwrap();
+        assert_eq!(call.keywords[PILLAR], pillar);
+        assert_eq!(hidden_in_return(&call), ["1.5"]);
+    }
+
+    #[test]
+    fn a_reported_pillar_is_masked_also_as_a_typed_word() {
+        let words =
+            json!(["web", "pillar={a: Zebra7Quartz}", "token=Zebra7Quartz", "env={TOKEN: Zebra7}"]);
+        let mut call = call("state.apply", &words, &json!({ "pillar": { "a": 1 } }));
+
+        mask_reported_call(&mut call);
+
+        assert_eq!(
+            call.arguments,
+            ["web", "pillar=(secret)", "token=(secret)", r#"env={"TOKEN":"(secret)"}"#]
+        );
+        assert_eq!(call.keywords[PILLAR], MASK);
+    }
+
+    #[test]
+    fn only_a_pattern_that_spells_out_a_sealed_pillar_pins_it() {
+        let pinned = |regex: &str| {
+            let call = sealed("state.apply", &json!({ "a": 1 }), regex);
+            let kwargs = [("pillar".to_owned(), regex.to_owned())].into();
+            let pattern = CallPattern { function: "state.apply".into(), args: Vec::new(), kwargs };
+            pattern.pinned(&DescribedCall::look_up(&call))
+        };
+
+        assert_eq!(pinned(r#"\{"a":1\}"#), ["pillar"]);
+        assert!(pinned(".*").is_empty());
+    }
+
+    #[test]
+    fn deployments_with_one_pillar_have_one_scope_for_all_callers() {
+        let scope = |pillar: Value, regex: &str| {
+            deployment_scope(&sealed("state.deploy", &pillar, regex)).unwrap()
+        };
+
+        assert_eq!(scope(json!({ "a": 1 }), ".*"), scope(json!({ "a": 1 }), "other"));
+        assert_ne!(scope(json!({ "a": 1 }), ".*"), scope(json!({ "a": 2 }), ".*"));
+    }
+
+    #[test]
+    fn a_request_shows_only_its_host_and_its_harmless_options() {
+        let words = ["https://me:pw@chat.example/hooks/pw", "method=PUT", "password=pw", "new=pw"];
+        let mut call = RunnerCall::from_words("http.query", &words.map(String::from)).unwrap();
+
+        seal_runner_call(&mut call, &Grant::admin(), &key()).unwrap();
+
+        let keywords = json!({ "method": "PUT", "password": MASK, "new": MASK });
+        assert_eq!(call.public_arguments(), [json!("https://chat.example/(secret)"), keywords]);
+    }
+
+    #[test]
+    fn the_credentials_of_any_runner_are_sealed() {
+        let words = ["a://me:pw@h", "password=pw"].map(String::from);
+        let mut call = RunnerCall::from_words("custom.run", &words).unwrap();
+
+        seal_runner_call(&mut call, &Grant::admin(), &key()).unwrap();
+
+        assert!(call.arguments.iter().chain(call.keywords.values()).all(sensitive::is_within));
+    }
+
+    #[test]
+    fn a_prefix_allows_a_sealed_url_only_if_the_url_is_below_it() {
+        let urls = vec!["https://chat.example/hooks/".to_owned()];
+        let grant = Grant { urls, ..Grant::from_role(Role::Operator) };
+        let is_allowed = |url: &str| {
+            let sealed = seal_url(url, &grant, &key()).unwrap().unwrap();
+            grant.may_request_sealed_url("ci", &sealed).is_ok()
+        };
+
+        assert!(is_allowed("https://chat.example/hooks/pw"));
+        assert!(!is_allowed("https://chat.example/hooks/../admin"));
+        assert!(!is_allowed("https://chat.example/admin"));
+    }
+}
