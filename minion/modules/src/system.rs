@@ -51,7 +51,15 @@ pub(crate) const STATES: &[StateFunction] =
 /// The timeout of a reboot that a state has just requested. The state only leaves this request in
 /// the run's data. The state engine saves the run and reboots the host.
 #[derive(Default)]
-pub struct RebootRequest(pub Cell<Option<Duration>>);
+pub struct RebootRequest(Cell<Option<Duration>>);
+
+impl RebootRequest {
+    /// Removes the request of the run on `host` and returns its timeout, or `None` if there is no
+    /// request.
+    pub fn take(host: &Host) -> Option<Duration> {
+        host.run_data::<Self>().0.take()
+    }
+}
 
 fn check_reboot(host: &Host, args: &Args) -> CheckResult {
     let request = request_reboot(host, args)?;

@@ -43,13 +43,15 @@ fn can_run_in_salt(function: &str) -> bool {
 /// Returns the error message if shadow mode, which forbids changes to the host, rejects `call`.
 /// Returns `None` if the call may run.
 pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<String> {
-    (settings.shadow && !is_allowed_in_shadow(call)).then(|| {
-        format!(
-            "cannot run {}: it could change the host, and this minion is in read-only shadow \
-             mode; run state.shadow instead, or set `shadow: false`",
-            call.function
-        )
-    })
+    (settings.shadow && !is_allowed_in_shadow(call)).then(|| shadow_message(&call.function))
+}
+
+/// Returns the message with which shadow mode rejects a call of `function`.
+pub(crate) fn shadow_message(function: &str) -> String {
+    format!(
+        "cannot run {function}: it could change the host, and this minion is in read-only shadow \
+         mode; run state.shadow instead, or set `shadow: false`"
+    )
 }
 
 /// Returns whether a minion in shadow mode, which must not change its host, may run `call`.

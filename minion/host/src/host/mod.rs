@@ -23,7 +23,7 @@ pub use read::cannot;
 pub use tree::{BinarySource, NoTree, Template, Tree, TreeEntry};
 pub use write::{CACHE_DIR, Permissions};
 
-use crate::process::{self, Program, ProgramOutput};
+use crate::process::{self, LiveTarget, Program, ProgramOutput};
 use crate::{Context, FunctionError};
 use saltern_wire::Value;
 use std::any::Any;
@@ -53,6 +53,9 @@ pub struct Host {
     run_data: TypeMap,
     /// The `runas` and `umask` arguments of the Salt state that is running, in that order.
     login: RefCell<(Option<String>, Option<u32>)>,
+    /// The target for the output of the `cmd` function or state that is running. It is `None` while
+    /// output must not be shown.
+    live_target: RefCell<Option<LiveTarget>>,
     /// The token that is cancelled when the run is stopped.
     stopped: CancellationToken,
     /// The runtime that drives programs and timers, created on first use.
@@ -152,6 +155,21 @@ impl Host {
         self.run_data.get().unwrap_or_else(|| self.run_data.put(T::default()))
     }
 
+    /// Returns the target for the output of the `cmd` function or state that is running, or `None`
+    /// if its output must not be shown.
+    pub fn live_target(&self) -> Option<LiveTarget> {
+        self.live_target.borrow().clone()
+    }
+
+    /// Runs `work` with `target` as the [live target](Self::live_target), and then restores the
+    /// previous one.
+    pub fn with_live_target<T>(&self, target: Option<LiveTarget>, work: impl FnOnce() -> T) -> T {
+        let previous = self.live_target.replace(target);
+        let result = work();
+        self.live_target.replace(previous);
+        result
+    }
+
     /// Returns a guard that stops the run when it is dropped, which may happen on another thread.
     pub fn stop_guard(&self) -> StopGuard {
         self.stopped.clone().drop_guard()
@@ -212,8 +230,9 @@ impl HostMut {
     /// Creates a handle that treats `root` as `/`. The root is `/` except in tests and when one
     /// process simulates many minions. `tree` supplies `salt://` files, templates and pillar.
     pub fn new(context: Context, root: impl Into<PathBuf>, tree: Rc<dyn Tree>) -> Self {
-        let (cached, run_data, login, stopped, runtime) = Default::default();
-        Self(Host { context, root: root.into(), tree, cached, run_data, login, stopped, runtime })
+        let root = root.into();
+        let (cached, run_data, login, live_target, stopped, runtime) = Default::default();
+        Self(Host { context, root, tree, cached, run_data, login, live_target, stopped, runtime })
     }
 
     /// Sets the user and umask for the programs that this handle runs, until the next call. They

@@ -7,7 +7,6 @@
 
 use super::output::OutputBuffer;
 use saltern_wire::live::OutputSource;
-use std::cell::RefCell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The number of bytes of one stream that the queue holds. If there are more, it keeps the first
@@ -106,21 +105,6 @@ impl LiveTarget {
         state.streams += 1;
         let queue = self.queue.clone();
         Some(LiveStream { queue, number: state.streams, source, dropped: 0, was_queued: false })
-    }
-}
-
-/// The target for the output of the `cmd` function or state that is running, as a value of
-/// [`crate::Host::run_data`]. It is `None` while output must not be shown.
-#[derive(Default)]
-pub struct CurrentLiveTarget(pub RefCell<Option<LiveTarget>>);
-
-impl CurrentLiveTarget {
-    /// Runs `work` with `target` as the current target, and then restores the previous one.
-    pub fn with<T>(&self, target: Option<LiveTarget>, work: impl FnOnce() -> T) -> T {
-        let previous = self.0.replace(target);
-        let result = work();
-        self.0.replace(previous);
-        result
     }
 }
 

@@ -11,7 +11,7 @@ mod paths;
 mod program;
 mod terminal;
 
-pub use live::{CurrentLiveTarget, LiveEntry, LiveQueue, LiveTarget};
+pub use live::{LiveEntry, LiveQueue, LiveTarget};
 pub use login::{PATH, account_entry, is_variable_name};
 pub use output::OutputBuffer;
 pub use paths::{Access, PathUse, check_program};

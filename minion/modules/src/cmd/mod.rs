@@ -9,7 +9,7 @@ mod states;
 pub(super) use states::STATES;
 
 use crate::limit::{Limit, Query, other_template_engine, source_in_object_store};
-use crate::process::{self, CurrentLiveTarget, Program, ProgramOutput};
+use crate::process::{self, Program, ProgramOutput};
 use crate::python::Encoding;
 use crate::{
     Access, Args, ArgumentError, Function, FunctionError, FunctionOutput, FunctionResult, Host,
@@ -244,7 +244,7 @@ fn run_with_success_rules(
     // Live output is read as UTF-8, so it would not recognise a secret in another encoding.
     let is_utf8 = matches!(program.output_encoding, None | Some(Encoding::Utf8 { .. }));
     if is_utf8 && !is_hidden && !is_quiet(args) {
-        program.live = host.run_data::<CurrentLiveTarget>().0.borrow().clone();
+        program.live = host.live_target();
     }
 
     let mut finished = host.change(|| host.block_on(process::run(&host.context, &program)))?;

@@ -13,9 +13,14 @@ use std::cell::RefCell;
 pub struct Accumulators(RefCell<Vec<Accumulator>>);
 
 impl Accumulators {
-    /// Replaces the collected text with that of `saved`.
-    pub fn restore(&self, saved: Self) {
-        self.0.replace(saved.0.into_inner());
+    /// Returns a copy of the text that the run on `host` has collected.
+    pub fn of(host: &Host) -> Self {
+        Self::clone(&host.run_data::<Self>())
+    }
+
+    /// Makes this the text that the run on `host` has collected.
+    pub fn restore(self, host: &Host) {
+        host.run_data::<Self>().0.replace(self.0.into_inner());
     }
 }
 

@@ -1,16 +1,20 @@
-//! The main loop of a state run. It performs the calls that the state engine requests on this host,
-//! and builds the return in Salt's format.
+//! The last phase of a state run. Its main loop performs the calls that the state engine requests
+//! on this host, and builds the return in Salt's format.
 
+use super::admission::{AdmittedRun, Mode};
 use super::aggregate::Aggregate;
 use super::condition;
-use super::engine::{Engine, RunWarnings, TemplateCommands};
+use super::engine::Engine;
 use super::events::StateEvents;
+use super::freeze::FreezeWatch;
 use super::live::sources_of_state;
 use super::lock::RunLock;
+use super::options::RunOptions;
 use super::parallel::{POLL_INTERVAL, ParallelStates};
 use super::partial;
 use super::plan::Observer;
-use super::reboot;
+use super::reboot::{self, LoadedRun, Reboots};
+use super::time_limit::Ending;
 use super::validate::arguments_for;
 use jiff::ZonedDateTime;
 use saltern_modules::validate::parse_umask;
@@ -31,49 +35,76 @@ const RETCODE_FAILED: i32 = 2;
 /// which those states may run.
 const GLOBAL_CONDITIONS: &str = "global_state_conditions";
 
-impl Engine {
+/// A run whose states are being applied, with everything that lasts from its first state to its
+/// last. Applying a plan passes over the states twice, and [`Self::apply`] makes one such pass.
+pub(super) struct Applying<'a> {
+    pub engine: &'a Engine,
+    pub options: &'a RunOptions<'a>,
+    pub ending: &'a Ending,
+    pub mode: Mode,
+    lock: Option<RunLock>,
+    pub freeze: FreezeWatch,
+    pub reboots: Reboots,
+}
+
+impl<'a> Applying<'a> {
+    /// Takes over `run`, and holds its lock from now on.
+    pub(super) fn new(run: AdmittedRun<'a>, reboots: Reboots) -> Self {
+        let AdmittedRun { engine, options, ending, mode, lock, freeze } = run;
+        Self { engine, options, ending, mode, lock, freeze, reboots }
+    }
+
     /// Runs the compiled states in `low`, as a dry run if `test` is true. Returns the result in
-    /// Salt's format, and the finished run.
+    /// Salt's format, and the finished run. A run that was `loaded` after a reboot continues.
     ///
-    /// Progress is written to the log and to the run's `lock` file. Each state call goes through
+    /// Progress is written to the log and to the run's lock file. Each state call goes through
     /// `observer`, which can record it for a plan or check it against one. The run ends early if it
     /// is cancelled.
     pub(super) fn apply(
-        &self,
+        &mut self,
         low: Low,
-        lock: Option<&RunLock>,
+        loaded: Option<LoadedRun>,
         test: bool,
         observer: &mut Observer<'_>,
     ) -> (FunctionOutput, Run) {
+        let engine = self.engine;
         let [failhard, aggregate_by_default] =
-            ["failhard", "state_aggregate"].map(|name| self.run_context.option(name) == true);
-        let mock = self.run_context.is_mocked.get();
+            ["failhard", "state_aggregate"].map(|name| engine.run_context.option(name) == true);
+        let mock = self.mode.mock;
         let total = low.states().count();
         let has_accumulators = low.states().any(|state| state.function == "accumulated");
-        let has_global_conditions = !self.run_context.option(GLOBAL_CONDITIONS).is_null();
-        let clock = &self.host.context.clock;
+        let has_global_conditions = !engine.run_context.option(GLOBAL_CONDITIONS).is_null();
+        let clock = &engine.host.context.clock;
         let started = clock.monotonic();
-        let started_at = self.run_context.templates.now();
+        let started_at = engine.run_context.templates.now();
 
         let mut run = Run::new(low, StateRunOptions { test, failhard, mock });
-        self.load_owed_reactions(&mut run, test);
-        let started_at = self.restore_saved_run(&mut run, observer).unwrap_or(started_at);
+
+        // A mock run calls no function, so it can neither make a reaction due nor perform one.
+        if !mock {
+            engine.load_owed_reactions(&mut run, test);
+        }
+        let started_at = match loaded {
+            Some(loaded) => self.restore_saved_run(loaded, &mut run, observer),
+            None => started_at,
+        };
+
         let mut last_progress = String::new();
         let mut saved = 0;
         let mut shown = run.finished().len();
         let mut cleared = run.finished().len();
         let mut aggregate = Aggregate::default();
-        let mut events = StateEvents::new(self, total, !test && !mock);
+        let mut events = StateEvents::new(engine, &self.options.call, total, !test && !mock);
         let mut parallel = ParallelStates::default();
         loop {
-            parallel.collect(self, &mut run, observer);
+            parallel.collect(engine, &mut run, observer);
             let next = run.next(clock.monotonic().saturating_sub(started));
 
-            self.clear_owed_reactions(&run.finished()[cleared..]);
+            engine.clear_owed_reactions(&run.finished()[cleared..]);
             cleared = run.finished().len();
-            self.show_finished(&run.finished()[shown..]);
+            engine.show_finished(&run.finished()[shown..]);
             for finished in &run.finished()[shown..] {
-                events.send(self, &finished.state, || return_entry(finished, &started_at, test));
+                events.send(engine, &finished.state, || return_entry(finished, &started_at, test));
             }
             shown = run.finished().len();
 
@@ -84,16 +115,16 @@ impl Engine {
             }
 
             let Some(call) = next else {
-                if parallel.is_empty() || self.host.sleep(POLL_INTERVAL).is_err() {
+                if parallel.is_empty() || engine.host.sleep(POLL_INTERVAL).is_err() {
                     break;
                 }
                 continue;
             };
-            if self.host.is_stopped() {
+            if engine.host.is_stopped() {
                 break;
             }
 
-            self.record_results_for_salt(run.finished());
+            engine.record_results_for_salt(run.finished());
 
             // Report progress once per state, although a state may need several calls.
             let number = run.finished().len() + 1;
@@ -102,14 +133,14 @@ impl Engine {
                     "state {number} of {}: {} '{}'",
                     total.max(number),
                     state.full_function(),
-                    self.run_context.secrets.mask(&state.id)
+                    engine.run_context.secrets.mask(&state.id)
                 )
             });
 
             if let Some(progress) = progress.filter(|progress| *progress != last_progress) {
                 tracing::info!("Running {progress}");
-                self.show_started(&progress);
-                lock.inspect(|lock| lock.set_progress(&progress));
+                engine.show_started(&progress);
+                self.lock.as_ref().inspect(|lock| lock.set_progress(&progress));
                 last_progress = progress;
             }
 
@@ -118,7 +149,7 @@ impl Engine {
             if !test
                 && !mock
                 && run.is_between_states()
-                && let Some(refusal) = self.freeze_during_run()
+                && let Some(refusal) = self.freeze.refusal(&engine.run_context)
             {
                 run.handle(Outcome::Failed(refusal));
                 continue;
@@ -129,12 +160,12 @@ impl Engine {
             if let Call::State(StateCall { state, .. }) = &call
                 && run.is_current_parallel()
             {
-                warning = self.obstacle_to_parallel(state, observer, has_accumulators);
+                warning = engine.obstacle_to_parallel(state, observer, has_accumulators);
                 if warning.is_none() {
-                    let result = if parallel.is_full(self) {
-                        self.host.sleep(POLL_INTERVAL)
+                    let result = if parallel.is_full(engine) {
+                        engine.host.sleep(POLL_INTERVAL)
                     } else {
-                        parallel.start(self, &mut run, started)
+                        parallel.start(engine, &mut run, started)
                     };
                     if let Err(failure) = result {
                         run.handle(Outcome::Failed(failure.to_string()));
@@ -145,19 +176,19 @@ impl Engine {
 
             // A run cannot be saved for a reboot while parallel states are running.
             if !parallel.is_empty() && reboot::is_reboot(&call) {
-                drop(self.host.sleep(POLL_INTERVAL));
+                drop(engine.host.sleep(POLL_INTERVAL));
                 continue;
             }
 
             // Do not aggregate package installations with `failhard` or while a saved plan is
             // enforced, because later states may never run.
             if !test && !mock && !failhard && !has_global_conditions && !observer.is_guarded() {
-                aggregate.install(self, &run, aggregate_by_default);
+                aggregate.install(engine, &run, aggregate_by_default);
             }
 
             // Perform the call and pass its outcome back to the state engine.
-            let mut outcome = self
-                .perform(call, observer)
+            let mut outcome = engine
+                .perform(call, observer, &self.reboots)
                 .unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
             if let (Outcome::State(report), Some(state)) = (&mut outcome, run.current()) {
                 aggregate.add_changes_to_report(state, report);
@@ -166,14 +197,14 @@ impl Engine {
 
             // If the host does reboot, another process continues the run from here.
             if let Some(failure) = self.reboot_if_requested(&run, observer, &started_at) {
-                if self.is_signalled() {
+                if self.ending.is_signalled() {
                     break;
                 }
                 saved = 0;
                 outcome = Outcome::State(StateResult::failure(failure.to_string()));
             }
 
-            let is_cut_off = self.is_cut_off(&outcome);
+            let is_cut_off = self.ending.is_cut_off(&outcome);
             run.handle(outcome);
             if is_cut_off {
                 break;
@@ -181,8 +212,8 @@ impl Engine {
         }
 
         drop(parallel);
-        self.show_finished(&run.finished()[shown..]);
-        if let Some(reason) = self.reason_to_end() {
+        engine.show_finished(&run.finished()[shown..]);
+        if let Some(reason) = self.ending.reason_to_end() {
             run.abandon(clock.monotonic().saturating_sub(started), &reason);
         }
 
@@ -196,17 +227,17 @@ impl Engine {
 
         // Note which engine ran each state, and which revision of the state tree it came from.
         for FinishedState { state, .. } in run.finished() {
-            if self.run_context.settings.salt.bridge {
+            if engine.run_context.settings.salt.bridge {
                 results[&state.tag()]["__engine__"] =
-                    if self.is_bridged(state) { "salt" } else { "saltern" }.into();
+                    if engine.is_bridged(state) { "salt" } else { "saltern" }.into();
             }
-            if let Some(revision) = self.revision_of(state) {
+            if let Some(revision) = engine.revision_of(state) {
                 results[&state.tag()]["__revision__"] = revision.into();
             }
         }
 
         // A dry run lists the commands that templates ran, in the entry of the first state.
-        let commands = self.host.run_data::<TemplateCommands>().0.take();
+        let commands = engine.run_context.notes.take_commands();
         if test
             && !commands.is_empty()
             && let Some(first) = results.values_mut().next()
@@ -215,7 +246,7 @@ impl Engine {
         }
 
         // That entry also has the warnings about the whole run.
-        let run_warnings = self.host.run_data::<RunWarnings>().0.take();
+        let run_warnings = engine.run_context.notes.take_warnings();
         if !run_warnings.is_empty()
             && let Some(first) = results.values_mut().next()
         {
@@ -243,23 +274,26 @@ impl Engine {
         skipped: usize,
         started_at: &ZonedDateTime,
     ) {
-        let Some(jid) = self.host.context.job else { return };
+        let Some(jid) = self.engine.host.context.job else { return };
         for finished in finished.iter().skip(skipped) {
             if finished.report.has_changes() || finished.report.is_failure() {
                 let is_dry_run = false;
                 let entry = return_entry(finished, started_at, is_dry_run);
-                let secrets = &self.run_context.secrets;
-                partial::save(&self.data_dir, secrets, jid, finished.state.tag(), entry);
+                let secrets = &self.engine.run_context.secrets;
+                partial::save(&self.engine.data_dir, secrets, jid, finished.state.tag(), entry);
             }
         }
     }
+}
 
+impl Engine {
     /// Performs one call that the state engine requests, such as a state function, a condition or a
     /// sleep before a retry. New secrets are saved first, because the call could reveal them.
     pub(super) fn perform(
         &self,
         call: Call,
         observer: &mut Observer<'_>,
+        reboots: &Reboots,
     ) -> Result<Outcome, FunctionError> {
         self.run_context.save_secrets()?;
         Ok(Outcome::Value(match call {
@@ -270,7 +304,7 @@ impl Engine {
                     ..StateResult::unchanged(comment)
                 }));
             }
-            Call::State(call) => return observer.call(call).map(Outcome::State),
+            Call::State(call) => return observer.call(call, reboots).map(Outcome::State),
             Call::Command { line, options } => {
                 condition::succeeds(&self.host, &self.run_context.secrets, line, options)?.into()
             }
@@ -282,7 +316,7 @@ impl Engine {
             Call::Sleep { interval, splay } => {
                 // Clear the cached mine results, because a retried state may be waiting for a new
                 // value.
-                self.run_context.mine_cache.take();
+                self.run_context.template_data.mine_cache.take();
                 let extra = Duration::from_secs(
                     self.run_context.templates.random() % splay.as_secs().saturating_add(1),
                 );
@@ -318,7 +352,11 @@ impl Engine {
     /// Runs one state function, either built in or through the bridge to stock Salt. If the state
     /// sets `reload_pillar` and this is no dry run, discards the pillar so that it is rendered
     /// again.
-    pub(super) fn call_state(&self, call: StateCall) -> Result<StateResult, FunctionError> {
+    pub(super) fn call_state(
+        &self,
+        call: StateCall,
+        reboots: &Reboots,
+    ) -> Result<StateResult, FunctionError> {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
         let reloads_grains = !call.test && call.state.flag("reload_grains") == Some(true);
 
@@ -334,7 +372,7 @@ impl Engine {
             if self.is_bridged(&call.state) {
                 self.call_state_in_salt(call)
             } else {
-                self.call_built_in(call)
+                self.call_built_in(call, reboots)
             }
         });
         if let Some(state) = &owing {
@@ -359,6 +397,7 @@ impl Engine {
     fn call_built_in(
         &self,
         StateCall { state, arguments, test, changed, required, .. }: StateCall,
+        reboots: &Reboots,
     ) -> Result<StateResult, FunctionError> {
         // For a listener, `state.function` is `mod_watch`. The chunk still has the function with
         // which the state was declared.
@@ -391,9 +430,9 @@ impl Engine {
             &required,
         ));
 
-        arguments.extend(self.reboot_argument(&state));
+        arguments.extend(reboots.argument_for(&state));
 
-        self.run_context.begin_state(&state);
+        self.run_context.template_data.begin_state(&state);
         self.host.set_login(runas, umask);
         let report = self.showing(sources_of_state(&state), || match changed {
             Some(_) => function.run_watch(&self.host, &arguments, test),

@@ -83,7 +83,7 @@ pub fn assess(
         .collect();
     let build_minion = |(id, salt_grains): (&String, &Map)| {
         let grains = &Value::from(grains_in_saltern(&engine.host.context, id, salt_grains));
-        let mut options = run_context.options.borrow().clone();
+        let mut options = run_context.template_data.options().clone();
         options.insert("id".into(), id.as_str().into());
         let keep_key_order = false;
         let [grains, pillar, options] = [grains, &Map::new().into(), &options.into()]

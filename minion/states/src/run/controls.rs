@@ -54,6 +54,13 @@ struct StoredBlackout {
     commands: CommandGlobs,
 }
 
+/// The controls that apply to one state run.
+pub(super) struct RunControls {
+    pub controls: PillarControls,
+    /// Whether the minion's current pillar was requested for them, which stores its blackout.
+    pub was_current_requested: bool,
+}
+
 impl StoredBlackout {
     /// Reads the stored answer. A missing or damaged file gives one that is valid for no version.
     fn load(location: &RunLocation) -> Self {
@@ -78,12 +85,14 @@ pub async fn blackout_refusal(
     call: &Invocation,
 ) -> Option<String> {
     let function = call.function.as_str();
-    if let Some(reason) = refusal(blackout_in(&context.grains).as_deref(), "grains", function) {
+    if let Some(reason) =
+        blackout_message(blackout_in(&context.grains).as_deref(), "grains", function)
+    {
         return Some(reason);
     }
 
     let stored = StoredBlackout::load(location);
-    let stored_refusal = refusal(stored.whitelist.as_deref(), "pillar", function);
+    let stored_refusal = blackout_message(stored.whitelist.as_deref(), "pillar", function);
     let has_pillar = location.pillar_version.is_some() || settings.local;
     let needs_current_answer =
         has_pillar && !policy::is_allowed_in_shadow(call) && !is_checked_by_its_run(function);
@@ -95,7 +104,7 @@ pub async fn blackout_refusal(
     }
 
     match current_controls(context, settings, location).await {
-        Ok(Some(controls)) => refusal(controls.blackout.as_deref(), "pillar", function),
+        Ok(Some(controls)) => blackout_message(controls.blackout.as_deref(), "pillar", function),
         // A mistake in the pillar must neither end a blackout nor lock operators out of the host.
         Ok(None) => stored_refusal,
         Err(error) => stored_refusal.or_else(|| Some(unknown_controls(function, &error))),
@@ -179,13 +188,13 @@ impl RunContext {
     /// Returns the controls that apply to a run of `state.<verb>` that holds the run lock.
     /// `has_queued` is whether the run has waited for that lock or for earlier jobs.
     ///
-    /// The inner error is the reason why the run must not start. Fails if the pillar of the run
-    /// cannot be rendered or fetched.
+    /// The inner error is the refusal of a run whose current controls cannot be found out. Fails if
+    /// the pillar of the run cannot be rendered or fetched.
     pub(super) fn controls_of_run(
         &self,
         verb: &str,
         has_queued: bool,
-    ) -> Result<Result<PillarControls, String>, FunctionError> {
+    ) -> Result<Result<RunControls, String>, FunctionError> {
         let function = format!("state.{verb}");
         let is_approved_earlier = matches!(verb, "apply_plan" | "deploy");
         let names_pillar = self.location.pillar_version.is_some();
@@ -196,7 +205,7 @@ impl RunContext {
         // The pillar of the run does not decide if it may be old, or if the caller has shaped it.
         let has_other_environment = self.option("pillarenv") != self.own_pillar_environment()
             || self.call_saltenv_selects_pillar();
-        let overrides = self.pillar_override.borrow().clone();
+        let overrides = self.template_data.pillar_override.borrow().clone();
         let needs_current = (is_delayed && self.remote.is_some())
             || has_other_environment
             || (names_pillar && self.call_saltenv_may_change_pillar())
@@ -236,25 +245,7 @@ impl RunContext {
             drop(self.current_controls());
         }
 
-        let context = &self.templates.context;
-        if context.job.is_none() {
-            return Ok(Ok(controls));
-        }
-
-        // The tree's `_grains` modules have run since the job was first checked.
-        if let Some(reason) = refusal(blackout_in(&context.grains).as_deref(), "grains", &function)
-        {
-            return Ok(Err(reason));
-        }
-        let Some(reason) = refusal(controls.blackout.as_deref(), "pillar", &function) else {
-            return Ok(Ok(controls));
-        };
-
-        // Store the blackout, so that it also stops the jobs that ask no master.
-        if !needs_current {
-            drop(self.current_controls());
-        }
-        Ok(Err(reason))
+        Ok(Ok(RunControls { controls, was_current_requested: needs_current }))
     }
 
     /// Returns the controls in the minion's current pillar, or `None` if that pillar does not
@@ -262,7 +253,7 @@ impl RunContext {
     /// blackout, and passes their schedules and beacons to the agent.
     ///
     /// Fails if no master responds.
-    fn current_controls(&self) -> Result<Option<PillarControls>, FunctionError> {
+    pub(super) fn current_controls(&self) -> Result<Option<PillarControls>, FunctionError> {
         Ok(self.update_controls()?.0)
     }
 
@@ -298,21 +289,21 @@ impl RunContext {
         let render = || self.renderer().ok().map(|renderer| pillar::controls(renderer.pillar()));
         let call_environment = self.option("pillarenv");
         if call_environment == self.own_pillar_environment()
-            && self.pillar_override.borrow().is_empty()
+            && self.template_data.pillar_override.borrow().is_empty()
         {
             return render();
         }
 
         // Set the call's arguments aside meanwhile.
-        let overrides = self.pillar_override.take();
-        let run_renderer = self.renderer.take();
-        self.options.borrow_mut().insert("pillarenv".into(), self.own_pillar_environment());
+        let overrides = self.template_data.pillar_override.take();
+        let run_renderer = self.template_data.renderer.take();
+        self.template_data.set_option("pillarenv", self.own_pillar_environment());
 
         let controls = render();
 
-        self.options.borrow_mut().insert("pillarenv".into(), call_environment);
-        self.pillar_override.replace(overrides);
-        self.renderer.replace(run_renderer);
+        self.template_data.set_option("pillarenv", call_environment);
+        self.template_data.pillar_override.replace(overrides);
+        self.template_data.renderer.replace(run_renderer);
         controls
     }
 
@@ -358,14 +349,18 @@ fn validity(
 }
 
 /// Returns the whitelist of the blackout that `grains` set, or `None` if they set none.
-fn blackout_in(grains: &Map) -> Option<Vec<String>> {
+pub(super) fn blackout_in(grains: &Map) -> Option<Vec<String>> {
     grains.get(BLACKOUT_KEY)?;
     pillar::controls(&from_json(&grains.clone().into(), false)).blackout
 }
 
 /// Returns the refusal of `function`, unless there is no blackout or its `whitelist` allows the
 /// function. `source` names the place that sets the blackout.
-fn refusal(whitelist: Option<&[String]>, source: &str, function: &str) -> Option<String> {
+pub(super) fn blackout_message(
+    whitelist: Option<&[String]>,
+    source: &str,
+    function: &str,
+) -> Option<String> {
     let is_allowed = function == REFRESH_PILLAR || whitelist?.iter().any(|name| name == function);
 
     // Scripts that were written for Salt look for the first sentence.

@@ -4,16 +4,15 @@
 //! A running agent owns the definitions, so the functions go to it, even with `--local`. Without an
 //! agent, a call locks the data directory and changes the file that the next agent will read.
 
-use super::engine::{HOST, RunContext, failed};
+use super::engine::{RunContext, failed};
 use crate::definitions::{self, DefinitionStore, Kind, RENAMED_KEYS, sealed};
 use crate::masters::{Masters, SocketMasters};
 use saltern_modules::dir::{self, DataDirError};
-use saltern_modules::{self as modules, Args, FunctionError, FunctionResult, HostMut, Invocation};
+use saltern_modules::{self as modules, Args, FunctionError, FunctionResult, Invocation};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::pillar::{MASK, PillarDefinitions};
 use saltern_wire::{Map, Value};
 use serde_json::json;
-use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// The maximum size of the schedules and beacons in a pillar, in bytes of JSON. They must fit into
@@ -98,7 +97,7 @@ impl RunContext {
                 Err(DataDirError::Locked { .. }) if attempts < LOCK_ATTEMPTS_MAX => attempts += 1,
                 Err(error) => return Err(failed(error)),
             }
-            current_host()?.sleep(LOCK_RETRY_PAUSE)?;
+            self.host().ok_or_else(run_has_ended)?.sleep(LOCK_RETRY_PAUSE)?;
         }
     }
 
@@ -205,7 +204,7 @@ impl RunContext {
             Ok(json!({"comment": comment, "result": result, "minions": minions}).into())
         };
 
-        let host = current_host()?;
+        let host = self.host().ok_or_else(run_has_ended)?;
         let run = |function: &str, arguments: Vec<Value>, keywords: Map| {
             let call = Invocation { function: function.into(), arguments, keywords };
             modules::call(&host, &call).map(|returned| returned.value)
@@ -287,6 +286,6 @@ fn bind(call: &Invocation) -> Result<Args, FunctionError> {
     Ok(Args::bind(parameters, &call.arguments, &call.keywords)?)
 }
 
-fn current_host() -> Result<Rc<HostMut>, FunctionError> {
-    HOST.with_borrow(Weak::upgrade).ok_or_else(|| failed("the run has ended"))
+fn run_has_ended() -> FunctionError {
+    failed("the run has ended")
 }

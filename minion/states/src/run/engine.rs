@@ -3,11 +3,13 @@
 
 use super::bridge::BridgeState;
 use super::limits;
+use super::notes::RunNotes;
 use super::plan::RecordingTree;
 use super::prefetch::TrialRendering;
 use super::push;
 use super::roots::LocalRoots;
-use super::template_answers::{self, AnswerRecorder};
+use super::template_answers::AnswerRecorder;
+use super::template_data::TemplateData;
 use crate::definitions;
 use crate::files::RemoteFiles;
 use crate::live::LiveOutput;
@@ -18,13 +20,11 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use saltern_modules::host::BinarySource;
 use saltern_modules::limit::{Layer, Unsupported};
-use saltern_modules::process::CurrentLiveTarget;
 use saltern_modules::{
     self as modules, Context, FunctionError, FunctionResult, HostMut, Invocation, Template,
     TreeEntry,
 };
-use saltern_sls::compile::State;
-use saltern_sls::data::{self, from_json, is_binary, pairs, to_json};
+use saltern_sls::data::{self, from_json, is_binary, to_json};
 use saltern_sls::{BASE, Minion, Renderer, pillar};
 use saltern_system::clock::SystemEntropy;
 use saltern_wire::catalog::{self, Flag, Runner};
@@ -33,20 +33,20 @@ use saltern_wire::hold::RunSource;
 use saltern_wire::io::draw;
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::template_answers::{default_options, is_built_in};
-use saltern_wire::{Map, Value, master_options};
+use saltern_wire::{Map, Value};
 use serde_json::json;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 thread_local! {
-    /// The host of this thread's engine. It is thread-local because minijinja requires everything
-    /// that templates hold to be `Send`, and a host is not.
-    pub(super) static HOST: RefCell<Weak<HostMut>> = RefCell::default();
-    /// The run context of this thread's engine, which is thread-local for the same reason.
-    pub(super) static SOURCES: RefCell<Weak<RunContext>> = RefCell::default();
+    /// The run context of this thread's engine. Only [`TemplateHost`] reads it.
+    ///
+    /// minijinja requires everything that a template holds to be `Send` and `Sync`. A run context
+    /// and its host are neither, because functions and templates call each other on one thread and
+    /// change them meanwhile. A template therefore cannot hold a reference to them.
+    static CURRENT: RefCell<Weak<RunContext>> = RefCell::default();
 }
 
 /// The directories in which a call runs, and its connection to the masters.
@@ -114,37 +114,16 @@ pub(super) struct RunContext {
     pub bridged: BridgeState,
     /// The masters' files, or `None` if the call uses the local state tree.
     pub remote: Option<Arc<RemoteFiles>>,
-    /// The results of this run's `mine.get` calls, cached so that repeating a call gives the same
-    /// result.
-    pub mine_cache: RefCell<Vec<(Invocation, Result<Value, String>)>>,
     pub templates: Arc<TemplateHost>,
+    pub template_data: TemplateData,
+    pub notes: RunNotes,
     pub answers: AnswerRecorder,
-    /// The minion's grains, with the changes that this call has made.
-    pub grains: RefCell<Arc<Map>>,
-    /// The minion's options, overridden by the options of the call.
-    pub options: RefCell<Map>,
-    /// The pillar data given in the call's `pillar` argument.
-    pub pillar_override: RefCell<Map>,
-    /// Whether the call has `mock=True`, so that it calls no state function.
-    pub is_mocked: Cell<bool>,
-    /// The call's argument `failhard`, which overrides both the minion's and the cluster's option.
-    pub call_failhard: Cell<Option<bool>>,
-    /// The call's argument `state_events`, which overrides both options in the same way.
-    pub call_state_events: Cell<Option<bool>>,
-    /// The pillar that a master has rendered for this call, once it has been fetched.
-    pub master_pillar: RefCell<Option<Rc<saltern_wire::pillar::Pillar>>>,
     /// The monotonic time at which a master said, with the pillar, that the minion is neither
     /// frozen nor held. A run clears it when it gets the run lock.
     pub unrestricted_at: Cell<Option<std::time::Duration>>,
     pub secrets: Arc<KnownSecrets>,
-    /// The renderer of the state tree. It is created on first use, which loads the pillar.
-    pub renderer: RefCell<Option<Renderer>>,
-    /// The original values of data that the current state function received as JSON and may pass
-    /// back to a template or serializer. They are retained because JSON turns numeric map keys into
-    /// strings.
-    originals: RefCell<Vec<data::Value>>,
-    /// The `contents` argument of the current state, which may be binary data.
-    contents: RefCell<Option<data::Value>>,
+    /// The host whose functions read this tree. It owns the run context, so the link is weak.
+    host: OnceCell<Weak<HostMut>>,
 }
 
 /// The interface through which templates call functions on this machine.
@@ -156,14 +135,6 @@ pub(super) struct TemplateHost {
     masterless: bool,
     pub masters: Option<Arc<dyn Masters>>,
 }
-
-/// The calls made by templates that may have changed the host. A run with `test=True` reports them.
-#[derive(Default)]
-pub(super) struct TemplateCommands(pub RefCell<Vec<String>>);
-
-/// The warnings that concern the whole run instead of one state. The first state reports them.
-#[derive(Default)]
-pub(super) struct RunWarnings(pub RefCell<BTreeSet<String>>);
 
 impl Engine {
     /// Creates a masterless engine for this machine. Its runs take their lock in `data_dir`.
@@ -202,7 +173,7 @@ impl Engine {
         let run_context = Rc::new(RunContext {
             location,
             remote,
-            mine_cache: RefCell::default(),
+
             bridged: BridgeState::new(data_dir.clone()),
             roots: Arc::new(LocalRoots::of_files(&settings)),
             templates: Arc::new(TemplateHost {
@@ -211,19 +182,12 @@ impl Engine {
                 masterless: masters.is_none() && !settings.options.contains_key("master"),
                 masters,
             }),
-            options: RefCell::new(options),
+            template_data: TemplateData::new(Arc::clone(&context.grains), options),
+            notes: RunNotes::default(),
             answers: AnswerRecorder::default(),
-            grains: RefCell::new(Arc::clone(&context.grains)),
-            pillar_override: RefCell::default(),
-            is_mocked: Cell::default(),
-            call_failhard: Cell::default(),
-            call_state_events: Cell::default(),
-            master_pillar: RefCell::default(),
             unrestricted_at: Cell::default(),
             secrets,
-            renderer: RefCell::default(),
-            originals: RefCell::default(),
-            contents: RefCell::default(),
+            host: OnceCell::new(),
             settings,
         });
 
@@ -234,8 +198,8 @@ impl Engine {
             &data_dir,
         ));
         let host = Rc::new(HostMut::new(context, root, tree.clone()));
-        HOST.set(Rc::downgrade(&host));
-        SOURCES.set(Rc::downgrade(&run_context));
+        run_context.host.get_or_init(|| Rc::downgrade(&host));
+        CURRENT.set(Rc::downgrade(&run_context));
         Self { host, run_context, tree, data_dir }
     }
 
@@ -277,38 +241,19 @@ pub(super) fn minion_options(
 }
 
 impl RunContext {
+    /// Returns the host on which functions run, or `None` if the engine has been dropped.
+    pub(super) fn host(&self) -> Option<Rc<HostMut>> {
+        self.host.get()?.upgrade()
+    }
+
     /// Returns the option `name`, or JSON null if it is not set.
     pub(super) fn option(&self, name: &str) -> Value {
-        self.options.borrow().get(name).cloned().unwrap_or_default()
+        self.template_data.options().get(name).cloned().unwrap_or_default()
     }
 
     /// Returns the default environment of the call, which is the option `saltenv` or else `base`.
     pub(super) fn environment(&self) -> String {
         self.option("saltenv").as_str().unwrap_or(BASE).into()
-    }
-
-    /// Prepares for the function of `state` to run, by remembering the original values of its
-    /// `contents`, `context`, `defaults` and `dataset` arguments.
-    pub(super) fn begin_state(&self, state: &State) {
-        self.contents.replace(state.chunk.get("contents").cloned());
-        let variables = ["context", "defaults"]
-            .into_iter()
-            .filter_map(|name| state.chunk.get(name))
-            .flat_map(pairs);
-        self.originals.replace(
-            variables.map(|(_, value)| value).chain(state.chunk.get("dataset").cloned()).collect(),
-        );
-    }
-
-    /// Converts `json` back to template data. Uses the value from which `json` was made, if that is
-    /// still known, because JSON turns numeric map keys into strings.
-    fn restore_from_json(&self, json: &Value) -> data::Value {
-        let originals = self.originals.borrow();
-        originals
-            .iter()
-            .find(|original| to_json(original) == *json)
-            .cloned()
-            .unwrap_or_else(|| from_json(json, true))
     }
 
     /// Returns the state tree of this call, from either the masters or the local roots.
@@ -317,14 +262,6 @@ impl RunContext {
             Some(remote) => remote.clone(),
             None => self.roots.clone(),
         }
-    }
-
-    /// Returns the error message of the first failed `mine.get` call in this run, if any.
-    pub(super) fn mine_failure(&self) -> Option<String> {
-        self.mine_cache
-            .borrow()
-            .iter()
-            .find_map(|(_, result)| Some(format!("mine.get: {}", result.as_ref().err()?)))
     }
 
     /// Runs `call` in the agent and returns its result. Results of `mine.get` are cached for the
@@ -337,7 +274,7 @@ impl RunContext {
             return None;
         }
 
-        let mut cache = self.mine_cache.borrow_mut();
+        let mut cache = self.template_data.mine_cache.borrow_mut();
         if let Some((_, result)) = cache.iter().find(|(cached_call, _)| cached_call == call) {
             return Some(result.clone());
         }
@@ -357,22 +294,9 @@ impl RunContext {
     ///
     /// If the revisions cannot be fetched, neither can the pillar, so the run fails there.
     fn adopt_master_options(&self) {
-        let Some(Ok(revisions)) = self.remote.as_ref().map(|remote| remote.revisions()) else {
-            return;
-        };
-        let mut groups = self.option("nodegroups").as_object().cloned().unwrap_or_default();
-        groups.extend(revisions.nodegroups.definitions().clone());
-
-        let mut options = self.options.borrow_mut();
-        options.insert("nodegroups".into(), groups.into());
-        for key in master_options::adopt(&mut options, &revisions.options) {
-            tracing::warn!(
-                key,
-                "the cluster's setting overrides this key of the minion's configuration; remove \
-                 the key, or change the setting with `saltern config set`"
-            );
+        if let Some(Ok(revisions)) = self.remote.as_ref().map(|remote| remote.revisions()) {
+            self.template_data.adopt_cluster_options(revisions);
         }
-        options.extend(self.call_failhard.get().map(|flag| ("failhard".to_owned(), flag.into())));
     }
 
     /// Returns whether a `saltenv` argument of the call can change the pillar that masters render.
@@ -400,23 +324,26 @@ impl RunContext {
     ///
     /// Fails if the pillar cannot be rendered or fetched.
     pub(super) fn renderer(&self) -> Result<Renderer, FunctionError> {
-        if let Some(renderer) = &*self.renderer.borrow() {
+        if let Some(renderer) = &*self.template_data.renderer.borrow() {
             return Ok(renderer.clone());
         }
 
         self.adopt_master_options();
         let files = self.files();
         let keep_key_order = false;
-        let [grains, pillar, options] =
-            [&**self.grains.borrow(), &*self.pillar_override.borrow(), &*self.options.borrow()]
-                .map(|map| from_json(&map.clone().into(), keep_key_order));
+        let [grains, pillar, options] = [
+            &**self.template_data.grains.borrow(),
+            &*self.template_data.pillar_override.borrow(),
+            &*self.template_data.options(),
+        ]
+        .map(|map| from_json(&map.clone().into(), keep_key_order));
         let minion = Minion { grains, pillar, options };
 
         // With masters, the pillar is rendered by a master.
         if self.remote.is_some() {
             let renderer =
                 Renderer::new(files, self.templates.clone(), &self.with_master_pillar(minion)?);
-            return Ok(self.renderer.borrow_mut().insert(renderer).clone());
+            return Ok(self.template_data.renderer.borrow_mut().insert(renderer).clone());
         }
 
         // Without masters, render the pillar from the local pillar tree.
@@ -428,12 +355,12 @@ impl RunContext {
 
         // A function that a pillar template calls may read the pillar. Install the pillar's
         // renderer meanwhile, so that such a call does not start to render it again.
-        self.renderer.replace(Some(pillar_renderer.clone()));
+        self.template_data.renderer.replace(Some(pillar_renderer.clone()));
         let pillar = pillar::render(&pillar_renderer, self.option("pillarenv").as_str());
-        self.renderer.take();
+        self.template_data.renderer.take();
         let pillar = pillar.map_err(|error| self.pillar_failure(error))?;
         let renderer = Renderer::new(files, self.templates.clone(), &Minion { pillar, ..minion });
-        Ok(self.renderer.borrow_mut().insert(renderer).clone())
+        Ok(self.template_data.renderer.borrow_mut().insert(renderer).clone())
     }
 
     /// Converts a pillar rendering error into the call's error. In a job, the details are withheld,
@@ -456,8 +383,12 @@ impl RunContext {
         if let ("slsutil.serialize", [Value::String(serializer), json]) =
             (call.function.as_str(), &call.arguments[..])
         {
-            let text = data::serialize(serializer, &self.restore_from_json(json), &call.keywords)
-                .map_err(failed)?;
+            let text = data::serialize(
+                serializer,
+                &self.template_data.restore_from_json(json),
+                &call.keywords,
+            )
+            .map_err(failed)?;
             self.secrets.hide_folded(&text);
             self.save_secrets()?;
             return Ok(Value::from(text).into());
@@ -480,7 +411,7 @@ impl RunContext {
         }
 
         // JSON loses some types, so keep the original for `restore_from_json`.
-        self.originals.borrow_mut().push(value.clone());
+        self.template_data.originals.borrow_mut().push(value.clone());
         Ok(to_json(&value).into())
     }
 }
@@ -513,7 +444,7 @@ impl modules::Tree for RunContext {
 
     fn binary(&self, source: BinarySource<'_>) -> Result<Option<Vec<u8>>, FunctionError> {
         let value = match source {
-            BinarySource::Contents => self.contents.borrow().clone(),
+            BinarySource::Contents => self.template_data.contents.borrow().clone(),
             BinarySource::Pillar { key, delimiter } => {
                 let call = Invocation {
                     function: "pillar.get".into(),
@@ -528,10 +459,9 @@ impl modules::Tree for RunContext {
 
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
         self.answers.note_dependency();
-        let names =
-            data::map_of(template.context.iter().map(|(name, json)| {
-                (name.as_str(), data::deep_copy(&self.restore_from_json(json)))
-            }));
+        let names = data::map_of(template.context.iter().map(|(name, json)| {
+            (name.as_str(), data::deep_copy(&self.template_data.restore_from_json(json)))
+        }));
 
         let render = if template.is_run { Renderer::render_command } else { Renderer::render_file };
         let path = template.path.unwrap_or_default();
@@ -542,8 +472,8 @@ impl modules::Tree for RunContext {
 
     fn setting(&self, layer: Layer, key: &str) -> Option<Value> {
         match layer {
-            Layer::Config => modules::limits::find_nested(&self.options.borrow(), key),
-            Layer::Grains => modules::limits::find_nested(&self.grains.borrow(), key),
+            Layer::Config => modules::limits::find_nested(&self.template_data.options(), key),
+            Layer::Grains => modules::limits::find_nested(&self.template_data.grains.borrow(), key),
             // As in Salt, a pillar that does not render has no options.
             Layer::Pillar => limits::lookup(self.renderer().ok()?.minion(), layer, key),
         }
@@ -590,7 +520,7 @@ impl modules::Tree for RunContext {
         }
 
         if call.function == "saltutil.clear_cache" {
-            return Some(self.clear_cache(&*HOST.with_borrow(Weak::upgrade)?));
+            return Some(self.clear_cache(&*self.host()?));
         }
         if matches!(call.function.as_str(), "event.send" | "event.fire_master") {
             return Some(self.call_event_function(call));
@@ -599,11 +529,7 @@ impl modules::Tree for RunContext {
             return Some(self.call_publish_function(call));
         }
         if call.function == "cp.push" {
-            return Some(push::push(
-                &*HOST.with_borrow(Weak::upgrade)?,
-                self.templates.masters.as_deref(),
-                call,
-            ));
+            return Some(push::push(&*self.host()?, self.templates.masters.as_deref(), call));
         }
 
         if modules::grains::is_setter(&call.function) {
@@ -640,6 +566,17 @@ impl modules::Tree for RunContext {
 }
 
 impl TemplateHost {
+    /// Returns the run context of this thread's engine, or `None` if the thread has no engine.
+    fn run_context() -> Option<Rc<RunContext>> {
+        CURRENT.with_borrow(Weak::upgrade)
+    }
+
+    /// Returns the run context of this thread's engine, or `None` if the thread has no engine or
+    /// the bridge to stock Salt is disabled.
+    fn bridged_run_context() -> Option<Rc<RunContext>> {
+        Self::run_context().filter(|run_context| run_context.settings.salt.bridge)
+    }
+
     /// Returns whether templates and states can call `function` without the help of stock Salt.
     pub(super) fn is_built_in(&self, function: &str) -> bool {
         if Renderer::has_function(function) || modules::grains::is_setter(function) {
@@ -659,16 +596,16 @@ impl saltern_sls::Host for TemplateHost {
         if self.is_built_in(function) {
             return true;
         }
-        if let Some(run_context) = RunContext::current_if_bridged() {
+        if let Some(run_context) = Self::bridged_run_context() {
             return run_context.salt_has_function(function);
         }
 
         // A template cannot test for a filter in this way, so a missing filter is always an error.
         if catalog::find(function).is_none()
             && !function.starts_with("__filter__.")
-            && let Some(host) = HOST.with_borrow(Weak::upgrade)
+            && let Some(run_context) = Self::run_context()
         {
-            host.run_data::<RunWarnings>().0.borrow_mut().insert(format!(
+            run_context.notes.warn(format!(
                 "A template of this run looked for the function '{function}', which is not built \
                  in; if Salt has it, set `salt_bridge: true` to get Salt's result"
             ));
@@ -682,7 +619,7 @@ impl saltern_sls::Host for TemplateHost {
         sls: &saltern_sls::SlsSource<'_>,
     ) -> Option<Result<Value, String>> {
         Some(
-            RunContext::current_if_bridged()?
+            Self::bridged_run_context()?
                 .request_salt_as(minion, &sls.into())
                 .map_err(|failure| failure.to_string()),
         )
@@ -694,7 +631,7 @@ impl saltern_sls::Host for TemplateHost {
         function: &str,
         call: &dyn Fn() -> Invocation,
     ) -> Result<bool, saltern_sls::Error> {
-        let run_context = SOURCES.with_borrow(Weak::upgrade);
+        let run_context = Self::run_context();
         let Some(run_context) = run_context.filter(|_| modules::limits::exist_for(function)) else {
             return Ok(false);
         };
@@ -709,7 +646,7 @@ impl saltern_sls::Host for TemplateHost {
     }
 
     fn reacts_to_watch(&self, module: &str) -> bool {
-        RunContext::current_if_bridged().is_some_and(|run_context| run_context.may_react(module))
+        Self::bridged_run_context().is_some_and(|run_context| run_context.may_react(module))
     }
 
     /// Runs an execution function for a template, as in `salt['cmd.run'](…)`, and returns its
@@ -718,12 +655,14 @@ impl saltern_sls::Host for TemplateHost {
     /// Fails if the function fails or the run has ended. Also fails if the function is not allowed
     /// in a trial rendering, which renders a template in advance without changing the host.
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
-        let host = HOST.with_borrow(Weak::upgrade).ok_or_else(|| {
+        let has_ended = || {
             saltern_sls::Error::other(
                 "a template called a function after its state run had ended; this is a bug",
             )
-        })?;
-        if !TrialRendering::allows_call(&host.run_data(), &call.function) {
+        };
+        let run_context = Self::run_context().ok_or_else(has_ended)?;
+        let host = run_context.host().ok_or_else(has_ended)?;
+        if !TrialRendering::allows_call(&run_context.template_data.trial, &call.function) {
             return Err(saltern_sls::Error::other(
                 "this function is not run while a template is checked in advance",
             ));
@@ -742,21 +681,19 @@ impl saltern_sls::Host for TemplateHost {
                 .or(call.keywords.get("cmd"))
                 .and_then(Value::as_str)
                 .unwrap_or_default();
-            host.run_data::<TemplateCommands>()
-                .0
-                .borrow_mut()
-                .push(format!("{} {first}", call.function));
+            run_context.notes.add_command(format!("{} {first}", call.function));
         }
 
         // Save new secrets before the function can write them anywhere.
         self.secrets.save_if_new().map_err(saltern_sls::Error::other)?;
 
-        let returned = match RunContext::call_custom_function(&call) {
+        let returned = match run_context.call_custom_function(&call) {
             Some(result) => result?,
             // The output of a template's command is not in the return, so it is not shown live.
             None => host
-                .run_data::<CurrentLiveTarget>()
-                .with(None, || template_answers::record_call(&call, || modules::call(&host, &call)))
+                .with_live_target(None, || {
+                    run_context.record_call(&call, || modules::call(&host, &call))
+                })
                 .map_err(saltern_sls::Error::other)?,
         };
         Ok(returned.value)
@@ -765,8 +702,10 @@ impl saltern_sls::Host for TemplateHost {
     /// Records an option that a template reads by name. A template that reads all options at once
     /// must not send the credentials among them to the masters.
     fn record_option(&self, name: Option<&str>) {
-        if let Some(name) = name {
-            template_answers::record_option(name);
+        if let Some(name) = name
+            && let Some(run_context) = Self::run_context()
+        {
+            run_context.record_option(name);
         }
     }
 

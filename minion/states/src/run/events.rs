@@ -5,7 +5,8 @@
 //! A dry run sends no event about its states, because a reaction would then act on changes that
 //! were never made.
 
-use super::engine::{Engine, HOST, RunContext, RunWarnings, failed};
+use super::engine::{Engine, RunContext, failed};
+use super::options::CallOptions;
 use saltern_modules::{self as modules, Args, ArgumentError, FunctionError, FunctionResult};
 use saltern_sls::compile::State;
 use saltern_sls::data::to_json;
@@ -13,7 +14,6 @@ use saltern_wire::function::Invocation;
 use saltern_wire::minion_event::{MinionEvent, omit_details, shorten_tag};
 use saltern_wire::{Map, Value, catalog};
 use serde_json::json;
-use std::rc::Weak;
 
 /// The global state argument that requests an event.
 const FIRE_EVENT: &str = "fire_event";
@@ -37,10 +37,9 @@ pub(super) struct StateEvents {
 
 impl StateEvents {
     /// Prepares the events of a run with `total` states. `is_real` is false for a dry run.
-    pub(super) fn new(engine: &Engine, total: usize, is_real: bool) -> Self {
-        let run_context = &engine.run_context;
-        let by_default = run_context.option("state_events") == true;
-        let sends_progress = run_context.call_state_events.get().unwrap_or(by_default);
+    pub(super) fn new(engine: &Engine, options: &CallOptions, total: usize, is_real: bool) -> Self {
+        let by_default = engine.run_context.option("state_events") == true;
+        let sends_progress = options.state_events.unwrap_or(by_default);
         Self { is_enabled: is_real, sends_progress, total }
     }
 
@@ -88,7 +87,7 @@ impl StateEvents {
             self.sends_progress = false;
             format!("This run stopped sending progress events at '{}': {reason}", state.id)
         };
-        engine.host.run_data::<RunWarnings>().0.borrow_mut().insert(warning);
+        engine.run_context.notes.warn(warning);
     }
 }
 
@@ -123,13 +122,13 @@ impl RunContext {
     fn collect_event_data(&self, args: &Args) -> Result<Map, FunctionError> {
         let mut data = Map::new();
         if let Some(selection) = KeySelection::of(args, "with_env")?
-            && let Some(host) = HOST.with_borrow(Weak::upgrade)
+            && let Some(host) = self.host()
         {
             let call = Invocation { function: "environ.items".into(), ..Invocation::default() };
             data.insert("environ".into(), selection.apply(modules::call(&host, &call)?.value));
         }
         if let Some(selection) = KeySelection::of(args, "with_grains")? {
-            let grains = Map::clone(&self.grains.borrow());
+            let grains = Map::clone(&self.template_data.grains.borrow());
             data.insert("grains".into(), selection.apply(grains.into()));
         }
         if let Some(selection) = KeySelection::of(args, "with_pillar")? {

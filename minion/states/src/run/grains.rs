@@ -20,7 +20,7 @@ impl RunContext {
     pub(super) fn edit_grains(&self, call: &Invocation) -> FunctionResult {
         let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
         let args = Args::bind(parameters, &call.arguments, &call.keywords)?;
-        let mut current = Map::clone(&self.grains.borrow());
+        let mut current = Map::clone(&self.template_data.grains.borrow());
         let edit = Edit::decide(&call.function, &current, &args)?;
         if edit.values.is_empty() {
             return Ok(edit.returned.into());
@@ -53,7 +53,7 @@ impl RunContext {
         };
 
         // The labels come from the masters and not from this host.
-        let labels = self.grains.borrow().get("labels").cloned();
+        let labels = self.template_data.grains.borrow().get("labels").cloned();
         reloaded.extend(labels.map(|labels| ("labels".to_owned(), labels)));
         self.replace_grains(reloaded);
         Ok(())
@@ -78,8 +78,8 @@ impl RunContext {
     /// renderer, so changes that templates have made to the others survive.
     fn replace_grains(&self, new: Map) {
         let new = Arc::new(new);
-        let old = self.grains.replace(Arc::clone(&new));
-        let Some(renderer) = self.renderer.borrow().clone() else { return };
+        let old = self.template_data.grains.replace(Arc::clone(&new));
+        let Some(renderer) = self.template_data.renderer.borrow().clone() else { return };
 
         for name in old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)) {
             renderer.set_grain(name, new.get(name).map(|value| from_json(value, false)));

@@ -5,7 +5,6 @@
 //! output of conditions, of templates or of the programs that other functions run.
 
 use super::engine::Engine;
-use saltern_modules::process::CurrentLiveTarget;
 use saltern_sls::compile::State;
 use saltern_sls::run::FinishedState;
 use saltern_wire::live::OutputSource;
@@ -21,7 +20,7 @@ impl Engine {
         let Some(live) = live else { return work() };
 
         let target = live.target(sources, &self.run_context.secrets);
-        self.host.run_data::<CurrentLiveTarget>().with(Some(target), work)
+        self.host.with_live_target(Some(target), work)
     }
 
     /// Adds a line to the live output which says that a state has started. `progress` describes the

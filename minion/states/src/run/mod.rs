@@ -7,6 +7,8 @@
 //!                                                     refuses what is not built in
 //! ```
 //!
+//! Start at `phases`, which takes a run through these steps.
+//!
 //! The pillar and all SLS are rendered and validated before the first state runs. Only one run at a
 //! time holds the host's lock. When a run is a job, it executes in the job's supervisor process.
 //! The agent can therefore restart during the run, and retains none of the run's memory.
@@ -15,6 +17,7 @@
 //! completed states need no change. It also performs the reactions that the killed run still owed.
 //! Only a run that reboots the host itself continues afterwards (see `reboot`).
 
+mod admission;
 mod aggregate;
 mod apply;
 mod assess;
@@ -33,9 +36,12 @@ mod limits;
 mod live;
 mod lock;
 mod machines;
+mod notes;
+mod options;
 mod owed;
 mod parallel;
 mod partial;
+mod phases;
 mod pillar;
 mod pillar_passes;
 mod plan;
@@ -43,6 +49,7 @@ mod prefetch;
 mod publish;
 mod push;
 mod reboot;
+mod rendering;
 mod requests;
 mod required_files;
 mod roots;
@@ -50,7 +57,9 @@ mod sensitive;
 mod served_pillar;
 mod shadow;
 mod stale;
+mod start_rules;
 mod template_answers;
+mod template_data;
 mod test_mode;
 pub mod testing;
 mod time_limit;

@@ -319,10 +319,9 @@ impl Engine {
         Ok(json!({"dismissed": dismissed.iter().map(Entry::describe).collect::<Value>()}).into())
     }
 
-    /// Returns whether this run uses the record. A mock run calls no function, so it can neither
-    /// make a reaction due nor perform one.
+    /// Returns whether this minion uses the record.
     fn remembers_reactions(&self) -> bool {
-        self.run_context.option(OPTION) != false && !self.run_context.is_mocked.get()
+        self.run_context.option(OPTION) != false
     }
 
     /// Describes `state` without its secrets. A reaction to `listen` gets the label of the

@@ -10,6 +10,7 @@
 use super::STACK_BYTES;
 use super::engine::{Engine, RunLocation, failed};
 use super::plan::{Observations, Observer};
+use super::reboot::Reboots;
 use saltern_modules::{Context, FunctionError, StopGuard};
 use saltern_sls::Renderer;
 use saltern_sls::compile::State;
@@ -89,10 +90,11 @@ impl ParallelStates {
 
             let clock = &engine.host.context.clock;
             let mut observer = Observer::without_plan(&engine);
+            let reboots = Reboots::default();
             while let Some(call) = own_run.next(clock.monotonic().saturating_sub(run_started))
                 && !engine.host.is_stopped()
             {
-                let outcome = engine.perform(call, &mut observer);
+                let outcome = engine.perform(call, &mut observer, &reboots);
                 own_run.handle(outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string())));
             }
 
@@ -172,8 +174,8 @@ impl Engine {
         let revisions = revisions.transpose().map_err(failed)?;
         let location = RunLocation { revisions, ..run_context.location.clone() };
 
-        let options = run_context.options.borrow().clone();
-        let pillar_override = run_context.pillar_override.borrow().clone();
+        let options = run_context.template_data.options().clone();
+        let pillar_override = run_context.template_data.pillar_override.borrow().clone();
         let pillar = Rc::unwrap_or_clone(run_context.received_pillar()?);
         let secrets = run_context.secrets.hidden();
         let variables = self.host.run_env();
@@ -189,12 +191,12 @@ impl Engine {
             if let Some(recording) = recording {
                 copy.answers.recording.get_or_init(|| recording);
             }
-            copy.options.replace(options);
-            copy.pillar_override.replace(pillar_override);
+            copy.template_data.restore_options(options);
+            copy.template_data.pillar_override.replace(pillar_override);
             copy.secrets.hide(secrets);
             copy.secrets.set_named(pillar.secrets.clone());
-            copy.master_pillar.replace(Some(Rc::new(pillar)));
-            copy.renderer.replace(Some(Renderer::new(
+            copy.template_data.master_pillar.replace(Some(Rc::new(pillar)));
+            copy.template_data.renderer.replace(Some(Renderer::new(
                 copy.files(),
                 copy.templates.clone(),
                 &minion,

@@ -31,7 +31,7 @@ impl RunContext {
     /// Fails if the pillar cannot be rendered or fetched, or its secrets cannot be saved.
     pub(super) fn received_pillar(&self) -> Result<Rc<Pillar>, FunctionError> {
         let Some(remote) = &self.remote else { return Ok(Rc::default()) };
-        if let Some(received) = &*self.master_pillar.borrow() {
+        if let Some(received) = &*self.template_data.master_pillar.borrow() {
             return Ok(Rc::clone(received));
         }
 
@@ -54,7 +54,7 @@ impl RunContext {
         self.secrets.hide(pillar.derived.iter().cloned());
         self.secrets.set_named(pillar.secrets.clone());
         self.save_secrets()?;
-        Ok(Rc::clone(self.master_pillar.borrow_mut().insert(Rc::new(pillar))))
+        Ok(Rc::clone(self.template_data.master_pillar.borrow_mut().insert(Rc::new(pillar))))
     }
 
     /// Fetches the controls in the minion's own pillar at the current revision. Returns `None` if
@@ -137,8 +137,8 @@ impl RunContext {
 
     /// Discards the pillar, so that it is rendered again when it is next needed.
     pub(super) fn forget_pillar(&self) {
-        self.master_pillar.take();
-        self.renderer.take();
+        self.template_data.master_pillar.take();
+        self.template_data.renderer.take();
     }
 }
 

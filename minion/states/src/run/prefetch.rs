@@ -10,6 +10,7 @@
 //! revision. The same holds for a large file that its state may never read.
 
 use super::engine::Engine;
+use super::rendering::Rendering;
 use super::required_files::{RequiredFiles, TreeFile, json_chunk};
 use super::validate::arguments_for;
 use crate::assess::FileTemplate;
@@ -55,14 +56,14 @@ impl TrialRendering {
     }
 }
 
-impl Engine {
+impl Rendering<'_> {
     /// Fetches the files that the states in `low` need from the masters, and renders their
     /// templates once in advance to fetch their imports. Does nothing if the run uses local files.
     ///
     /// Fails if something cannot be fetched, or if a state is certain to fail because a file is
     /// missing or its content cannot be generated.
-    pub(super) fn prefetch(&self, low: &Low, renderer: &Renderer) -> Result<(), Vec<Error>> {
-        let Some(remote) = &self.run_context.remote else { return Ok(()) };
+    pub(super) fn prefetch(&self, low: &Low) -> Result<(), Vec<Error>> {
+        let Some(remote) = &self.engine.run_context.remote else { return Ok(()) };
         let without_location =
             |error: io::Error| vec![SourceLocation::default().error(error.to_string())];
         let is_file = |file: &TreeFile| -> io::Result<Option<bool>> {
@@ -70,18 +71,73 @@ impl Engine {
             Ok(revision.entry(&file.path)?.map(|entry| entry.kind.is_file()))
         };
         let required =
-            low.states().map(|state| RequiredFiles::for_state(&self.host, &is_file, state));
+            low.states().map(|state| RequiredFiles::for_state(&self.engine.host, &is_file, state));
         let required = required.collect::<io::Result<Vec<_>>>().map_err(without_location)?;
-        fetch_required_files(&self.host, remote, &required).map_err(without_location)?;
+        fetch_required_files(&self.engine.host, remote, &required).map_err(without_location)?;
 
         // Templates can modify the pillar, so the trial uses its own copy of the renderer.
-        let run_renderer = self.run_context.renderer.replace(Some(renderer.fork()));
+        let run_renderer =
+            self.engine.run_context.template_data.renderer.replace(Some(self.renderer.fork()));
         let errors = self.find_certain_failures(remote, &required);
-        self.run_context.renderer.replace(run_renderer);
+        self.engine.run_context.template_data.renderer.replace(run_renderer);
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
-    /// Returns the errors with which [`Engine::prefetch`] would reject a run of `state` on
+    /// Generates the file content of each state in advance, without writing it, and returns an
+    /// error for each state that is certain to fail.
+    ///
+    /// If a file transfer or a mine request fails, returns only that error.
+    fn find_certain_failures(
+        &self,
+        remote: &RemoteFiles,
+        required: &[RequiredFiles<'_>],
+    ) -> Vec<Error> {
+        let mut errors = Vec::new();
+        let mut pillar_unchanged = true;
+        let mut inputs_unchanged = true;
+        for state_files in required {
+            let refuse = |reason: String| {
+                state_files
+                    .state
+                    .location
+                    .error(format!("state '{}': {reason}", state_files.state.id))
+            };
+
+            let mut problems = state_files.missing.clone();
+            if problems.is_empty() {
+                // A failed trial counts only if the real run will have the same inputs.
+                let has_final_inputs = pillar_unchanged
+                    && (inputs_unchanged || !state_files.has_template())
+                    && !state_files.has_slot;
+                if let Some(failure) = self.engine.try_content(state_files)
+                    && has_final_inputs
+                {
+                    problems.push(failure.to_string());
+                }
+            }
+
+            // A failed request to the masters always rejects the run. Other problems do so only if
+            // the state is certain to run.
+            if let Some(reason) =
+                remote.failure().or_else(|| self.engine.run_context.template_data.mine_failure())
+            {
+                return vec![refuse(reason)];
+            }
+            if !state_files.is_conditional() {
+                errors.extend(problems.into_iter().map(refuse));
+            }
+
+            // This state may change what the templates of later states see.
+            pillar_unchanged &= state_files.state.flag("reload_pillar") != Some(true);
+            inputs_unchanged &= !changes_inputs(state_files.state);
+        }
+
+        errors
+    }
+}
+
+impl Engine {
+    /// Returns the errors with which [`Rendering::prefetch`] would reject a run of `state` on
     /// `minion`, if the masters had the files of the local state tree. With `generates_content`,
     /// this includes a missing pillar key.
     ///
@@ -117,9 +173,9 @@ impl Engine {
             && required.files.is_empty()
         {
             let renderer = Renderer::new(tree.files(), tree.templates.clone(), minion);
-            let own_renderer = tree.renderer.replace(Some(renderer));
+            let own_renderer = tree.template_data.renderer.replace(Some(renderer));
             problems.extend(self.try_content(&required).map(|failure| failure.to_string()));
-            tree.renderer.replace(own_renderer);
+            tree.template_data.renderer.replace(own_renderer);
         }
 
         let refuse = |problem: String| {
@@ -132,63 +188,13 @@ impl Engine {
         Ok(problems.into_iter().map(refuse).collect())
     }
 
-    /// Generates the file content of each state in advance, without writing it, and returns an
-    /// error for each state that is certain to fail.
-    ///
-    /// If a file transfer or a mine request fails, returns only that error.
-    fn find_certain_failures(
-        &self,
-        remote: &RemoteFiles,
-        required: &[RequiredFiles<'_>],
-    ) -> Vec<Error> {
-        let mut errors = Vec::new();
-        let mut pillar_unchanged = true;
-        let mut inputs_unchanged = true;
-        for state_files in required {
-            let refuse = |reason: String| {
-                state_files
-                    .state
-                    .location
-                    .error(format!("state '{}': {reason}", state_files.state.id))
-            };
-
-            let mut problems = state_files.missing.clone();
-            if problems.is_empty() {
-                // A failed trial counts only if the real run will have the same inputs.
-                let has_final_inputs = pillar_unchanged
-                    && (inputs_unchanged || !state_files.has_template())
-                    && !state_files.has_slot;
-                if let Some(failure) = self.try_content(state_files)
-                    && has_final_inputs
-                {
-                    problems.push(failure.to_string());
-                }
-            }
-
-            // A failed request to the masters always rejects the run. Other problems do so only if
-            // the state is certain to run.
-            if let Some(reason) = remote.failure().or_else(|| self.run_context.mine_failure()) {
-                return vec![refuse(reason)];
-            }
-            if !state_files.is_conditional() {
-                errors.extend(problems.into_iter().map(refuse));
-            }
-
-            // This state may change what the templates of later states see.
-            pillar_unchanged &= state_files.state.flag("reload_pillar") != Some(true);
-            inputs_unchanged &= !changes_inputs(state_files.state);
-        }
-
-        errors
-    }
-
     /// Generates the file content of one state in advance, without writing it, and returns the
     /// error if that fails. Returns `None` if it succeeds, or if the result depends on the host.
     fn try_content(&self, state_files: &RequiredFiles<'_>) -> Option<FunctionError> {
         let check_content = |function: &str, args: &Args| {
             self.run_as_trial(|| preflight::check_content(&self.host, function, args))?.err()
         };
-        self.run_context.begin_state(state_files.state);
+        self.run_context.template_data.begin_state(state_files.state);
 
         if self.is_bridged(state_files.state) {
             // Stock Salt renders these templates with its own variables. The trial only fetches
@@ -216,7 +222,7 @@ impl Engine {
     /// Runs `work`, which renders templates before the run, while functions that depend on the host
     /// are forbidden. Returns its result, or `None` if a template tried to call such a function.
     fn run_as_trial<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
-        let trial = self.host.run_data::<Cell<TrialRendering>>();
+        let trial = &self.run_context.template_data.trial;
         trial.set(TrialRendering::On);
         let result = work();
         (trial.take() == TrialRendering::On).then_some(result)

@@ -4,7 +4,7 @@
 //! therefore opens one job, even if the agent restarts or the master fails meanwhile. No secret of
 //! this minion becomes an argument, because a job's arguments are stored and shown.
 
-use super::engine::{HOST, RunContext, failed};
+use super::engine::{RunContext, failed};
 use crate::masters::Masters;
 use saltern_modules::{Args, ArgumentError, FunctionError, FunctionResult, Host};
 use saltern_system::clock::SystemEntropy;
@@ -18,7 +18,6 @@ use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, Value, cast, catalog, value};
 use serde_json::json;
-use std::rc::Weak;
 use std::time::Duration;
 
 /// Salt's default for the argument `timeout`.
@@ -52,7 +51,7 @@ impl RunContext {
         let remote = remote_call(&args, is_runner)?;
         self.refuse_secrets(&remote)?;
 
-        let host = HOST.with_borrow(Weak::upgrade);
+        let host = self.host();
         let (Some(host), Some(masters)) = (host, self.templates.masters.as_deref()) else {
             return Err(failed(format!(
                 "{} needs the masters, but this call has none; run it on a connected minion, \

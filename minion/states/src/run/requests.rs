@@ -5,6 +5,8 @@
 //! pins no revision and does not restrict what the later run changes.
 
 use super::engine::{Engine, RunContext, failed};
+use super::options::{CallOptions, RunOptions};
+use super::phases::FinishedRun;
 use crate::files;
 use saltern_modules::dir::MinionDataDir;
 use saltern_modules::host::CACHE_DIR;
@@ -26,8 +28,9 @@ const RUN_ARGUMENTS: [&str; 6] = ["exclude", "queue", "saltenv", "pillarenv", "p
 
 impl Engine {
     /// Implements `state.request`, which does a dry run and stores it with its arguments.
-    pub(super) fn request(&self, args: &Args) -> FunctionResult {
-        let dry_run = self.run_context.mask_secrets(self.run_states("request", args))?;
+    pub(super) fn request(&self, options: &RunOptions<'_>) -> FunctionResult {
+        let args = options.args;
+        let dry_run = self.run_context.mask_secrets(self.run_states(options).result)?;
 
         let mut keywords = given(args, &RUN_ARGUMENTS);
         keywords.extend(given(args, &["name"]));
@@ -83,14 +86,13 @@ impl Engine {
         let parameters = catalog::parameters_of("state.apply").unwrap_or_default();
         let run_args = Args::bind(parameters, std::slice::from_ref(&request["mods"]), &keywords)?;
 
-        self.apply_call_options(&run_args)?;
-        let returned = self.run_states("run_request", &run_args)?;
+        let options = RunOptions::parse("run_request", &run_args, CallOptions::parse(&run_args)?)?;
+        self.run_context.template_data.adopt_call_options(&options.call);
+        let FinishedRun { result, is_signalled } = self.run_states(&options);
+        let returned = result?;
 
         // A run that its own reboot has stopped needs the request again when it continues.
-        if self.run_context.option("test") != true
-            && returned.value.is_object()
-            && !self.is_signalled()
-        {
+        if self.run_context.option("test") != true && returned.value.is_object() && !is_signalled {
             store(&self.data_dir, &Map::new())?;
         }
         Ok(returned)

@@ -67,7 +67,7 @@ pub fn render_pillar_of_host(
     let renderer = Renderer::new(tree, host.clone(), &minion);
 
     // A function that reads the pillar must not render it again without the restrictions.
-    engine.run_context.renderer.replace(Some(renderer.clone()));
+    engine.run_context.template_data.renderer.replace(Some(renderer.clone()));
 
     let data = pack(&pillar::gather(&renderer, environment.as_str())?.data);
     check_depth([&data]).map_err(Error::other)?;

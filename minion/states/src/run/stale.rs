@@ -35,7 +35,7 @@ impl RunContext {
         };
         remote.mark_used(&selected("saltenv"));
         let mut pillar = vec![selected("pillarenv")];
-        if let Some(received) = &*self.master_pillar.borrow() {
+        if let Some(received) = &*self.template_data.master_pillar.borrow() {
             pillar.extend(received.environments.iter().cloned());
         }
 

@@ -5,9 +5,11 @@
 //! or the pillar. That is always safe, because a preview that misses an answer lists the host as
 //! unknown.
 
-use super::engine::{Engine, SOURCES, minion_options};
+use super::engine::{Engine, RunContext, minion_options};
+use super::options::RunOptions;
+use super::rendering::Rendering;
 use parking_lot::Mutex;
-use saltern_modules::{Args, FunctionResult, Invocation};
+use saltern_modules::{FunctionResult, Invocation};
 use saltern_sls::data::unpack;
 use saltern_sls::secrets::{Secrets, scalar_texts};
 use saltern_wire::catalog::{self, Entry, Runner};
@@ -22,7 +24,6 @@ use saltern_wire::{Map, Value, encode};
 use serde_json::json;
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Weak;
 use std::sync::Arc;
 
 /// The option that turns the recording off if it is `false`.
@@ -77,40 +78,41 @@ impl AnswerRecorder {
     }
 }
 
-/// Calls `run`, which performs a template's `call`, and records its result.
-pub(super) fn record_call(
-    call: &Invocation,
-    run: impl FnOnce() -> FunctionResult,
-) -> FunctionResult {
-    let Some(run_context) = SOURCES.with_borrow(Weak::upgrade) else { return run() };
-    let recorder = &run_context.answers;
-    let Some(recording) = recorder.recording.get() else { return run() };
+impl RunContext {
+    /// Calls `run`, which performs a template's `call`, and records its result.
+    pub(super) fn record_call(
+        &self,
+        call: &Invocation,
+        run: impl FnOnce() -> FunctionResult,
+    ) -> FunctionResult {
+        let recorder = &self.answers;
+        let Some(recording) = recorder.recording.get() else { return run() };
 
-    let dependencies = recorder.dependencies.get();
-    let was_in_call = recorder.is_in_call.replace(true);
-    let result = run();
-    recorder.is_in_call.set(was_in_call);
+        let dependencies = recorder.dependencies.get();
+        let was_in_call = recorder.is_in_call.replace(true);
+        let result = run();
+        recorder.is_in_call.set(was_in_call);
 
-    // A function that is closed to limited callers may reveal secrets of the host.
-    let is_recorded =
-        |entry: &Entry| entry.runner == Runner::Module && entry.is_open(MinionKind::Native);
-    let is_reusable = recorder.dependencies.get() == dependencies
-        && catalog::find(&call.function).is_some_and(is_recorded)
-        && !call.function.starts_with("shadow.");
-    let answer = result.as_ref().ok().filter(|_| is_reusable);
-    recording.lock().add_call(call, answer.map(|returned| &returned.value));
-    result
-}
+        // A function that is closed to limited callers may reveal secrets of the host.
+        let is_recorded =
+            |entry: &Entry| entry.runner == Runner::Module && entry.is_open(MinionKind::Native);
+        let is_reusable = recorder.dependencies.get() == dependencies
+            && catalog::find(&call.function).is_some_and(is_recorded)
+            && !call.function.starts_with("shadow.");
+        let answer = result.as_ref().ok().filter(|_| is_reusable);
+        recording.lock().add_call(call, answer.map(|returned| &returned.value));
+        result
+    }
 
-/// Records that a template has read the option `name`. An option that an execution function reads
-/// for its own use does not count.
-pub(super) fn record_option(name: &str) {
-    if let Some(run_context) = SOURCES.with_borrow(Weak::upgrade)
-        && let Some(recording) = run_context.answers.recording.get()
-        && !run_context.answers.is_in_call.get()
-        && run_context.settings.options.contains_key(name)
-    {
-        recording.lock().options.insert(name.into());
+    /// Records that a template has read the option `name`. An option that an execution function
+    /// reads for its own use does not count.
+    pub(super) fn record_option(&self, name: &str) {
+        if let Some(recording) = self.answers.recording.get()
+            && !self.answers.is_in_call.get()
+            && self.settings.options.contains_key(name)
+        {
+            recording.lock().options.insert(name.into());
+        }
     }
 }
 
@@ -191,11 +193,12 @@ fn is_small(value: &Value) -> bool {
     check_depth([value]).is_ok() && value.to_string().len() <= ENTRY_BYTES_MAX
 }
 
-impl Engine {
-    /// Starts to record if `state.<verb>` with `args` is the host's ordinary highstate, or a dry
-    /// run of it. The record of any other run would lack answers that a preview needs.
-    pub(super) fn start_recording_answers(&self, verb: &str, args: &Args) {
-        let run_context = &self.run_context;
+impl Rendering<'_> {
+    /// Starts to record if the run is the host's ordinary highstate, or a dry run of it. The record
+    /// of any other run would lack answers that a preview needs.
+    pub(super) fn start_recording_answers(&self) {
+        let RunOptions { verb, args, .. } = *self.options;
+        let run_context = &self.engine.run_context;
         let is_modified = ["mods", "pillar", "exclude", "whitelist", AT_KEYWORD]
             .iter()
             .any(|name| args.non_empty(name).is_some());
@@ -206,15 +209,17 @@ impl Engine {
         if matches!(verb, "apply" | "highstate" | "test" | "plan" | "apply_plan" | "deploy")
             && !is_modified
             && has_own_environments
-            && !run_context.is_mocked.get()
+            && !self.mode.mock
         {
             run_context.answers.recording.get_or_init(Arc::default);
-            if let Some(pillar) = &*run_context.master_pillar.borrow() {
+            if let Some(pillar) = &*run_context.template_data.master_pillar.borrow() {
                 run_context.answers.note_pillar(pillar);
             }
         }
     }
+}
 
+impl Engine {
     /// Passes the record of a finished highstate to the agent, which reports it if it has changed.
     /// A failure does not affect the run, and the next highstate tries again.
     pub(super) fn report_answers(&self) {

@@ -8,12 +8,12 @@
 //! reboots, but not the wait for another run.
 
 use super::engine::Engine;
-use saltern_modules::{Args, ArgumentError};
+use saltern_modules::HostMut;
 use saltern_sls::run::Outcome;
 use saltern_wire::cast;
 use saltern_wire::time::human;
 use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -29,33 +29,34 @@ pub(super) struct TimeLimit {
     expires_micros: u64,
 }
 
-/// The means to end the current run early.
-#[derive(Default)]
-struct Ending {
+/// The means to end one run early.
+pub(super) struct Ending {
+    host: Rc<HostMut>,
     /// The run's time limit, and the channel that cancels its timer when it is dropped.
-    timer: RefCell<Option<(TimeLimit, Sender<()>)>>,
+    timer: Option<(TimeLimit, Sender<()>)>,
     /// The reason why the run was ended, once it has been.
     reason: Arc<OnceLock<String>>,
 }
 
-impl Engine {
-    /// Starts the time limit that the argument `time_limit` or the configuration sets. A limit of 0
-    /// means that there is none.
-    ///
-    /// Fails if the argument is not a number of seconds.
-    pub(super) fn start_time_limit(&self, args: &Args) -> Result<(), ArgumentError> {
-        let configured = self.run_context.option(OPTION).as_u64().map(Duration::from_secs);
-        let length = args.seconds("time_limit")?.or(configured).unwrap_or_default();
-        if !length.is_zero() {
-            let now = self.host.context.clock.wall_unix_micros();
-            let expires_micros = now.saturating_add(cast::micros(length));
-            self.enforce_time_limit(TimeLimit { length, expires_micros });
-        }
-        Ok(())
+impl TimeLimit {
+    /// Returns the limit of a run that starts now, or `None` if it has none. `requested` is the
+    /// argument `time_limit`, which overrides the configuration. A limit of 0 means none.
+    pub(super) fn starting_now(engine: &Engine, requested: Option<Duration>) -> Option<Self> {
+        let configured = engine.run_context.option(OPTION).as_u64().map(Duration::from_secs);
+        let length = requested.or(configured).filter(|length| !length.is_zero())?;
+        let now = engine.host.context.clock.wall_unix_micros();
+        Some(Self { length, expires_micros: now.saturating_add(cast::micros(length)) })
+    }
+}
+
+impl Ending {
+    /// Prepares to end the run on `host`, which has no time limit yet.
+    pub(super) fn new(host: Rc<HostMut>) -> Self {
+        Self { host, timer: None, reason: Arc::default() }
     }
 
     /// Ends the run when `limit` expires.
-    pub(super) fn enforce_time_limit(&self, limit: TimeLimit) {
+    pub(super) fn enforce_time_limit(&mut self, limit: TimeLimit) {
         let text = format!("the run exceeded its time limit of {}", human(limit.length));
         let now = self.host.context.clock.wall_unix_micros();
         let remaining = Duration::from_micros(limit.expires_micros.saturating_sub(now));
@@ -63,11 +64,10 @@ impl Engine {
             return self.end_run(text);
         }
 
-        let ending = self.host.run_data::<Ending>();
-        let reason = Arc::clone(&ending.reason);
+        let reason = Arc::clone(&self.reason);
         let stopper = self.host.stop_guard();
         let (canceller, cancelled) = channel();
-        ending.timer.replace(Some((limit, canceller)));
+        self.timer = Some((limit, canceller));
         std::thread::spawn(move || match cancelled.recv_timeout(remaining) {
             Err(RecvTimeoutError::Timeout) => {
                 reason.get_or_init(|| text);
@@ -77,26 +77,30 @@ impl Engine {
         });
     }
 
-    /// Returns the time limit of the current run, if it has one.
+    /// Returns the time limit of the run, if it has one.
     pub(super) fn time_limit(&self) -> Option<TimeLimit> {
-        let ending = self.host.run_data::<Ending>();
-        ending.timer.borrow().as_ref().map(|(limit, _)| *limit)
+        self.timer.as_ref().map(|(limit, _)| *limit)
     }
 
     /// Cancels the timer of a run that is over.
-    pub(super) fn clear_time_limit(&self) {
-        self.host.run_data::<Ending>().timer.take();
+    pub(super) fn clear_time_limit(&mut self) {
+        self.timer = None;
     }
 
     /// Ends the run before its next call. `reason` completes the sentence "Not run, because …".
     pub(super) fn end_run(&self, reason: String) {
-        self.host.run_data::<Ending>().reason.get_or_init(|| reason);
+        self.reason.get_or_init(|| reason);
         drop(self.host.stop_guard());
     }
 
     /// Returns the reason why the run has been ended early, or `None` if it may go on.
     pub(super) fn reason_to_end(&self) -> Option<String> {
-        self.host.run_data::<Ending>().reason.get().cloned()
+        self.reason.get().cloned()
+    }
+
+    /// Returns whether a signal to the job's process has stopped the run.
+    pub(super) fn is_signalled(&self) -> bool {
+        self.host.is_stopped() && self.reason_to_end().is_none()
     }
 
     /// Returns whether `outcome` belongs to a call that the end of the run has cut off. A state

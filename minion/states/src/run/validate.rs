@@ -3,7 +3,7 @@
 //! Anything that is not built in is passed to stock Salt through the bridge. If the bridge is off
 //! or cannot help, the run is rejected with an error that names each such feature and its location.
 
-use super::engine::{Engine, RunWarnings};
+use super::engine::Engine;
 use super::limits;
 use crate::assess::{FileTemplate, OfflineHost};
 use crate::definitions::obstacles;
@@ -52,7 +52,7 @@ impl Engine {
 
         // In Salt, a state run also installs the tree's beacons. The states do not depend on them.
         for error in obstacles::of_modules(&custom_python) {
-            self.host.run_data::<RunWarnings>().0.borrow_mut().insert(error.to_string());
+            self.run_context.notes.warn(error.to_string());
         }
 
         let mut errors = Vec::new();

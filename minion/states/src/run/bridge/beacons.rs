@@ -205,7 +205,7 @@ impl RunContext {
 
         let keep_key_order = false;
         let [grains, pillar, options] =
-            [&**self.grains.borrow(), &Map::new(), &*self.options.borrow()]
+            [&**self.template_data.grains.borrow(), &Map::new(), &*self.template_data.options()]
                 .map(|map| from_json(&map.clone().into(), keep_key_order));
         Some(Inputs { modules: Arc::new(modules), minion: Minion { grains, pillar, options } })
     }

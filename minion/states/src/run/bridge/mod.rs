@@ -15,7 +15,7 @@ mod sync;
 
 pub use beacons::{SaltBeaconCheck, SaltBeacons};
 
-use super::engine::{HOST, RunContext, SOURCES, failed};
+use super::engine::{RunContext, failed};
 use saltern_bridge::{Bridge, CustomModules, Peer, Request, needs_daemons};
 use saltern_modules::{
     self as modules, FunctionError, FunctionOutput, FunctionResult, Invocation, Tree as _,
@@ -24,7 +24,6 @@ use saltern_sls::{BASE, Host, Minion, Tree};
 use saltern_wire::Value;
 use std::cell::{Ref, RefCell};
 use std::path::{Path, PathBuf};
-use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 /// The state of the bridge to stock Salt during one function call.
@@ -55,23 +54,17 @@ impl BridgeState {
 }
 
 impl RunContext {
-    /// Returns the run context of this thread's engine, or `None` if the thread has no engine or
-    /// the bridge to stock Salt is disabled.
-    pub(super) fn current_if_bridged() -> Option<Rc<Self>> {
-        SOURCES.with_borrow(Weak::upgrade).filter(|run_context| run_context.settings.salt.bridge)
-    }
-
     /// Runs a function that a template calls, if the file tree's `_modules` directory defines it.
     /// Such a custom function takes precedence over a built-in function of the same name.
     ///
     /// Returns `None` if there is no such custom function. The inner result is an error if the
     /// function fails or the bridge to stock Salt is disabled.
     pub(super) fn call_custom_function(
+        &self,
         call: &Invocation,
     ) -> Option<Result<FunctionOutput, saltern_sls::Error>> {
-        let run_context = SOURCES.with_borrow(Weak::upgrade)?;
-        let definition = run_context.custom_python().ok()?.functions.get(&call.function)?.clone();
-        Some(match run_context.call_salt(call) {
+        let definition = self.custom_python().ok()?.functions.get(&call.function)?.clone();
+        Some(match self.call_salt(call) {
             Some(result) => result.map_err(saltern_sls::Error::other),
             None => {
                 Err(definition.needs_bridge("the state tree's custom version of this function"))
@@ -140,12 +133,11 @@ impl RunContext {
 
     /// Runs an execution function in stock Salt.
     ///
-    /// Returns `None` if `salt_bridge` is off, the function needs Salt's own daemons, or no engine
-    /// is running on this thread.
+    /// Returns `None` if `salt_bridge` is off, the function needs Salt's own daemons, or the engine
+    /// has been dropped.
     pub(super) fn call_salt(&self, call: &Invocation) -> Option<FunctionResult> {
-        let host = HOST
-            .with_borrow(Weak::upgrade)
-            .filter(|_| self.settings.salt.bridge && !needs_daemons(&call.function))?;
+        let host =
+            self.host().filter(|_| self.settings.salt.bridge && !needs_daemons(&call.function))?;
         Some(host.change(|| self.request_salt(&Request::Call(call))).map(|mut response| {
             FunctionOutput {
                 retcode: response["retcode"]
@@ -164,7 +156,7 @@ impl RunContext {
         let renderer = self.renderer()?;
 
         // The variables are sent every time, because the process may have been replaced.
-        let host = HOST.with_borrow(Weak::upgrade);
+        let host = self.host();
         let variables = host.map(|host| host.run_env()).unwrap_or_default();
         if !variables.is_empty() {
             self.request_salt_as(renderer.minion(), &Request::Environ { variables })?;
@@ -229,8 +221,9 @@ impl Peer for SaltCallbacks<'_> {
             return self.run_context.check_bridged_run().map(|()| Value::Null);
         }
 
-        let host = HOST
-            .with_borrow(Weak::upgrade)
+        let host = self
+            .run_context
+            .host()
             .filter(|_| self.run_context.templates.is_built_in(&call.function));
         let host = host.ok_or_else(|| {
             format!(
@@ -249,6 +242,6 @@ impl Peer for SaltCallbacks<'_> {
     }
 
     fn is_stopped(&self) -> bool {
-        HOST.with_borrow(Weak::upgrade).is_none_or(|host| host.is_stopped())
+        self.run_context.host().is_none_or(|host| host.is_stopped())
     }
 }

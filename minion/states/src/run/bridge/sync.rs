@@ -45,11 +45,9 @@ impl Engine {
         let args = catalog::parameters_of(&call.function)
             .and_then(|parameters| Args::bind(parameters, &call.arguments, &call.keywords).ok());
         let environment = args.and_then(|args| args.text("saltenv").ok()?);
-        engine
-            .run_context
-            .options
-            .borrow_mut()
-            .extend(environment.map(|name| ("saltenv".into(), name.into())));
+        if let Some(name) = environment {
+            engine.run_context.template_data.set_option("saltenv", name.into());
+        }
 
         let Some(grains) = engine.run_context.sync_grains()? else { return Ok(engine) };
 
@@ -170,7 +168,7 @@ impl RunContext {
     /// The modules see `known` as the existing grains. `first` is the location of one of the
     /// modules, for error messages.
     fn run_grains(&self, first: &SourceLocation, known: &Map) -> Result<Map, FunctionError> {
-        let [grains, pillar, options] = [known, &Map::new(), &*self.options.borrow()]
+        let [grains, pillar, options] = [known, &Map::new(), &*self.template_data.options()]
             .map(|map| from_json(&map.clone().into(), false));
         let response = self.request_salt_as(&Minion { grains, pillar, options }, &Request::Grains);
         Ok(response

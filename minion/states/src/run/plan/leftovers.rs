@@ -9,7 +9,9 @@
 //! **Invariants.** Nothing here changes the host. In a doubtful case, a resource is not reported.
 
 use super::applied::AppliedRecord;
+use crate::run::apply::Applying;
 use crate::run::engine::Engine;
+use crate::run::options::RunOptions;
 use saltern_modules::{self as modules, Args, FunctionError, Invocation};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::{fnmatch, pairs, python_str};
@@ -17,7 +19,6 @@ use saltern_sls::run::Run;
 use saltern_wire::Value;
 use saltern_wire::plan::{Leftover, ResourceKind};
 use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -76,7 +77,6 @@ struct Managed {
 }
 
 /// The way in which the states of a run were selected from the tree.
-#[derive(Clone)]
 struct Selection {
     /// Whether the top file selected the states.
     is_highstate: bool,
@@ -85,10 +85,6 @@ struct Selection {
     /// Whether the run has all states of the selection.
     is_complete: bool,
 }
-
-/// The selection of the current run, or `None` if its states are not the tree's usual ones.
-#[derive(Default)]
-struct CurrentSelection(RefCell<Option<Selection>>);
 
 /// The resources that a set of states refers to in any way.
 #[derive(Default)]
@@ -99,9 +95,11 @@ struct Mentions {
     trees: BTreeSet<PathBuf>,
 }
 
-impl Engine {
-    /// Takes note of how the call of `state.<verb>` selects its states.
-    pub(super) fn note_selection(&self, verb: &str, args: &Args) {
+impl Applying<'_> {
+    /// Returns how the call selects its states, or `None` if they are not the tree's usual ones.
+    fn selection(&self) -> Option<Selection> {
+        let RunOptions { verb, args, .. } = *self.options;
+
         // The states of `state.single`, or those that need `pillar=`, are missing from the next
         // highstate although the tree has not changed.
         let is_from_tree = matches!(
@@ -109,7 +107,7 @@ impl Engine {
             "apply" | "apply_plan" | "deploy" | "highstate" | "run_request" | "sls" | "sls_id"
         );
         if !is_from_tree || args.non_empty("pillar").is_some() {
-            return;
+            return None;
         }
 
         let mods = args.texts("mods").unwrap_or_default().join(",");
@@ -117,18 +115,13 @@ impl Engine {
         let is_highstate = args.get("mods").is_none();
         let is_filtered = ["exclude", "whitelist"].iter().any(|name| args.get(name).is_some())
             || (is_highstate && args.get("saltenv").is_some())
-            || !self.disabled_runs().is_empty();
+            || !self.engine.disabled_runs().is_empty();
 
-        self.host.run_data::<CurrentSelection>().0.replace(Some(Selection {
+        Some(Selection {
             is_highstate,
-            named: names.map(|name| (self.run_context.environment(), name.into())).collect(),
+            named: names.map(|name| (self.engine.run_context.environment(), name.into())).collect(),
             is_complete: !is_filtered,
-        }));
-    }
-
-    /// Returns whether the latest highstate that was applied here had states from `environment`.
-    pub(in crate::run) fn highstate_has_used(&self, environment: &str) -> bool {
-        AppliedRecord::load(&self.data_dir).managed.top.iter().any(|(name, _)| name == environment)
+        })
     }
 
     /// Adds the resources of the real `run` to `record`. `was_called` tells whether the function of
@@ -139,7 +132,7 @@ impl Engine {
         run: &Run,
         was_called: impl Fn(&State) -> bool,
     ) {
-        let Some(selection) = self.host.run_data::<CurrentSelection>().0.take() else { return };
+        let Some(selection) = self.selection() else { return };
 
         let effective = run.finished().iter().filter(|finished| {
             let report = &finished.report;
@@ -159,7 +152,7 @@ impl Engine {
 
             // A name with a secret in it must not reach the disk.
             for id in resources_of(state) {
-                if self.run_context.secrets.mask(&id.1) == id.1 {
+                if self.engine.run_context.secrets.mask(&id.1) == id.1 {
                     let managed = record.resources.entry(id).or_default();
                     managed.function.clone_from(&function);
                     managed.sls = sls_of(state);
@@ -173,6 +166,13 @@ impl Engine {
             let current: BTreeSet<_> = states.into_iter().flat_map(resources_of).collect();
             record.resources.retain(|id, _| current.contains(id));
         }
+    }
+}
+
+impl Engine {
+    /// Returns whether the latest highstate that was applied here had states from `environment`.
+    pub(in crate::run) fn highstate_has_used(&self, environment: &str) -> bool {
+        AppliedRecord::load(&self.data_dir).managed.top.iter().any(|(name, _)| name == environment)
     }
 
     /// Returns the leftovers of this host, sorted by kind and name. `low` are the states that a

@@ -23,14 +23,16 @@ mod removals;
 pub(super) use digest::Digest;
 pub(super) use inputs::RecordingTree;
 
+use super::apply::Applying;
 use super::engine::Engine;
-use super::lock::RunLock;
+use super::reboot::{LoadedRun, Reboots};
+use super::rendering::ReadyStates;
 use applied::{AppliedRecord, OrderedJob};
 use digest::DigestKey;
 use guard::{Guard, PlanStateHash};
 use inputs::Inputs;
 use removals::Removals;
-use saltern_modules::{Args, FunctionError, FunctionOutput, Invocation};
+use saltern_modules::{FunctionError, FunctionOutput, Invocation};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::plan::{
@@ -85,30 +87,35 @@ struct StateObservation {
     overwritten: Option<Digest>,
 }
 
-impl Engine {
-    /// Runs the states in `low` as the function `state.<verb>` does.
+impl Applying<'_> {
+    /// Runs `states` as the run's verb does.
     ///
     /// Fails with a message for the user if the run is refused. No state has run in that case.
-    pub(super) fn run_as(
-        &self,
-        verb: &str,
-        args: &Args,
-        low: Low,
-        lock: Option<&RunLock>,
-    ) -> Result<FunctionOutput, String> {
-        self.note_selection(verb, args);
-        match verb {
-            "plan" => self.plan(args, low, lock),
+    pub(super) fn run(&mut self, states: ReadyStates) -> Result<FunctionOutput, String> {
+        let low = states.into_low();
+        match self.options.verb {
+            "plan" => self.plan(low),
             "dismiss_leftovers" => {
-                Ok(json!({"dismissed": self.dismiss_leftovers(args, &low)?}).into())
+                let dismissed = self.engine.dismiss_leftovers(self.options.args, &low)?;
+                Ok(json!({"dismissed": dismissed}).into())
             }
-            "apply_plan" => self.apply_plan(args, low, lock),
-            "deploy" => self.deploy(args, low, lock),
+            "apply_plan" => self.apply_plan(low),
+            "deploy" => self.deploy(low),
             _ => {
                 self.refuse_if_overtaken(&low)?;
-                Ok(self.apply_and_record(low, lock, None))
+                Ok(self.apply_and_record(low, None, None))
             }
         }
+    }
+
+    /// Runs the rest of the run that was `loaded` after a reboot. `low` holds all of its states.
+    pub(super) fn finish_saved_run(&mut self, low: Low, loaded: LoadedRun) -> FunctionOutput {
+        // The saved run brings its own guard.
+        let returned = self.apply_and_record(low, Some(loaded), None);
+        if let Some(id) = self.options.plan {
+            self.record_plan_if_done(id, &returned);
+        }
+        returned
     }
 
     /// Implements `state.plan`: does a dry run, and adds two fields to each state's result. One is
@@ -117,26 +124,23 @@ impl Engine {
     ///
     /// With the argument `leftovers`, the first result also lists those. Fails if they cannot be
     /// found.
-    fn plan(
-        &self,
-        args: &Args,
-        low: Low,
-        lock: Option<&RunLock>,
-    ) -> Result<FunctionOutput, String> {
+    fn plan(&mut self, low: Low) -> Result<FunctionOutput, String> {
+        let args = self.options.args;
         let wants_leftovers = args.flag("leftovers", false).map_err(|error| error.0)?;
-        let leftovers = if wants_leftovers { self.find_leftovers(args, &low)? } else { Vec::new() };
+        let leftovers =
+            if wants_leftovers { self.engine.find_leftovers(args, &low)? } else { Vec::new() };
 
-        let run_digest = self.digest_of(&low);
-        let mut observer = Observer::for_planning(self);
-        let (mut returned, run) = self.apply(low, lock, true, &mut observer);
+        let run_digest = self.engine.digest_of(&low);
+        let mut observer = Observer::for_planning(self.engine);
+        let (mut returned, run) = self.apply(low, None, true, &mut observer);
 
-        let applied = AppliedRecord::load(&self.data_dir);
+        let applied = AppliedRecord::load(&self.engine.data_dir);
         for finished in run.finished() {
             let entry = &mut returned.value[finished.state.tag()];
             entry[HASH_KEY] = observer.hash(run_digest, finished).to_string().into();
             if let Some(cause) = applied.cause(
-                self.digest_key(),
-                &self.host,
+                self.engine.digest_key(),
+                &self.engine.host,
                 finished,
                 &observer.observation_of(&finished.state),
             ) {
@@ -145,7 +149,7 @@ impl Engine {
         }
 
         // The first result carries the leftovers and the warnings about stale environments.
-        let remote = self.run_context.remote.as_ref();
+        let remote = self.engine.run_context.remote.as_ref();
         let may_be_stale = remote.is_some_and(|remote| remote.has_stale_environments());
         if let Some(results) = returned.value.as_object_mut() {
             if results.is_empty() && (may_be_stale || !leftovers.is_empty()) {
@@ -165,16 +169,12 @@ impl Engine {
     /// Succeeds without running anything if the plan was already applied here. Fails if the call is
     /// not a job from the masters, an earlier job applied a part of the plan, the plan cannot be
     /// fetched or recorded, or the set of states has changed.
-    fn apply_plan(
-        &self,
-        args: &Args,
-        low: Low,
-        lock: Option<&RunLock>,
-    ) -> Result<FunctionOutput, String> {
-        let id = args.get("plan").and_then(|id| id.as_str()?.parse::<PlanId>().ok());
-        let (Some(id), Some(jid), Some(masters)) =
-            (id, self.host.context.job, &self.run_context.templates.masters)
-        else {
+    fn apply_plan(&mut self, low: Low) -> Result<FunctionOutput, String> {
+        let (Some(id), Some(jid), Some(masters)) = (
+            self.options.plan,
+            self.engine.host.context.job,
+            &self.engine.run_context.templates.masters,
+        ) else {
             return Err(
                 "A plan can be applied only through the masters; use `saltern apply`".into()
             );
@@ -182,8 +182,8 @@ impl Engine {
 
         // A plan is applied at most once. Look for an earlier job that finished or began it.
         let [begun_key, done_key] = ["begun", "done"]
-            .map(|step| self.digest_key().digest_bytes(format!("{step} {}", id.jid)));
-        let applied = AppliedRecord::load(&self.data_dir);
+            .map(|step| self.engine.digest_key().digest_bytes(format!("{step} {}", id.jid)));
+        let applied = AppliedRecord::load(&self.engine.data_dir);
         if let Some(OrderedJob { jid: earlier, .. }) = applied.job(done_key) {
             return Ok(already_applied_result(id, earlier));
         }
@@ -207,8 +207,8 @@ impl Engine {
 
         let planned: Vec<PlanStateHash> =
             planned.iter().filter_map(|text| PlanStateHash::parse(text)).collect();
-        let run_digest = self.digest_of(&low);
-        let mut observer = Observer::for_planning(self);
+        let run_digest = self.engine.digest_of(&low);
+        let mut observer = Observer::for_planning(self.engine);
 
         if planned.iter().any(|hash| hash.run != run_digest) {
             return Err(format!(
@@ -219,8 +219,8 @@ impl Engine {
 
         // Repeat the dry run and compare it with the plan, to decide which states may make changes.
         let is_dry_run = true;
-        let (_, dry_run) = self.apply(low.clone(), lock, is_dry_run, &mut observer);
-        if let Some(reason) = self.reason_to_end() {
+        let (_, dry_run) = self.apply(low.clone(), None, is_dry_run, &mut observer);
+        if let Some(reason) = self.ending.reason_to_end() {
             // The plan stays usable, because nothing of it has been applied.
             return Err(reason);
         }
@@ -228,43 +228,28 @@ impl Engine {
 
         // Record the start before the first change, so that a crash cannot lead to a second
         // attempt.
-        AppliedRecord::record_job_durably(&self.data_dir, begun_key, self.ordered(jid)).map_err(
-            |error| {
-                format!("{REFUSED}cannot record the plan in the minion's data directory: {error}")
-            },
-        )?;
-        let returned = self.apply_and_record(low, lock, Some(guard));
+        AppliedRecord::record_job_durably(
+            &self.engine.data_dir,
+            begun_key,
+            self.engine.ordered(jid),
+        )
+        .map_err(|error| {
+            format!("{REFUSED}cannot record the plan in the minion's data directory: {error}")
+        })?;
+        let returned = self.apply_and_record(low, None, Some(guard));
         self.record_plan_if_done(id, &returned);
         Ok(returned)
     }
 
-    /// Runs the rest of a run that was saved for a reboot. `low` holds all of the run's states.
-    pub(super) fn finish_saved_run(
-        &self,
-        verb: &str,
-        args: &Args,
-        low: Low,
-        lock: &RunLock,
-    ) -> FunctionOutput {
-        self.note_selection(verb, args);
-
-        // The saved run brings its own guard.
-        let returned = self.apply_and_record(low, Some(lock), None);
-        if let Some(id) = args.get("plan").and_then(|id| id.as_str()?.parse().ok()) {
-            self.record_plan_if_done(id, &returned);
-        }
-        returned
-    }
-
     /// Records that this job has applied all of the plan `id`, unless `returned` is a failure.
     fn record_plan_if_done(&self, id: PlanId, returned: &FunctionOutput) {
-        if let Some(jid) = self.host.context.job
+        if let Some(jid) = self.engine.host.context.job
             && returned.retcode == 0
-            && !self.host.is_stopped()
+            && !self.engine.host.is_stopped()
         {
-            let done_key = self.digest_key().digest_bytes(format!("done {}", id.jid));
-            AppliedRecord::update(&self.data_dir, |applied| {
-                applied.record_job(done_key, self.ordered(jid))
+            let done_key = self.engine.digest_key().digest_bytes(format!("done {}", id.jid));
+            AppliedRecord::update(&self.engine.data_dir, |applied| {
+                applied.record_job(done_key, self.engine.ordered(jid))
             });
         }
     }
@@ -274,12 +259,8 @@ impl Engine {
     ///
     /// Masters send deployments in order, but a master that is cut off from the cluster may still
     /// send a superseded one.
-    fn deploy(
-        &self,
-        args: &Args,
-        low: Low,
-        lock: Option<&RunLock>,
-    ) -> Result<FunctionOutput, String> {
+    fn deploy(&mut self, low: Low) -> Result<FunctionOutput, String> {
+        let args = self.options.args;
         let arguments =
             DEPLOYMENT_PARAMETERS.map(|name| args.get(name).cloned().unwrap_or_default()).into();
         let scope = deployment_scope(&Invocation {
@@ -288,10 +269,10 @@ impl Engine {
             ..Invocation::default()
         });
 
-        let scope_key = self.digest_key().digest_value(&scope.into());
-        if let Some(jid) = self.host.context.job {
-            let own = self.ordered(jid);
-            if let Some(OrderedJob { jid: newer, .. }) = AppliedRecord::load(&self.data_dir)
+        let scope_key = self.engine.digest_key().digest_value(&scope.into());
+        if let Some(jid) = self.engine.host.context.job {
+            let own = self.engine.ordered(jid);
+            if let Some(OrderedJob { jid: newer, .. }) = AppliedRecord::load(&self.engine.data_dir)
                 .job(scope_key)
                 .filter(|last| last.is_newer_than(own))
             {
@@ -300,39 +281,43 @@ impl Engine {
                      action is needed"
                 ));
             }
-            AppliedRecord::update(&self.data_dir, |applied| applied.record_job(scope_key, own));
+            AppliedRecord::update(&self.engine.data_dir, |applied| {
+                applied.record_job(scope_key, own)
+            });
         }
 
-        Ok(self.apply_and_record(low, lock, None))
+        Ok(self.apply_and_record(low, None, None))
     }
 
     /// Runs the states in `low`. A `guard` restricts them to the changes that a plan showed. Unless
     /// this is a dry run or a mock run, adds it to the host's record of applied states.
     fn apply_and_record(
-        &self,
+        &mut self,
         low: Low,
-        lock: Option<&RunLock>,
+        loaded: Option<LoadedRun>,
         guard: Option<Guard>,
     ) -> FunctionOutput {
         self.record_sls_uses(&low);
 
-        let test = self.run_context.option("test") == true;
-        let mut observer = Observer::new(self, guard);
-        let (returned, run) = self.apply(low, lock, test, &mut observer);
-        if !test && !self.run_context.is_mocked.get() {
+        let test = self.mode.test;
+        let mut observer = Observer::new(self.engine, guard);
+        let (returned, run) = self.apply(low, loaded, test, &mut observer);
+        if self.mode.is_real() {
             let states = run
                 .finished()
                 .iter()
                 .map(|finished| (finished, observer.observation_of(&finished.state)));
-            AppliedRecord::update(&self.data_dir, |applied| {
-                applied.record_run(self.digest_key(), &self.host, states);
+            AppliedRecord::update(&self.engine.data_dir, |applied| {
+                applied.record_run(self.engine.digest_key(), &self.engine.host, states);
                 let was_called = |state: &State| observer.states.contains_key(&state.tag());
                 self.record_managed(&mut applied.managed, &run, was_called);
             });
         }
         returned
     }
+}
 
+impl Engine {
     /// Returns a digest of the tags of all states in `low`, in order.
     fn digest_of(&self, low: &Low) -> Digest {
         self.digest_key().digest_value(&low.states().map(|state| state.tag()).collect())
@@ -387,9 +372,13 @@ impl<'a> Observer<'a> {
     /// Calls a state function. If the run applies a plan (a reviewed dry run), checks the state
     /// first. It is then not applied if it has nothing to change, and fails if the plan does not
     /// allow its change.
-    pub(super) fn call(&mut self, call: StateCall) -> Result<StateResult, FunctionError> {
+    pub(super) fn call(
+        &mut self,
+        call: StateCall,
+        reboots: &Reboots,
+    ) -> Result<StateResult, FunctionError> {
         if self.is_guarded() {
-            let check_result = self.observe(StateCall { test: true, ..call.clone() })?;
+            let check_result = self.observe(StateCall { test: true, ..call.clone() }, reboots)?;
             let observation = self.observation_of(&call.state);
             if let Some(report) = self
                 .guard
@@ -399,17 +388,21 @@ impl<'a> Observer<'a> {
                 return Ok(report);
             }
         }
-        self.observe(call)
+        self.observe(call, reboots)
     }
 
     /// Calls a state function, and records its inputs and the files that it would overwrite.
-    fn observe(&mut self, call: StateCall) -> Result<StateResult, FunctionError> {
+    fn observe(
+        &mut self,
+        call: StateCall,
+        reboots: &Reboots,
+    ) -> Result<StateResult, FunctionError> {
         let engine = self.engine;
         let state = call.state.clone();
         let test = call.test;
         let reacted = call.changed.is_some();
         let mut inputs = Inputs::of_arguments(engine.digest_key(), &call.arguments);
-        let mut report = engine.tree.record(&mut inputs, || engine.call_state(call))?;
+        let mut report = engine.tree.record(&mut inputs, || engine.call_state(call, reboots))?;
         if let Some(removals) = &mut self.removals {
             report = removals.predict(&state, report);
         }

@@ -12,6 +12,7 @@
 
 use super::applied::{AppliedRecord, OrderedJob};
 use super::{Digest, REFUSED};
+use crate::run::apply::Applying;
 use crate::run::engine::Engine;
 use saltern_sls::compile::Low;
 use saltern_wire::JobId;
@@ -31,23 +32,18 @@ pub(super) struct SlsUse {
     revisions: Digest,
 }
 
-impl Engine {
-    /// Returns the place of `jid`, the id of the job that this engine runs, in the order of jobs.
-    pub(super) fn ordered(&self, jid: JobId) -> OrderedJob {
-        OrderedJob { generation: self.run_context.location.generation, jid }
-    }
-
+impl Applying<'_> {
     /// Fails with the reason if this is a real run of a kept or an automatic job, and a newer job
     /// has applied one of the SLS in `low` at other revisions.
     pub(super) fn refuse_if_overtaken(&self, low: &Low) -> Result<(), String> {
-        let location = &self.run_context.location;
+        let location = &self.engine.run_context.location;
         if location.runs_after.is_none() && location.source != RunSource::Automatic {
             return Ok(());
         }
 
-        let applied = AppliedRecord::load(&self.data_dir);
+        let applied = AppliedRecord::load(&self.engine.data_dir);
         for (sls, own) in self.sls_uses(low) {
-            if let Some(last) = applied.sls_uses.get(&self.digest_key().digest_bytes(&sls))
+            if let Some(last) = applied.sls_uses.get(&self.engine.digest_key().digest_bytes(&sls))
                 && last.job.is_newer_than(own.job)
                 && last.revisions != own.revisions
             {
@@ -69,12 +65,12 @@ impl Engine {
             return;
         }
 
-        AppliedRecord::update(&self.data_dir, |applied| {
+        AppliedRecord::update(&self.engine.data_dir, |applied| {
             if applied.sls_uses.len() > SLS_MAX {
                 applied.sls_uses.clear();
             }
             for (sls, own) in uses {
-                applied.sls_uses.insert(self.digest_key().digest_bytes(sls), own);
+                applied.sls_uses.insert(self.engine.digest_key().digest_bytes(sls), own);
             }
         });
     }
@@ -83,23 +79,32 @@ impl Engine {
     /// job that really applies the masters' files.
     fn sls_uses(&self, low: &Low) -> BTreeMap<String, SlsUse> {
         let mut uses = BTreeMap::new();
-        let context = &self.run_context;
-        let (Some(jid), Some(pinned)) = (self.host.context.job, &context.location.revisions) else {
+        let context = &self.engine.run_context;
+        let (Some(jid), Some(pinned)) = (self.engine.host.context.job, &context.location.revisions)
+        else {
             return uses;
         };
-        if context.option("test") == true || context.is_mocked.get() {
+        if !self.mode.is_real() {
             return uses;
         }
 
         for state in low.states() {
             if !state.sls.is_empty()
                 && !uses.contains_key(&state.sls)
-                && let Some(files) = self.revision_of(state)
+                && let Some(files) = self.engine.revision_of(state)
             {
-                let revisions = self.digest_key().digest_value(&json!([files, pinned.pillar]));
-                uses.insert(state.sls.clone(), SlsUse { job: self.ordered(jid), revisions });
+                let revisions =
+                    self.engine.digest_key().digest_value(&json!([files, pinned.pillar]));
+                uses.insert(state.sls.clone(), SlsUse { job: self.engine.ordered(jid), revisions });
             }
         }
         uses
+    }
+}
+
+impl Engine {
+    /// Returns the place of `jid`, the id of the job that this engine runs, in the order of jobs.
+    pub(super) fn ordered(&self, jid: JobId) -> OrderedJob {
+        OrderedJob { generation: self.run_context.location.generation, jid }
     }
 }

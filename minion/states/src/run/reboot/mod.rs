@@ -18,11 +18,14 @@ mod saved;
 
 pub use pending::PendingReboot;
 
+use super::apply::Applying;
 use super::engine::{Engine, failed};
 use super::plan::{Observer, SavedObserver};
+use super::rendering::Rendering;
+use super::time_limit::Ending;
 use super::{partial, pillar};
 use jiff::ZonedDateTime;
-use saltern_modules::{Args, FunctionError, REACTS_ONLY_ARGUMENT, REBOOT_STATE, RebootRequest};
+use saltern_modules::{FunctionError, REACTS_ONLY_ARGUMENT, REBOOT_STATE, RebootRequest};
 use saltern_sls::Error;
 use saltern_sls::Host as _;
 use saltern_sls::compile::{Low, State};
@@ -32,13 +35,11 @@ use saltern_system::clock::SystemEntropy;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::draw;
 use saltern_wire::pillar::{PillarRequest, RebootKey};
-use saltern_wire::plan::STARTUP_KEYWORD;
 use saltern_wire::time::human;
 use saltern_wire::{Decoder, JobId, StateResult, Value, cast};
 use saved::SavedEngine;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -85,21 +86,46 @@ impl SavedRun<Run> {
 }
 
 /// A run that has been loaded after a reboot, and that the main loop has not taken over yet.
-struct LoadedRun {
+pub(super) struct LoadedRun {
     run: Run,
     observer: SavedObserver,
     started_micros: i64,
+    reboot_count: u32,
 }
 
-/// The data that the current run keeps about its reboots.
+/// The data that a run keeps about its reboots.
 #[derive(Default)]
-struct Reboots {
-    count: Cell<u32>,
+pub(super) struct Reboots {
+    count: u32,
     /// Whether this is a startup run that has not rebooted the host yet.
-    is_startup: Cell<bool>,
-    /// The tags of the states that listen to others.
-    listeners: RefCell<BTreeSet<String>>,
-    loaded: RefCell<Option<LoadedRun>>,
+    is_startup: bool,
+    /// The tags of the states that listen to others. A state's own arguments do not show whether
+    /// another one names it in `listen_in`.
+    listeners: BTreeSet<String>,
+}
+
+impl Reboots {
+    /// Returns the data of a new run of `low`. `is_startup` is whether every start of the agent
+    /// causes that run.
+    pub(super) fn new(low: &Low, is_startup: bool) -> Self {
+        Self { count: 0, is_startup, listeners: low.listening_states().map(State::tag).collect() }
+    }
+
+    /// Returns the data of the run of `low` that was `loaded` after a reboot.
+    pub(super) fn continued(low: &Low, loaded: &LoadedRun) -> Self {
+        let is_startup = false;
+        Self { count: loaded.reboot_count, ..Self::new(low, is_startup) }
+    }
+
+    /// Returns the argument that tells a reboot state whether it only reacts to other states, or
+    /// `None` for any other state.
+    pub(super) fn argument_for(&self, state: &State) -> Option<(String, Value)> {
+        is_reboot_state(state).then(|| {
+            let watches = ["watch", "watch_any"].iter().any(|key| !state.list(key).is_empty());
+            let listens = !state.list("listen").is_empty() || self.listeners.contains(&state.tag());
+            (REACTS_ONLY_ARGUMENT.into(), (watches || listens).into())
+        })
+    }
 }
 
 /// Returns whether `call` may request a reboot.
@@ -113,25 +139,14 @@ fn is_reboot_state(state: &State) -> bool {
         && state.chunk.get("fun").is_some_and(|fun| python_str(fun) == "reboot")
 }
 
-impl Engine {
+impl Rendering<'_> {
     /// Checks before the first state that the run could continue after each reboot in `low`.
     ///
     /// Fails with an error for each reboot state for which it could not.
-    pub(super) fn prepare_reboots(
-        &self,
-        low: &Low,
-        args: &Args,
-        has_lock: bool,
-    ) -> Result<(), Vec<Error>> {
-        let is_startup =
-            args.internal(STARTUP_KEYWORD).is_some() || self.run_context.location.is_startup;
-        self.host.run_data::<Reboots>().is_startup.set(is_startup);
-        self.note_listeners(low);
-
-        let run_context = &self.run_context;
-        let is_real = run_context.option("test") != true && !run_context.is_mocked.get();
-        let has_job = self.host.context.job.is_some_and(|jid| !jid.is_local());
-        let has_masters = has_job && run_context.remote.is_some();
+    pub(super) fn check_reboots(&self, low: &Low) -> Result<(), Vec<Error>> {
+        let is_real = self.mode.is_real();
+        let has_job = self.engine.host.context.job.is_some_and(|jid| !jid.is_local());
+        let has_masters = has_job && self.engine.run_context.remote.is_some();
 
         let mut errors = Vec::new();
         for state in low.states().filter(|state| is_reboot_state(state)) {
@@ -142,7 +157,7 @@ impl Engine {
             } else if is_real && !has_masters {
                 "can continue a run only in a job with files from the masters; use `saltern run`, \
                  or leave the state out with exclude"
-            } else if is_real && !has_lock {
+            } else if is_real && !self.options.is_exclusive {
                 "cannot keep other runs out of a concurrent run; remove concurrent=True"
             } else {
                 continue;
@@ -153,91 +168,154 @@ impl Engine {
 
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
+}
 
-    /// Returns the argument that tells a reboot state whether it only reacts to other states, or
-    /// `None` for any other state.
-    pub(super) fn reboot_argument(&self, state: &State) -> Option<(String, Value)> {
-        is_reboot_state(state).then(|| {
-            let watches = ["watch", "watch_any"].iter().any(|key| !state.list(key).is_empty());
-            let listens = !state.list("listen").is_empty()
-                || self.host.run_data::<Reboots>().listeners.borrow().contains(&state.tag());
-            (REACTS_ONLY_ARGUMENT.into(), (watches || listens).into())
-        })
-    }
-
-    /// Remembers which states of `low` listen to others. A state's own arguments do not show
-    /// whether another one names it in `listen_in`.
-    fn note_listeners(&self, low: &Low) {
-        let tags = low.listening_states().map(State::tag).collect();
-        self.host.run_data::<Reboots>().listeners.replace(tags);
-    }
-
+impl Applying<'_> {
     /// Saves `run` and reboots the host, if the state that was just called has requested that.
     /// Returns `None` if it has not.
     ///
     /// A successful reboot ends this process. Otherwise returns the reason why the state fails.
     pub(super) fn reboot_if_requested(
-        &self,
+        &mut self,
         run: &Run,
         observer: &Observer<'_>,
         started_at: &ZonedDateTime,
     ) -> Option<FunctionError> {
-        let timeout = self.host.run_data::<RebootRequest>().0.take()?;
-        let jid = self.host.context.job?;
+        let engine = self.engine;
+        let timeout = RebootRequest::take(&engine.host)?;
+        let jid = engine.host.context.job?;
         let state = run.current()?;
 
         // The reboot is the state's change, so the reactions to it are recorded first.
-        let promise = self.promise(state, &run.reactors_of(state));
-        let attempt = self.with_promises(std::slice::from_ref(&promise), || {
+        let promise = engine.promise(state, &run.reactors_of(state));
+        let attempt = engine.with_promises(std::slice::from_ref(&promise), || {
             self.save_run(jid, timeout, run, observer, started_at)?;
-            self.shut_down(jid)
+            engine.shut_down(jid)
         });
-        let failure = match attempt.and_then(|()| self.host.sleep(timeout)) {
+        let failure = match attempt.and_then(|()| engine.host.sleep(timeout)) {
             Ok(()) => failed(no_reboot_comment(timeout)),
             Err(cause) => failed(format!("Cannot reboot the host: {cause}")),
         };
-        self.review_promise(&promise, &StateResult::failure(failure.to_string()));
+        engine.review_promise(&promise, &StateResult::failure(failure.to_string()));
 
         // A signal has stopped the run if the host is going down. The supervisor then decides
         // whether the record stays.
-        if self.is_signalled() {
+        if self.ending.is_signalled() {
             return Some(failure);
         }
 
-        partial::discard_outline(&self.data_dir, jid);
-        if let Err(error) = PendingReboot::discard(&self.data_dir, jid) {
+        partial::discard_outline(&engine.data_dir, jid);
+        if let Err(error) = PendingReboot::discard(&engine.data_dir, jid) {
             // Later states must not run while the saved run could still repeat them.
-            self.end_run(format!("the saved run cannot be deleted: {error}"));
+            self.ending.end_run(format!("the saved run cannot be deleted: {error}"));
         }
         Some(failure)
     }
 
-    /// Returns whether a signal to the job's process has stopped the run.
-    pub(super) fn is_signalled(&self) -> bool {
-        self.host.is_stopped() && self.reason_to_end().is_none()
+    /// Replaces the new `run` and the data of its `observer` with those that were `loaded` after a
+    /// reboot, and returns the time at which that run began.
+    pub(super) fn restore_saved_run(
+        &self,
+        loaded: LoadedRun,
+        run: &mut Run,
+        observer: &mut Observer<'_>,
+    ) -> ZonedDateTime {
+        *run = loaded.run;
+        observer.restore(loaded.observer);
+        if let Some(jid) = self.engine.host.context.job {
+            partial::discard_outline(&self.engine.data_dir, jid);
+        }
+
+        let now = self.engine.run_context.templates.now();
+        let micros = now.timestamp().as_microsecond().saturating_sub(loaded.started_micros);
+        let elapsed = Duration::from_micros(u64::try_from(micros).unwrap_or_default());
+        run.restart_clock(elapsed);
+        now.saturating_sub(elapsed)
     }
 
+    /// Seals the run of the job `jid`, and writes it to disk with the record of its reboot.
+    fn save_run(
+        &mut self,
+        jid: JobId,
+        timeout: Duration,
+        run: &Run,
+        observer: &Observer<'_>,
+        started_at: &ZonedDateTime,
+    ) -> Result<(), FunctionError> {
+        let boot_id_file = self.engine.host.root().join(BOOT_ID_FILE);
+        let boot_id = std::fs::read_to_string(&boot_id_file)
+            .map_err(|error| failed(format!("cannot read {}: {error}", boot_id_file.display())))?;
+        let key = self.engine.fetch_key_of_live_job(jid)?;
+
+        let saved = SavedRun {
+            run,
+            observer: observer.save(),
+            engine: SavedEngine::of(self.engine, self.ending.time_limit())?,
+            started_micros: started_at.timestamp().as_microsecond(),
+            reboot_count: self.count_reboot()?,
+        };
+        let plain = rmp_serde::to_vec_named(&saved).map_err(failed)?;
+        let sealed = Sealer::new(key.key).seal(SEAL_CONTEXT, &plain, draw(&SystemEntropy));
+        partial::replace_with_outline(&self.engine.data_dir, jid, run.finished())
+            .map_err(failed)?;
+
+        let now = self.engine.host.context.clock.wall_unix_micros();
+        let deadline_micros = now.saturating_add(cast::micros(timeout));
+        let pending = PendingReboot { jid, boot_id_file, boot_id, timeout, deadline_micros };
+        pending.store(&self.engine.data_dir, &sealed).map_err(failed)
+    }
+
+    /// Counts another reboot of this run, and returns how many that makes.
+    ///
+    /// Fails if the reboot could be part of a loop.
+    fn count_reboot(&mut self) -> Result<u32, FunctionError> {
+        let count = self.reboots.count + 1;
+        let is_startup = self.reboots.is_startup;
+
+        let path = self.engine.data_dir.join(STARTUP_REBOOT_FILE);
+        let now = self.engine.host.context.clock.wall_unix_micros();
+        let last = std::fs::read_to_string(&path).ok().and_then(|text| text.parse::<u64>().ok());
+        let since_last = last.map(|last| Duration::from_micros(now.saturating_sub(last)));
+        if let Some(reason) = loop_refusal(count, since_last.filter(|_| is_startup)) {
+            return Err(failed(reason));
+        }
+
+        if is_startup {
+            let dir = pending::open(&self.engine.data_dir);
+            dir.disk().replace(&path, now.to_string().as_bytes()).map_err(failed)?;
+            self.reboots.is_startup = false;
+        }
+
+        self.reboots.count = count;
+        Ok(count)
+    }
+}
+
+impl Engine {
     /// Returns the reboot after which this call has to continue, or `None` for a new call.
     pub(super) fn pending_reboot(&self) -> Option<PendingReboot> {
         PendingReboot::load(&self.data_dir, self.host.context.job?)
     }
 
     /// Loads the run that was saved for the reboot `pending`, gives the reboot state its result,
-    /// and deletes the saved run. Returns the run's states. The next [`Engine::apply`] continues
-    /// the run.
+    /// and deletes the saved run. Returns the run's states, and the run for
+    /// [`Applying::finish_saved_run`]. Its time limit continues in `ending`.
     ///
     /// Fails if the run cannot be read, decrypted or deleted.
-    pub(super) fn load_saved_run(&self, pending: &PendingReboot) -> Result<Low, FunctionError> {
+    pub(super) fn load_saved_run(
+        &self,
+        pending: &PendingReboot,
+        ending: &mut Ending,
+    ) -> Result<(Low, LoadedRun), FunctionError> {
         let (saved, is_killed) = self.open_saved_run(pending).map_err(|cause| {
             failed(format!(
                 "The run cannot continue after the reboot: {cause}. Apply the states again"
             ))
         })?;
         let SavedRun { mut run, observer, engine, started_micros, reboot_count } = saved;
-        engine.restore(self);
+        engine.restore(self, ending);
 
         let low = run.declared_states();
-        self.note_listeners(&low);
         let environments = low.states().filter_map(|state| state.chunk.get("__env__"));
         for environment in BTreeSet::from_iter(environments.map(python_str)) {
             self.run_context.load_python(&environment)?;
@@ -248,8 +326,8 @@ impl Engine {
             self.forget_owed_reactions(state);
         }
 
-        let report = self.result_of_reboot(pending, is_killed);
-        if let Some(state) = run.current().filter(|_| self.reason_to_end().is_none()) {
+        let report = self.result_of_reboot(pending, is_killed, ending);
+        if let Some(state) = run.current().filter(|_| ending.reason_to_end().is_none()) {
             if state.flag("reload_grains") == Some(true) {
                 self.run_context.reload_grains()?;
             }
@@ -259,88 +337,7 @@ impl Engine {
         }
         run.handle(Outcome::State(report));
 
-        let reboots = self.host.run_data::<Reboots>();
-        reboots.count.set(reboot_count);
-        reboots.loaded.replace(Some(LoadedRun { run, observer, started_micros }));
-        Ok(low)
-    }
-
-    /// Replaces the new `run` and the data of its `observer` with those from before a reboot, and
-    /// returns the time at which that run began. Returns `None` if no run has been loaded.
-    pub(super) fn restore_saved_run(
-        &self,
-        run: &mut Run,
-        observer: &mut Observer<'_>,
-    ) -> Option<ZonedDateTime> {
-        let loaded = self.host.run_data::<Reboots>().loaded.take()?;
-        *run = loaded.run;
-        observer.restore(loaded.observer);
-        if let Some(jid) = self.host.context.job {
-            partial::discard_outline(&self.data_dir, jid);
-        }
-
-        let now = self.run_context.templates.now();
-        let micros = now.timestamp().as_microsecond().saturating_sub(loaded.started_micros);
-        let elapsed = Duration::from_micros(u64::try_from(micros).unwrap_or_default());
-        run.restart_clock(elapsed);
-        Some(now.saturating_sub(elapsed))
-    }
-
-    /// Seals the run of the job `jid`, and writes it to disk with the record of its reboot.
-    fn save_run(
-        &self,
-        jid: JobId,
-        timeout: Duration,
-        run: &Run,
-        observer: &Observer<'_>,
-        started_at: &ZonedDateTime,
-    ) -> Result<(), FunctionError> {
-        let boot_id_file = self.host.root().join(BOOT_ID_FILE);
-        let boot_id = std::fs::read_to_string(&boot_id_file)
-            .map_err(|error| failed(format!("cannot read {}: {error}", boot_id_file.display())))?;
-        let key = self.fetch_key_of_live_job(jid)?;
-
-        let saved = SavedRun {
-            run,
-            observer: observer.save(),
-            engine: SavedEngine::of(self)?,
-            started_micros: started_at.timestamp().as_microsecond(),
-            reboot_count: self.count_reboot()?,
-        };
-        let plain = rmp_serde::to_vec_named(&saved).map_err(failed)?;
-        let sealed = Sealer::new(key.key).seal(SEAL_CONTEXT, &plain, draw(&SystemEntropy));
-        partial::replace_with_outline(&self.data_dir, jid, run.finished()).map_err(failed)?;
-
-        let now = self.host.context.clock.wall_unix_micros();
-        let deadline_micros = now.saturating_add(cast::micros(timeout));
-        let pending = PendingReboot { jid, boot_id_file, boot_id, timeout, deadline_micros };
-        pending.store(&self.data_dir, &sealed).map_err(failed)
-    }
-
-    /// Counts another reboot of this run, and returns how many that makes.
-    ///
-    /// Fails if the reboot could be part of a loop.
-    fn count_reboot(&self) -> Result<u32, FunctionError> {
-        let reboots = self.host.run_data::<Reboots>();
-        let count = reboots.count.get() + 1;
-        let is_startup = reboots.is_startup.get();
-
-        let path = self.data_dir.join(STARTUP_REBOOT_FILE);
-        let now = self.host.context.clock.wall_unix_micros();
-        let last = std::fs::read_to_string(&path).ok().and_then(|text| text.parse::<u64>().ok());
-        let since_last = last.map(|last| Duration::from_micros(now.saturating_sub(last)));
-        if let Some(reason) = loop_refusal(count, since_last.filter(|_| is_startup)) {
-            return Err(failed(reason));
-        }
-
-        if is_startup {
-            let dir = pending::open(&self.data_dir);
-            dir.disk().replace(&path, now.to_string().as_bytes()).map_err(failed)?;
-            reboots.is_startup.set(false);
-        }
-
-        reboots.count.set(count);
-        Ok(count)
+        Ok((low, LoadedRun { run, observer, started_micros, reboot_count }))
     }
 
     /// Announces the reboot of the job `jid` to the masters, and then tells the system to reboot.
@@ -380,11 +377,16 @@ impl Engine {
 
     /// Returns the result of the state that requested the reboot `pending`. Ends the run if it must
     /// not continue.
-    fn result_of_reboot(&self, pending: &PendingReboot, is_killed: bool) -> StateResult {
+    fn result_of_reboot(
+        &self,
+        pending: &PendingReboot,
+        is_killed: bool,
+        ending: &Ending,
+    ) -> StateResult {
         let timeout = human(pending.timeout);
         if !pending.has_happened() {
             // Other runs may have started since the timeout ended.
-            self.end_run(format!("the host did not reboot within {timeout}"));
+            ending.end_run(format!("the host did not reboot within {timeout}"));
             return StateResult::failure(no_reboot_comment(pending.timeout));
         }
 
@@ -397,7 +399,7 @@ impl Engine {
         };
 
         let comment = format!("The host has been rebooted, but {reason}");
-        self.end_run(reason);
+        ending.end_run(reason);
         StateResult::new(comment, json!({"reboot": true})).failed()
     }
 

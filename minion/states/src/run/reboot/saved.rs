@@ -3,8 +3,8 @@
 //! The compiled states are saved, and no SLS is rendered again. A template could give other states
 //! after the reboot, and the commands in it would run twice.
 
-use crate::run::engine::{Engine, RunWarnings};
-use crate::run::time_limit::TimeLimit;
+use crate::run::engine::Engine;
+use crate::run::time_limit::{Ending, TimeLimit};
 use saltern_modules::{Accumulators, FunctionError, Invocation};
 use saltern_sls::{Minion, Renderer};
 use saltern_wire::pillar::Pillar;
@@ -35,50 +35,53 @@ pub(super) struct SavedEngine {
 }
 
 impl SavedEngine {
-    /// Copies the data of `engine`.
+    /// Copies the data of `engine`, whose run has `time_limit`.
     ///
     /// Fails if the pillar has to be fetched and cannot be.
-    pub(super) fn of(engine: &Engine) -> Result<Self, FunctionError> {
+    pub(super) fn of(
+        engine: &Engine,
+        time_limit: Option<TimeLimit>,
+    ) -> Result<Self, FunctionError> {
         let run_context = &engine.run_context;
         let minion = engine.renderer()?.minion_for_copy();
         let pillar = Rc::unwrap_or_clone(run_context.received_pillar()?);
         Ok(Self {
             minion,
-            grains: Map::clone(&run_context.grains.borrow()),
-            options: run_context.options.borrow().clone(),
+            grains: Map::clone(&run_context.template_data.grains.borrow()),
+            options: run_context.template_data.options().clone(),
             pillar,
-            pillar_override: run_context.pillar_override.borrow().clone(),
+            pillar_override: run_context.template_data.pillar_override.borrow().clone(),
             secrets: run_context.secrets.hidden(),
-            mine: run_context.mine_cache.borrow().clone(),
+            mine: run_context.template_data.mine_cache.borrow().clone(),
             variables: engine.host.run_env(),
-            accumulators: Accumulators::clone(&engine.host.run_data::<Accumulators>()),
-            warnings: engine.host.run_data::<RunWarnings>().0.borrow().clone(),
-            time_limit: engine.time_limit(),
+            accumulators: Accumulators::of(&engine.host),
+            warnings: run_context.notes.warnings(),
+            time_limit,
         })
     }
 
     /// Puts the data into the new `engine`, and restarts the run's time limit.
-    pub(super) fn restore(self, engine: &Engine) {
+    pub(super) fn restore(self, engine: &Engine, ending: &mut Ending) {
         let run_context = &engine.run_context;
-        run_context.grains.replace(Arc::new(self.grains));
-        run_context.options.replace(self.options);
-        run_context.pillar_override.replace(self.pillar_override);
+        run_context.template_data.grains.replace(Arc::new(self.grains));
+        run_context.template_data.restore_options(self.options);
+        run_context.template_data.pillar_override.replace(self.pillar_override);
         run_context.secrets.hide(self.secrets);
         run_context.secrets.set_named(self.pillar.secrets.clone());
-        run_context.master_pillar.replace(Some(Rc::new(self.pillar)));
-        run_context.mine_cache.replace(self.mine);
+        run_context.template_data.master_pillar.replace(Some(Rc::new(self.pillar)));
+        run_context.template_data.mine_cache.replace(self.mine);
 
         let renderer =
             Renderer::new(run_context.files(), run_context.templates.clone(), &self.minion);
-        run_context.renderer.replace(Some(renderer));
+        run_context.template_data.renderer.replace(Some(renderer));
 
         for (name, value) in self.variables {
             engine.host.set_variable(name, value);
         }
-        engine.host.run_data::<Accumulators>().restore(self.accumulators);
-        engine.host.run_data::<RunWarnings>().0.replace(self.warnings);
+        self.accumulators.restore(&engine.host);
+        run_context.notes.restore_warnings(self.warnings);
         if let Some(limit) = self.time_limit {
-            engine.enforce_time_limit(limit);
+            ending.enforce_time_limit(limit);
         }
     }
 }

@@ -7,9 +7,10 @@
 
 use super::on_host::CheckResults;
 use crate::run::engine::Engine;
+use crate::run::options::RunOptions;
 use saltern_modules::{Args, FunctionError, FunctionOutput};
 use saltern_sls::Host;
-use saltern_wire::health_check::{HEALTH_KEYWORD, HEALTH_TAG, UNCHECKED_KEY};
+use saltern_wire::health_check::{HEALTH_TAG, UNCHECKED_KEY};
 use saltern_wire::text::plural;
 use saltern_wire::time::human;
 use saltern_wire::{Value, cast};
@@ -25,18 +26,18 @@ const RETCODE_FAILED: i32 = 2;
 impl Engine {
     /// Runs the health checks after a rollout's successful state run, and adds their result to
     /// `returned` like that of a state. Does nothing for any other call.
-    pub(in crate::run) fn add_health(&self, args: &Args, returned: &mut FunctionOutput) {
-        let Some(seconds) = args.internal(HEALTH_KEYWORD) else { return };
+    pub(in crate::run) fn add_health(
+        &self,
+        options: &RunOptions<'_>,
+        returned: &mut FunctionOutput,
+    ) {
+        let Some(period) = options.health_period else { return };
         let has_succeeded = returned.retcode == 0;
         let Some(states) = returned.value.as_object_mut().filter(|_| has_succeeded) else { return };
 
-        // On a command line, the value of an internal keyword is text.
-        let seconds = seconds.as_f64().or_else(|| seconds.as_str()?.parse().ok());
-        let period = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        let period = period.unwrap_or_default();
         let start_time = self.run_context.templates.now().strftime("%H:%M:%S.%6f").to_string();
         let started = self.host.context.clock.monotonic();
-        let results = self.check_for(args, period);
+        let results = self.check_for(options.args, period);
         let elapsed = self.host.context.clock.monotonic().saturating_sub(started);
 
         let is_healthy = results.as_ref().is_ok_and(|results| results.failed.is_empty());

@@ -145,7 +145,11 @@ impl StateTest {
                 register_stopper,
             );
             if let Ok(created) = &created {
-                created.run_context.pillar_override.replace(self.given.pillar.clone());
+                created
+                    .run_context
+                    .template_data
+                    .pillar_override
+                    .replace(self.given.pillar.clone());
             }
             created.map_err(|reason| reason.to_string())
         };

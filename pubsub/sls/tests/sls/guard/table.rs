@@ -58,7 +58,7 @@ const RENDERING_FILES: [(&str, &[Kind]); 15] = [
     ("minion/states/src/assess/render.rs", &[Kind::State]),
     ("minion/states/src/assess/template.rs", &[Kind::ManagedFile]),
     ("minion/states/src/run/engine.rs", &[Kind::ManagedFile]),
-    ("minion/states/src/run/functions.rs", &[Kind::State]),
+    ("minion/states/src/run/rendering.rs", &[Kind::State]),
     // A roster has neither grains nor a pillar, and no masters to ask.
     ("ops/ssh/src/template.rs", &[]),
 ];

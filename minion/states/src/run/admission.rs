@@ -1,0 +1,228 @@
+//! The first phase of a state run. It takes the run lock, gathers the facts on which the start
+//! depends, and acts on the decision of [`decide`].
+//!
+//! The facts are gathered after the lock, because a run may wait long for it.
+
+use super::controls::{RunControls, blackout_in};
+use super::engine::Engine;
+use super::freeze::FreezeWatch;
+use super::lock::RunLock;
+use super::options::RunOptions;
+use super::phases::{RETCODE_COMPILE, StateRunError, pillar_error, refuse};
+use super::start_rules::{Decision, Obstacle, StartFacts, decide};
+use super::time_limit::{Ending, TimeLimit};
+use saltern_modules::ArgumentError;
+use saltern_wire::Value;
+use saltern_wire::plan::AT_KEYWORD;
+use serde_json::json;
+
+/// The outcome of the admission of a run that has not failed.
+pub(super) enum Admission<'a> {
+    Admitted(AdmittedRun<'a>),
+    /// The run is disabled or left out, and this is the call's result. The note of a hold is a
+    /// string, because a list would be read as compile errors and a mapping as states that ran.
+    Skipped(Value),
+}
+
+/// A run that may start.
+pub(super) struct AdmittedRun<'a> {
+    pub engine: &'a Engine,
+    pub options: &'a RunOptions<'a>,
+    pub ending: &'a Ending,
+    pub mode: Mode,
+    /// The run lock, unless the run only shows data or is `concurrent`.
+    pub lock: Option<RunLock>,
+    pub freeze: FreezeWatch,
+}
+
+/// The way in which a run calls its state functions. It is fixed once the run is admitted.
+#[derive(Clone, Copy)]
+pub(super) struct Mode {
+    /// Whether the run is a dry run, because of its call or the minion's test mode.
+    pub test: bool,
+    /// Whether the run calls no state function.
+    pub mock: bool,
+}
+
+impl Mode {
+    /// Returns the mode that `options` and the current `opts` of `engine` give.
+    pub(super) fn of(engine: &Engine, options: &RunOptions<'_>) -> Self {
+        Self { test: engine.run_context.option("test") == true, mock: options.call.mock }
+    }
+
+    /// Returns whether the states may change the host.
+    pub(super) fn is_real(self) -> bool {
+        !self.test && !self.mock
+    }
+}
+
+impl Engine {
+    /// Admits a new run with `options`, and starts its time limit in `ending`.
+    ///
+    /// Fails if the run is refused, cannot get the lock, or has no pillar.
+    pub(super) fn admit<'a>(
+        &'a self,
+        options: &'a RunOptions<'a>,
+        ending: &'a mut Ending,
+    ) -> Result<Admission<'a>, StateRunError> {
+        let RunOptions { verb, args, .. } = *options;
+        let run_context = &self.run_context;
+
+        // The master that opens a job turns `at` into the job's revisions.
+        if verb == "plan" && args.get(AT_KEYWORD).is_some() && self.host.context.job.is_none() {
+            let message = "argument at works only in a job; use `saltern plan --at`";
+            return Err(ArgumentError(message.into()).into());
+        }
+
+        if let Some(result) = self.check_disabled(options)? {
+            return Ok(Admission::Skipped(result));
+        }
+
+        if options.is_always_dry() {
+            run_context.template_data.set_option("test", true.into());
+        }
+
+        // With `queue`, wait for the lock instead of failing. Plans, deployments and jobs that were
+        // kept for this minion do so by default.
+        let runs_after = run_context.location.runs_after.as_deref();
+        let queues_by_default = matches!(verb, "plan" | "apply_plan" | "deploy")
+            || runs_after.is_some()
+            || run_context.option("state_queue") == true;
+        let queue = options.queue.unwrap_or(queues_by_default);
+        if queue {
+            let earlier = runs_after.unwrap_or_default();
+            RunLock::wait_for_jobs(&self.data_dir, &self.host, earlier).map_err(refuse)?;
+        }
+
+        let acquire = || RunLock::acquire(&self.data_dir, &self.host, verb, queue);
+        let lock = match options.is_exclusive.then(acquire).transpose() {
+            Ok(lock) => lock,
+            Err(busy) => {
+                let note = self.left_out_while_busy(options).ok_or_else(|| refuse(busy))?;
+                return Ok(Admission::Skipped(note.into()));
+            }
+        };
+
+        if let Some(limit) = TimeLimit::starting_now(self, options.time_limit) {
+            ending.enforce_time_limit(limit);
+        }
+
+        // Load the pillar, which may put the minion into blackout or test mode.
+        let has_queued =
+            (queue && runs_after.is_some()) || lock.as_ref().is_some_and(|lock| lock.has_waited);
+        run_context.unrestricted_at.take();
+        let RunControls { controls, was_current_requested } =
+            run_context.controls_of_run(verb, has_queued).map_err(pillar_error)?.map_err(refuse)?;
+
+        let function = format!("state.{verb}");
+        let mut facts = StartFacts {
+            grains_blackout: blackout_in(&self.host.context.grains),
+            test_mode: run_context
+                .test_mode_source(&controls)
+                .filter(|_| options.inherits_test_mode()),
+            pillar_blackout: controls.blackout,
+            ..self.facts_of_call(&function, options)
+        };
+
+        let passed_hold = loop {
+            match decide(&facts) {
+                Decision::AskMaster => {
+                    facts.restrictions = Some(run_context.restrictions_at_start())
+                }
+                Decision::Start { passed_hold } => break passed_hold,
+                Decision::StartInTestMode => {
+                    // A renderer has its own copy of the options, so templates need a new one.
+                    run_context.template_data.set_option("test", true.into());
+                    run_context.template_data.renderer.take();
+                    break None;
+                }
+                Decision::LeaveOut(note) => return Ok(Admission::Skipped(note.into())),
+                Decision::Refuse(obstacle, message) => {
+                    // Store the blackout, so that it also stops the jobs that ask no master.
+                    if obstacle == Obstacle::PillarBlackout && !was_current_requested {
+                        drop(run_context.current_controls());
+                    }
+                    return Err(refuse(message));
+                }
+            }
+        };
+
+        let mode = Mode::of(self, options);
+        let freeze = FreezeWatch::since(self.host.context.clock.monotonic(), passed_hold);
+        Ok(Admission::Admitted(AdmittedRun { engine: self, options, ending, mode, lock, freeze }))
+    }
+
+    /// Returns the facts about a call of `function` that are known without its pillar.
+    fn facts_of_call<'a>(&'a self, function: &'a str, options: &RunOptions<'_>) -> StartFacts<'a> {
+        let context = &self.host.context;
+        let runs_states = !options.only_shows() && options.verb != "dismiss_leftovers";
+        StartFacts {
+            is_job: context.job.is_some(),
+            may_change_host: runs_states && Mode::of(self, options).is_real(),
+            must_really_apply: options.must_really_apply(),
+            is_in_shadow_mode: self.run_context.settings.salt.shadow,
+            ..StartFacts::new(&context.id, function, self.run_context.location.source)
+        }
+    }
+
+    /// Returns the note for a call that cannot get the run lock, if a hold leaves the run out
+    /// anyway. The rollout itself may have the lock, which is not a failure.
+    fn left_out_while_busy(&self, options: &RunOptions<'_>) -> Option<String> {
+        if self.run_context.location.source.is_operator() {
+            return None;
+        }
+
+        let function = format!("state.{}", options.verb);
+        let mut facts = self.facts_of_call(&function, options);
+        if decide(&facts) == Decision::AskMaster {
+            facts.restrictions = Some(self.run_context.restrictions_at_start());
+        }
+
+        let Decision::LeaveOut(note) = decide(&facts) else { return None };
+        Some(note)
+    }
+
+    /// Checks whether the grain `state_runs_disabled` forbids the call of `state.<verb>`. Returns
+    /// Salt's result for a disabled highstate, or `None` if the run may start.
+    ///
+    /// Fails if an SLS that the call names is disabled. Also fails for a disabled highstate that is
+    /// a plan, a deployment or `startup_states`, whose job must not be recorded as a success.
+    fn check_disabled(&self, options: &RunOptions<'_>) -> Result<Option<Value>, StateRunError> {
+        let RunOptions { verb, args, .. } = *options;
+        let is_unattended = verb == "plan" || options.must_really_apply();
+        let is_checked = matches!(
+            verb,
+            "apply"
+                | "sls"
+                | "highstate"
+                | "test"
+                | "request"
+                | "run_request"
+                | "plan"
+                | "apply_plan"
+                | "deploy"
+        );
+        if !is_checked {
+            return Ok(None);
+        }
+
+        if args.get("mods").is_some() {
+            let names = args.texts("mods")?.join(",");
+            let reasons: Vec<String> =
+                names.split(',').flat_map(|name| self.reasons_disabled(name.trim())).collect();
+            if reasons.is_empty() {
+                return Ok(None);
+            }
+            return Err(StateRunError::Messages(reasons, RETCODE_COMPILE));
+        }
+
+        if self.reasons_disabled("highstate").is_empty() {
+            return Ok(None);
+        }
+        let message = "Salt highstate run is disabled. To re-enable, run state.enable highstate";
+        if is_unattended {
+            return Err(refuse(message));
+        }
+        Ok(Some(json!({"name": message, "result": "False", "comment": "Disabled"})))
+    }
+}

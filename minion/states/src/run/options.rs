@@ -1,0 +1,159 @@
+//! Parses the arguments that decide how a call runs, once and before anything else happens.
+//!
+//! **Invariant.** These values never change. Whatever a run learns later belongs to the phase that
+//! learns it.
+
+use saltern_modules::{Args, ArgumentError};
+use saltern_wire::health_check::HEALTH_KEYWORD;
+use saltern_wire::plan::{PlanId, STARTUP_KEYWORD};
+use saltern_wire::{Map, Value};
+use std::time::Duration;
+
+/// The options that every function of the engine may have, including `pillar.*` and `config.*`.
+/// `None` leaves an option to the minion's and the cluster's settings.
+#[derive(Default)]
+pub(super) struct CallOptions {
+    pub saltenv: Option<String>,
+    pub pillarenv: Option<String>,
+    /// The data that is merged on top of the pillar.
+    pub pillar: Option<Map>,
+    pub test: Option<bool>,
+    pub failhard: Option<bool>,
+    pub state_events: Option<bool>,
+    /// Whether the run calls no state function.
+    pub mock: bool,
+}
+
+/// The options of a call of `state.<verb>` that renders states.
+pub(super) struct RunOptions<'a> {
+    pub verb: &'a str,
+    /// The arguments, for those that select the states or that only one verb has.
+    pub args: &'a Args,
+    pub call: CallOptions,
+    /// Whether the run takes the run lock. It does unless it only shows data or is `concurrent`.
+    pub is_exclusive: bool,
+    /// Whether the run waits for the lock instead of failing, if the call says so.
+    pub queue: Option<bool>,
+    /// The time limit, if the call sets one. Zero means that there is no limit.
+    pub time_limit: Option<Duration>,
+    /// The argument `terse`, or `None` if the verb's result is never shortened.
+    pub terse: Option<bool>,
+    /// Whether `startup_states` has caused the call.
+    pub is_startup: bool,
+    /// The time for which a rollout's health checks must pass, or `None` if there are no checks.
+    pub health_period: Option<Duration>,
+    /// The plan that the run applies, if the call names a valid one.
+    pub plan: Option<PlanId>,
+}
+
+impl CallOptions {
+    /// Reads the options from `args`. Fails if one is invalid or not supported.
+    pub(super) fn parse(args: &Args) -> Result<Self, ArgumentError> {
+        let saltenv = args.text("saltenv")?;
+        let pillarenv = args.text("pillarenv")?;
+
+        reject_ambiguous_test(args)?;
+        let failhard = args.optional_flag("failhard")?;
+        let state_events = args.optional_flag("state_events")?;
+        let test = args.optional_flag("test")?;
+
+        // `state.single` would otherwise pass these arguments of the run on to its state.
+        args.reject_keyword("mock", "pass test=True for a dry run")?;
+        for name in ["localconfig", "pillar_enc"] {
+            args.reject_keyword(name, "it is not supported, so remove it")?;
+        }
+        let mock = args.flag("mock", false)?;
+
+        let pillar = args.get("pillar").map(|pillar| {
+            pillar.as_object().cloned().ok_or_else(|| {
+                ArgumentError("argument pillar must be a mapping, such as '{port: 80}'".into())
+            })
+        });
+        let pillar = pillar.transpose()?;
+
+        Ok(Self { saltenv, pillarenv, pillar, test, failhard, state_events, mock })
+    }
+}
+
+impl<'a> RunOptions<'a> {
+    /// Reads the options of `state.<verb>` from `args`, from which `call` has been read too.
+    ///
+    /// Fails if an option is invalid, or if an argument that the verb needs is missing.
+    pub(super) fn parse(
+        verb: &'a str,
+        args: &'a Args,
+        call: CallOptions,
+    ) -> Result<Self, ArgumentError> {
+        // The `sls` verbs must not fall back on the top file as `apply` and `test` do. A permission
+        // for `state.sls` does not allow a highstate.
+        for (name, needed) in [("mods", verb.contains("sls")), ("id_", verb == "sls_id")] {
+            if needed && args.get(name).is_none() {
+                return Err(ArgumentError(format!("missing required argument {name}")));
+            }
+        }
+
+        let is_exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
+        let queue = if is_exclusive { args.optional_flag("queue")? } else { Some(false) };
+        let time_limit = args.seconds("time_limit")?;
+
+        let may_be_terse = matches!(verb, "apply" | "sls" | "highstate" | "test");
+        let terse = may_be_terse.then(|| args.flag("terse", false)).transpose()?;
+
+        Ok(Self {
+            verb,
+            args,
+            call,
+            is_exclusive,
+            queue,
+            time_limit,
+            terse,
+            is_startup: args.internal(STARTUP_KEYWORD).is_some(),
+            health_period: args.internal(HEALTH_KEYWORD).map(health_period),
+            plan: args.get("plan").and_then(|id| id.as_str()?.parse().ok()),
+        })
+    }
+
+    /// Returns whether the call shows an intermediate result of rendering, and runs no state.
+    pub(super) fn only_shows(&self) -> bool {
+        self.verb.starts_with("show_")
+    }
+
+    /// Returns whether the verb is a dry run, whatever the argument `test` says.
+    pub(super) fn is_always_dry(&self) -> bool {
+        matches!(self.verb, "test" | "plan" | "request")
+    }
+
+    /// Returns whether the minion's test mode applies, because the call does not decide for itself.
+    pub(super) fn inherits_test_mode(&self) -> bool {
+        // As in Salt, `show_sls` and `show_low_sls` are the only `show_*` functions whose templates
+        // see the test mode.
+        let is_unaffected = self.only_shows() && !self.verb.ends_with("_sls");
+        !is_unaffected && !self.is_always_dry() && self.call.test.is_none()
+    }
+
+    /// Returns whether the masters take a success of the call as proof that the states have been
+    /// applied, as they do for a plan, a deployment, `startup_states` and a rollout's rollback.
+    pub(super) fn must_really_apply(&self) -> bool {
+        matches!(self.verb, "apply_plan" | "deploy")
+            || self.is_startup
+            || self.health_period.is_some()
+    }
+}
+
+/// Converts the `seconds` of a rollout's health checks. An invalid value gives zero.
+fn health_period(seconds: &Value) -> Duration {
+    // On a command line, the value of an internal keyword is text.
+    let seconds = seconds.as_f64().or_else(|| seconds.as_str()?.parse().ok());
+    seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or_default()
+}
+
+/// Rejects a `test` argument such as `0` or the string `false`. It reads as a request to apply the
+/// states, but Salt does a dry run for every value other than the boolean `False`.
+fn reject_ambiguous_test(args: &Args) -> Result<(), ArgumentError> {
+    match args.get("test") {
+        Some(value) if !value.is_boolean() && !args.flag("test", false)? => Err(ArgumentError(
+            format!("argument test is ambiguous with the value {value}; pass True or False"),
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
