@@ -7,7 +7,7 @@
 
 use saltern_minion::executor::JobSpec;
 use saltern_minion::modules::{self, Context, FunctionError, FunctionResult};
-use saltern_states::masters::{Masters, Pending, Relay, Request, Response};
+use saltern_states::masters::{Masters, Pending, Relay, Request, RequestError, Response};
 use saltern_states::{Engine, RunLocation};
 use saltern_wire::io::Clock;
 use saltern_wire::job::Outcome;
@@ -34,7 +34,7 @@ impl Masters for Lockstep {
         Box::new(|| {
             let (reply, response) = mpsc::channel();
             let _ = self.0.send(EngineMessage::Request(request, reply));
-            response.recv().map_err(|_| "the minion has crashed".into())
+            response.recv().map_err(|_| RequestError::Failed("the minion has crashed".into()))
         })
     }
 }

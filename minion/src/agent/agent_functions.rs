@@ -89,7 +89,8 @@ pub(super) async fn run_opened<F: Future<Output = Outcome>>(
     if let Some(request) = sealed_arguments_request(jid, &call) {
         let response = loop_handle.request(|reply| LoopRequest::Master(request, reply)).await;
         let filled = response.and_then(|response| {
-            fill_sealed_arguments(&mut call, response).map_err(FunctionError::Failed)
+            fill_sealed_arguments(&mut call, response)
+                .map_err(|error| FunctionError::Failed(error.to_string()))
         });
         if let Err(error) = filled {
             let duration_ms = 0;

@@ -79,6 +79,7 @@ impl AgentCore {
                 let result = self.definitions.set_pillar(*pillar, self.io.entropy.as_ref());
                 self.report_invalid_definitions();
                 let problems = self.definitions.problems().iter().map(ToString::to_string);
+                let result = result.map_err(|error| error.to_string());
                 drop(reply.send(result.map(|()| problems.collect())));
             }
             LoopRequest::NewFacts(facts, reply) => self.facts.update_host_facts(facts, reply),

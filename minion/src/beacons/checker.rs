@@ -111,7 +111,9 @@ impl Checker {
                 let task = move |python: &mut SaltBeacons| {
                     finish(match python.check(&check) {
                         Ok(events) => Report { events, ..Report::default() },
-                        Err(error) => Report { error: Some(error), ..Report::default() },
+                        Err(error) => {
+                            Report { error: Some(error.to_string()), ..Report::default() }
+                        }
                     })
                 };
                 worker.run(task).await

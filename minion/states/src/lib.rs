@@ -34,9 +34,9 @@ pub use run::{
     with_partial_results,
 };
 pub use run::{PillarAccess, render_pillar_of_host};
-pub use run::{SaltBeaconCheck, SaltBeacons, is_state_run_in_progress};
+pub use run::{SaltBeaconCheck, SaltBeaconError, SaltBeacons, is_state_run_in_progress};
+pub use run::{SealedArgumentsError, fill_sealed_arguments, sealed_arguments_request};
 pub use run::{blackout_refusal, current_controls};
-pub use run::{fill_sealed_arguments, sealed_arguments_request};
 pub use saltern_machines::MINION_CHECK;
 pub use secrets::KnownSecrets;
 pub use settings::{EnvironmentRoots, SaltSettings, StateSettings};

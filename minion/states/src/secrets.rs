@@ -74,7 +74,7 @@ impl KnownSecrets {
     /// Otherwise does no I/O.
     ///
     /// Fails with a message for the operator if the file cannot be written.
-    pub fn save_if_new(&self) -> Result<(), String> {
+    pub(crate) fn save_if_new(&self) -> Result<(), String> {
         if self.len() > self.saved_count.load(Ordering::Relaxed) {
             self.save().map_err(|error| {
                 format!(

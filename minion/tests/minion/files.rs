@@ -4,7 +4,7 @@
 use parking_lot::Mutex;
 use saltern_sls::Tree as _;
 use saltern_states::files::RemoteFiles;
-use saltern_states::masters::{Masters, Pending, Request, Response, SocketMasters};
+use saltern_states::masters::{Masters, Pending, Request, RequestError, Response, SocketMasters};
 use saltern_wire::fetch::{
     FileRequest, FileResponse, ObjectName, ObjectPart, ObjectReadRequest, Revisions,
 };
@@ -288,10 +288,8 @@ fn only_idempotent_calls_are_retried_after_the_agent_dies() {
 
     // Calls that could take effect twice are not retried.
     for (function, argument) in [("mine.send", "cmd.run"), ("mine.update", "")] {
-        assert!(
-            call_dying_agent(function, argument)
-                .expect_err(function)
-                .contains("may or may not have run")
-        );
+        let error = call_dying_agent(function, argument).expect_err(function);
+        assert_eq!(error, RequestError::Interrupted);
+        assert!(error.to_string().contains("may or may not have run"));
     }
 }

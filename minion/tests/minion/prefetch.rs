@@ -4,7 +4,7 @@
 use crate::files::{FakeFileMaster, NO_FAULT, large_content};
 use saltern_minion::modules::{Context, Invocation};
 use saltern_sls::data::{from_json, pack};
-use saltern_states::masters::{Masters, Pending, Request, Response};
+use saltern_states::masters::{Masters, Pending, Request, RequestError, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
 use saltern_system::clock::SystemClock;
 use saltern_wire::fetch::ObjectName;
@@ -36,7 +36,7 @@ struct UntilFirstChange {
 impl Masters for UntilFirstChange {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         if self.first.exists() {
-            return Box::new(|| Err("the masters are gone".into()));
+            return Box::new(|| Err(RequestError::Failed("the masters are gone".into())));
         }
 
         // Forward file requests, and respond to pillar requests with `{"port": 80}`.

@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use saltern_minion::modules::{Context, Invocation};
-use saltern_states::masters::{Masters, Pending, Request, Response};
+use saltern_states::masters::{Masters, Pending, Request, RequestError, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
 use saltern_system::clock::SystemClock;
 use saltern_wire::peer::{PeerRequest, PeerResponse, PeerReturn};
@@ -46,7 +46,7 @@ impl EchoMaster {
 impl Masters for EchoMaster {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let Request::Master(Call::Peer(request)) = request else {
-            return Box::new(|| Err("not a peer call".into()));
+            return Box::new(|| Err(RequestError::Failed("not a peer call".into())));
         };
         let response = CallResponse::Peer(self.respond(*request));
         Box::new(|| Ok(Response::Master(Ok(response))))

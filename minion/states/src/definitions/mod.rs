@@ -31,6 +31,7 @@ pub use beacon_functions::{available_beacons_reply, invalid_beacon_reply};
 pub use reply::{Reply, TIME_FORMAT, format_time, parse_time};
 pub use resolve::{Problem, check_configured};
 pub(crate) use schedule_functions::RENAMED_KEYS;
+pub use sealed::StorePillarError;
 pub use sources::Kind;
 pub use store::DefinitionStore;
 

@@ -16,6 +16,7 @@ use saltern_wire::pillar::PillarDefinitions;
 use saltern_wire::{Decoder, Value};
 use serde_json::json;
 use std::io;
+use std::path::PathBuf;
 
 /// The name of the file in the data directory that holds the definitions of the pillar.
 const FILE: &str = "pillar_definitions.sealed";
@@ -31,6 +32,19 @@ pub(super) const SEALED_KEY: &str = "__sealed__";
 
 /// The label that is authenticated together with an encrypted entry.
 const ENTRY_CONTEXT: &str = "saved schedule or beacon";
+
+/// The reason why the schedules and beacons of a pillar were not stored.
+#[derive(Debug, thiserror::Error)]
+pub enum StorePillarError {
+    /// Their file cannot be encrypted or written.
+    #[error("cannot write {}: {error}", path.display())]
+    Write {
+        /// The path of the file.
+        path: PathBuf,
+        /// The cause.
+        error: io::Error,
+    },
+}
 
 /// Returns the stored definitions of the pillar. They are empty if the file is missing or cannot be
 /// decrypted, as after the minion's key was replaced.
@@ -50,7 +64,7 @@ pub(super) fn store_pillar(
     dir: &MinionDataDir,
     definitions: &PillarDefinitions,
     entropy: &dyn Entropy,
-) -> Result<(), String> {
+) -> Result<(), StorePillarError> {
     let path = dir.root().join(FILE);
     let write = || -> io::Result<()> {
         if *definitions == PillarDefinitions::default() {
@@ -60,7 +74,7 @@ pub(super) fn store_pillar(
         let sealed = sealer.seal(CONTEXT, &serde_json::to_vec(definitions)?, draw(entropy));
         dir.disk().replace(&path, &sealed)
     };
-    write().map_err(|error| format!("cannot write {}: {error}", path.display()))
+    write().map_err(|error| StorePillarError::Write { path, error })
 }
 
 /// Encrypts each of the saved `changes` whose entry contains one of the `secrets`.

@@ -107,7 +107,7 @@ impl DefinitionStore {
         &mut self,
         pillar: PillarDefinitions,
         entropy: &dyn Entropy,
-    ) -> Result<(), String> {
+    ) -> Result<(), sealed::StorePillarError> {
         if pillar != sealed::load_pillar(&self.dir) {
             sealed::store_pillar(&self.dir, &pillar, entropy)?;
         }

@@ -27,6 +27,7 @@ use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::pillar::PillarDefinitions;
 use saltern_wire::session::{Call, CallResponse};
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -39,14 +40,51 @@ pub const MASTER_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// responses in memory at a time.
 pub const READS_MAX: usize = 16;
 
-/// The error message for a response that does not match its request.
-const UNEXPECTED_RESPONSE: &str = "the minion process sent an unexpected response; this is a bug";
-
-/// A master's response to a request, or the message that explains why there is none.
+/// A master's response to a request, or the message that explains why there is none, as the agent
+/// passes it on in a [`Response`].
 pub type MasterResult = Result<CallResponse, String>;
 
 /// A request in flight. Calling the closure blocks until the response arrives.
-pub type Pending<'a, T = CallResponse> = Box<dyn FnOnce() -> Result<T, String> + 'a>;
+pub type Pending<'a, T = CallResponse> = Box<dyn FnOnce() -> Result<T, RequestError> + 'a>;
+
+/// The reason why a request to the agent has not succeeded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RequestError {
+    /// The agent has responded with this reason. It or a master has refused the request, or no
+    /// master has responded in time.
+    #[error("{0}")]
+    Failed(String),
+    /// No agent has responded on the socket in `data_dir`.
+    #[error(
+        "cannot reach the minion with the data directory {}: {cause}; start saltern-minion and run \
+         this command as the same user, or pass --local",
+        data_dir.display()
+    )]
+    Unreachable {
+        /// The data directory of the agent.
+        data_dir: PathBuf,
+        /// The error of the last attempt.
+        cause: String,
+    },
+    /// The agent may have received a request that is unsafe to repeat, but has not responded.
+    #[error(
+        "the minion stopped before it responded, so the function may or may not have run; call it \
+         again if that is safe"
+    )]
+    Interrupted,
+    /// The agent in this process is stopping.
+    #[error("the minion is stopping; try again after it has restarted")]
+    Stopping,
+    /// The outcome of a [`FinishedCall`] does not fit into a request.
+    #[error(
+        "the result exceeds {} KiB; run the function as a job with `salt --return` instead",
+        socket::CALL_BYTES_MAX / 1024
+    )]
+    TooLarge,
+    /// The response does not match the request.
+    #[error("the minion process sent an unexpected response; this is a bug")]
+    UnexpectedResponse,
+}
 
 /// A function that passes a request to the event loop of the agent in this process. Its future
 /// yields the response, or `None` if the agent has stopped.
@@ -140,11 +178,11 @@ pub trait Masters: Send + Sync {
     /// result.
     ///
     /// Fails if the function fails or the agent cannot be reached.
-    fn call_agent(&self, call: Invocation) -> Result<Value, String> {
+    fn call_agent(&self, call: Invocation) -> Result<Value, RequestError> {
         match self.request(Request::Agent(call))()? {
-            Response::Agent(result) => result,
+            Response::Agent(result) => result.map_err(RequestError::Failed),
             Response::Master(_) | Response::Event(_) | Response::Definitions(_) => {
-                Err(UNEXPECTED_RESPONSE.into())
+                Err(RequestError::UnexpectedResponse)
             }
         }
     }
@@ -153,11 +191,11 @@ pub trait Masters: Send + Sync {
     /// then delivers it exactly once.
     ///
     /// Fails if the event is invalid, the outbox is full or the agent cannot be reached.
-    fn send_event(&self, event: MinionEvent) -> Result<(), String> {
+    fn send_event(&self, event: MinionEvent) -> Result<(), RequestError> {
         match self.request(Request::Event(event))()? {
-            Response::Event(result) => result,
+            Response::Event(result) => result.map_err(RequestError::Failed),
             Response::Master(_) | Response::Agent(_) | Response::Definitions(_) => {
-                Err(UNEXPECTED_RESPONSE.into())
+                Err(RequestError::UnexpectedResponse)
             }
         }
     }
@@ -166,11 +204,14 @@ pub trait Masters: Send + Sync {
     /// message for each of the minion's schedules and beacons that is invalid.
     ///
     /// Fails if the agent cannot be reached or cannot store them.
-    fn update_definitions(&self, definitions: PillarDefinitions) -> Result<Vec<String>, String> {
+    fn update_definitions(
+        &self,
+        definitions: PillarDefinitions,
+    ) -> Result<Vec<String>, RequestError> {
         match self.request(Request::Definitions(Box::new(definitions)))()? {
-            Response::Definitions(result) => result,
+            Response::Definitions(result) => result.map_err(RequestError::Failed),
             Response::Master(_) | Response::Agent(_) | Response::Event(_) => {
-                Err(UNEXPECTED_RESPONSE.into())
+                Err(RequestError::UnexpectedResponse)
             }
         }
     }
@@ -178,11 +219,11 @@ pub trait Masters: Send + Sync {
     /// Passes a step of `agent.upgrade` to the agent, and waits for its response.
     ///
     /// Fails if the agent refuses the step or cannot be reached.
-    fn upgrade(&self, request: UpgradeRequest) -> Result<(), String> {
+    fn upgrade(&self, request: UpgradeRequest) -> Result<(), RequestError> {
         match self.request(Request::Upgrade(request))()? {
-            Response::Agent(result) => result.map(drop),
+            Response::Agent(result) => result.map(drop).map_err(RequestError::Failed),
             Response::Master(_) | Response::Event(_) | Response::Definitions(_) => {
-                Err(UNEXPECTED_RESPONSE.into())
+                Err(RequestError::UnexpectedResponse)
             }
         }
     }
@@ -204,19 +245,16 @@ pub trait Masters: Send + Sync {
     /// the masters exactly once.
     ///
     /// Fails if the outcome is too large, the outbox is full or the agent cannot be reached.
-    fn record(&self, finished: FinishedCall) -> Result<(), String> {
+    fn record(&self, finished: FinishedCall) -> Result<(), RequestError> {
         let request = Request::Record(Box::new(finished));
         if saltern_wire::encode(&request).len() as u64 > socket::CALL_BYTES_MAX {
-            return Err(format!(
-                "the result exceeds {} KiB; run the function as a job with `salt --return` instead",
-                socket::CALL_BYTES_MAX / 1024
-            ));
+            return Err(RequestError::TooLarge);
         }
 
         match self.request(request)()? {
-            Response::Event(result) => result,
+            Response::Event(result) => result.map_err(RequestError::Failed),
             Response::Master(_) | Response::Agent(_) | Response::Definitions(_) => {
-                Err(UNEXPECTED_RESPONSE.into())
+                Err(RequestError::UnexpectedResponse)
             }
         }
     }
@@ -226,9 +264,9 @@ pub trait Masters: Send + Sync {
     fn send(&self, call: Call) -> Pending<'_> {
         let pending = self.request(Request::Master(call));
         Box::new(|| match pending()? {
-            Response::Master(result) => result,
+            Response::Master(result) => result.map_err(RequestError::Failed),
             Response::Agent(_) | Response::Event(_) | Response::Definitions(_) => {
-                Err(UNEXPECTED_RESPONSE.into())
+                Err(RequestError::UnexpectedResponse)
             }
         })
     }
@@ -236,7 +274,7 @@ pub trait Masters: Send + Sync {
     /// Sends `call` to a master and waits for the response.
     ///
     /// Fails if the master rejects the call, or if no master responds in time.
-    fn send_and_wait(&self, call: Call) -> MasterResult {
+    fn send_and_wait(&self, call: Call) -> Result<CallResponse, RequestError> {
         self.send(call)()
     }
 }
@@ -252,12 +290,7 @@ pub struct InProcessMasters {
 impl Masters for InProcessMasters {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let task = self.runtime.spawn((self.relay)(request));
-        Box::new(|| {
-            futures::executor::block_on(task)
-                .ok()
-                .flatten()
-                .ok_or_else(|| "the minion is stopping; try again after it has restarted".into())
-        })
+        Box::new(|| futures::executor::block_on(task).ok().flatten().ok_or(RequestError::Stopping))
     }
 }
 

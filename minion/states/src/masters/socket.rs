@@ -6,7 +6,7 @@
 //!
 //! Only root and the agent's own user may use the socket, because the pillar passes through it.
 
-use super::{MASTER_CALL_TIMEOUT, Masters, Pending, Relay, Request, Response};
+use super::{MASTER_CALL_TIMEOUT, Masters, Pending, Relay, Request, RequestError, Response};
 use futures::StreamExt;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use saltern_wire::{decode, encode};
@@ -129,19 +129,14 @@ impl Masters for SocketMasters {
                 match sent.and_then(|stream| self.read_response(stream)) {
                     Ok(response) => return Ok(response),
                     Err(_) if may_have_run && !is_repeatable => {
-                        return Err(
-                            "the minion stopped before it responded, so the function may or may \
-                             not have run; call it again if that is safe"
-                                .into(),
-                        );
+                        return Err(RequestError::Interrupted);
                     }
                     Err(error) if waited >= retry_timeout || !self.data_dir.is_dir() => {
-                        return Err(format!(
-                            "cannot reach the minion with the data directory {}: {error}; start \
-                             saltern-minion and run this command as the same user, or pass \
-                             --local",
-                            self.data_dir.display()
-                        ));
+                        let data_dir = self.data_dir.clone();
+                        return Err(RequestError::Unreachable {
+                            data_dir,
+                            cause: error.to_string(),
+                        });
                     }
                     Err(_) => std::thread::sleep(RETRY_DELAY),
                 }

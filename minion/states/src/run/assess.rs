@@ -6,7 +6,7 @@ use super::pillar_passes;
 use super::roots::LocalRoots;
 use crate::assess::{AssessmentInput, OfflineHost, PillarPass};
 use crate::definitions::obstacles;
-use crate::masters::{Masters, Pending, Request, Response};
+use crate::masters::{Masters, Pending, Request, RequestError, Response};
 use crate::settings::StateSettings;
 use saltern_bridge::Bridge;
 use saltern_modules::grains::{DIFFERING_GRAINS, merge_layers};
@@ -36,9 +36,9 @@ impl Masters for StubAgent {
             | Request::Master(_)
             | Request::Event(_)
             | Request::Definitions(_) => {
-                Err("masters are not contacted during an assessment, so this call cannot be \
-                     checked; test it on a connected minion"
-                    .into())
+                let reason = "masters are not contacted during an assessment, so this call cannot \
+                              be checked; test it on a connected minion";
+                Err(RequestError::Failed(reason.into()))
             }
         })
     }

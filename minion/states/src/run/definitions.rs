@@ -50,7 +50,7 @@ impl RunContext {
             // The secrets must be masked before anything that contains them can run.
             self.secrets.hide(secrets);
             self.secrets.save_if_new()?;
-            masters.update_definitions(definitions)
+            masters.update_definitions(definitions).map_err(|error| error.to_string())
         };
 
         update().unwrap_or_else(|cause| {

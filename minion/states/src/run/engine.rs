@@ -279,7 +279,7 @@ impl RunContext {
             return Some(result.clone());
         }
 
-        let result = masters.call_agent(call.clone());
+        let result = masters.call_agent(call.clone()).map_err(|error| error.to_string());
         match call.function.as_str() {
             "mine.get" => cache.push((call.clone(), result.clone())),
             // The call may have changed the mine, and later reads must see that.

@@ -138,7 +138,8 @@ impl RunContext {
             return Ok(Restrictions::default());
         };
 
-        let response = masters.send_and_wait(Call::Freeze { at_start })?;
+        let response =
+            masters.send_and_wait(Call::Freeze { at_start }).map_err(|error| error.to_string())?;
         if let CallResponse::Held(hold, now) = response {
             return Ok(Restrictions { freezes: Vec::new(), hold: Some((hold, now)) });
         }

@@ -67,13 +67,13 @@ mod upgrade;
 mod validate;
 
 pub use assess::assess;
-pub use bridge::{SaltBeaconCheck, SaltBeacons};
+pub use bridge::{SaltBeaconCheck, SaltBeaconError, SaltBeacons};
 pub use controls::{blackout_refusal, current_controls};
 pub use engine::{Engine, RunLocation};
 pub use lock::{is_state_run_in_progress, progress};
 pub use partial::with_partial_results;
 pub use reboot::PendingReboot;
-pub use sensitive::{fill_sealed_arguments, sealed_arguments_request};
+pub use sensitive::{SealedArgumentsError, fill_sealed_arguments, sealed_arguments_request};
 pub use served_pillar::{PillarAccess, render_pillar_of_host};
 pub use validate::arguments_for;
 

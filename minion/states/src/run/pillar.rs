@@ -178,8 +178,8 @@ fn download_parts(
 /// Requests one part of the pillar, repeating the request while the master is still rendering.
 fn request_part(masters: &dyn Masters, request: &PillarRequest) -> Result<PillarPart, String> {
     for _ in 0..PENDING_MAX {
-        let CallResponse::Pillar(part) = masters.send_and_wait(Call::Pillar(request.clone()))?
-        else {
+        let response = masters.send_and_wait(Call::Pillar(request.clone()));
+        let CallResponse::Pillar(part) = response.map_err(|error| error.to_string())? else {
             return Err(
                 "the master sent an unexpected response to a pillar request; this is a bug, \
                  please report it"

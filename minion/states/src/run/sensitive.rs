@@ -12,9 +12,18 @@ use saltern_wire::sealed_call::credentials;
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{Decoder, JobId, Value, sensitive};
 
-/// The error for a response that does not fit the job's arguments.
-const UNEXPECTED_RESPONSE: &str =
-    "the master sent other values than the job has sealed; this is a bug, please report it";
+/// The reason why the sealed arguments of a job stay sealed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SealedArgumentsError {
+    /// No master has sent the values, for this reason.
+    #[error("Cannot get the job's sealed arguments: {0}")]
+    Unavailable(String),
+    /// The response does not fit the job's arguments.
+    #[error(
+        "the master sent other values than the job has sealed; this is a bug, please report it"
+    )]
+    UnexpectedResponse,
+}
 
 /// Returns the request for the sealed values in `call`, which belongs to the job `jid`. Returns
 /// `None` if the call has none.
@@ -27,15 +36,19 @@ pub fn sealed_arguments_request(jid: JobId, call: &Invocation) -> Option<Call> {
 /// Puts the values from `response`, the answer to [`sealed_arguments_request`], into `call`.
 ///
 /// Fails with a message for the operator if no master has sent them.
-pub fn fill_sealed_arguments(call: &mut Invocation, response: MasterResult) -> Result<(), String> {
-    let response =
-        response.map_err(|reason| format!("Cannot get the job's sealed arguments: {reason}"))?;
-    let CallResponse::Pillar(part) = response else { return Err(UNEXPECTED_RESPONSE.into()) };
+pub fn fill_sealed_arguments(
+    call: &mut Invocation,
+    response: MasterResult,
+) -> Result<(), SealedArgumentsError> {
+    let CallResponse::Pillar(part) = response.map_err(SealedArgumentsError::Unavailable)? else {
+        return Err(SealedArgumentsError::UnexpectedResponse);
+    };
 
-    let values: Vec<Value> = Decoder::RECORD.json(&part.bytes).map_err(|_| UNEXPECTED_RESPONSE)?;
+    let values: Vec<Value> =
+        Decoder::RECORD.json(&part.bytes).map_err(|_| SealedArgumentsError::UnexpectedResponse)?;
     let mut values = values.into_iter();
     sensitive::replace(&mut call.arguments, &mut call.keywords, |_| {
-        values.next().ok_or_else(|| UNEXPECTED_RESPONSE.to_owned())
+        values.next().ok_or(SealedArgumentsError::UnexpectedResponse)
     })
 }
 
@@ -50,7 +63,9 @@ pub(super) async fn prepare_arguments(
     if let Some(request) = context.job.and_then(|jid| sealed_arguments_request(jid, call)) {
         let masters = location.masters.clone().ok_or("the job has no connection to a master")?;
         let response = tokio::task::spawn_blocking(move || masters.send_and_wait(request)).await;
-        fill_sealed_arguments(call, response.map_err(|error| error.to_string())?)?;
+        let response = response.map_err(|error| error.to_string())?;
+        fill_sealed_arguments(call, response.map_err(|error| error.to_string()))
+            .map_err(|error| error.to_string())?;
     }
 
     let credentials = credentials(call);

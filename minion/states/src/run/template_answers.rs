@@ -244,7 +244,10 @@ impl Engine {
         let mut answers = recording.into_answers(options, &run_context.secrets);
         answers.has_bridge = run_context.settings.salt.bridge;
         if let Err(reason) = masters.send_and_wait(Call::TemplateAnswers(Box::new(answers))) {
-            tracing::debug!(reason, "cannot report this host's answers to templates");
+            tracing::debug!(
+                reason = reason.to_string(),
+                "cannot report this host's answers to templates"
+            );
         }
     }
 }

@@ -50,7 +50,7 @@ pub fn gets_nothing_of_another(lab: &mut PillarLab) -> Result<()> {
 /// replies that the pillar is still being rendered. Returns the final reply.
 pub fn call_until_rendered(minion: &SocketMasters, call: &Call) -> MasterResult {
     loop {
-        let response = minion.send_and_wait(call.clone());
+        let response = minion.send_and_wait(call.clone()).map_err(|error| error.to_string());
         if response != Ok(CallResponse::Pillar(PillarPart::PENDING)) {
             return response;
         }

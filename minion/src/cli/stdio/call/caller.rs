@@ -21,6 +21,10 @@ use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{Map, MinionId, Value, catalog, decode, master_options};
 use tokio::runtime::Handle;
 
+/// A question in flight. Calling the closure blocks until there is an answer, or a reason why there
+/// is none.
+type PendingAnswer<'a, T> = Box<dyn FnOnce() -> Result<T, String> + 'a>;
+
 /// An implementation of [`Masters`] that asks the process at the other end of a tunnel.
 pub(super) struct Caller {
     tunnel: Tunnel,
@@ -56,7 +60,7 @@ impl Caller {
     }
 
     /// Sends `question` without waiting. The returned closure blocks until the answer arrives.
-    fn ask(&self, question: Question) -> Pending<'_, Answer> {
+    fn ask(&self, question: Question) -> PendingAnswer<'_, Answer> {
         let tunnel = self.tunnel.clone();
         let task = self.runtime.spawn(async move {
             let mut stream = tunnel.open().await?;
@@ -71,7 +75,7 @@ impl Caller {
     }
 
     /// Does what a master would do for `call`.
-    fn send_to_caller(&self, call: Call) -> Pending<'_> {
+    fn send_to_caller(&self, call: Call) -> PendingAnswer<'_, CallResponse> {
         let (question, is_for_controls) = if let Call::Files(request) = call {
             match request {
                 FileRequest::Revisions => (Question::Revisions, false),

@@ -69,6 +69,23 @@ pub struct SaltBeaconCheck {
     pub reload_count: u64,
 }
 
+/// The reason why a check of a Python beacon has failed. Its text may contain secrets.
+#[derive(Debug, thiserror::Error)]
+pub enum SaltBeaconError {
+    /// The minion has no copy of the custom modules, for this reason.
+    #[error("{0}")]
+    NoModules(String),
+    /// Python was stopped after this number of seconds.
+    #[error(
+        "the check did not finish within {0} s, so Python was stopped; make the beacon's module \
+         return sooner"
+    )]
+    TimedOut(u64),
+    /// The module has failed, or the Python process has.
+    #[error(transparent)]
+    Bridge(BridgeError),
+}
+
 /// Everything that Python needs in order to run beacons.
 struct Inputs {
     modules: Arc<Modules>,
@@ -225,7 +242,7 @@ impl SaltBeacons {
     ///
     /// Fails if the module is unavailable, rejects the configuration, raises an exception or takes
     /// too long. If Python has ended or was killed, the next check starts it again.
-    pub fn check(&mut self, check: &SaltBeaconCheck) -> Result<Vec<Value>, String> {
+    pub fn check(&mut self, check: &SaltBeaconCheck) -> Result<Vec<Value>, SaltBeaconError> {
         self.update_inputs(check);
         let request = request(BeaconAction::Check, &check.name, &check.config);
         let response = self.send(&check.context, &request)?;
@@ -237,15 +254,16 @@ impl SaltBeacons {
         if self.bridge.as_ref().is_some_and(Bridge::is_warm)
             && let Err(error) = self.send(context, &request(BeaconAction::Close, name, config))
         {
-            let error = crate::KnownSecrets::load(&self.location.data_dir).mask(&error);
+            let error = crate::KnownSecrets::load(&self.location.data_dir).mask(&error.to_string());
             tracing::warn!(beacon = name, error, "cannot close a beacon; check its Python module");
         }
     }
 
     /// Sends `request` to the Python process, and starts that process if necessary.
-    fn send(&mut self, context: &Context, request: &Request<'_>) -> Result<Value, String> {
+    fn send(&mut self, context: &Context, request: &Request<'_>) -> Result<Value, SaltBeaconError> {
         let engine = self.engine(context);
-        let inputs = self.inputs.as_ref().map_err(Clone::clone)?;
+        let inputs =
+            self.inputs.as_ref().map_err(|reason| SaltBeaconError::NoModules(reason.clone()))?;
         let run_context = &*engine.run_context;
 
         // A function that Python calls may add to the engine's own index, so it must not be lent.
@@ -265,12 +283,10 @@ impl SaltBeacons {
         let deadline = context.clock.monotonic() + Duration::from_secs(settings.timeout_seconds);
         match bridge.request(&inputs.minion, request, &callbacks) {
             // The bridge's own message advises a setting that cannot raise this limit.
-            Err(BridgeError::Process(_)) if context.clock.monotonic() > deadline => Err(format!(
-                "the check did not finish within {} s, so Python was stopped; make the beacon's \
-                 module return sooner",
-                settings.timeout_seconds
-            )),
-            result => result.map_err(|error| error.to_string()),
+            Err(BridgeError::Process(_)) if context.clock.monotonic() > deadline => {
+                Err(SaltBeaconError::TimedOut(settings.timeout_seconds))
+            }
+            result => result.map_err(SaltBeaconError::Bridge),
         }
     }
 

@@ -13,7 +13,7 @@ mod beacons;
 mod state;
 mod sync;
 
-pub use beacons::{SaltBeaconCheck, SaltBeacons};
+pub use beacons::{SaltBeaconCheck, SaltBeaconError, SaltBeacons};
 
 use super::engine::{RunContext, failed};
 use saltern_bridge::{Bridge, CustomModules, Peer, Request, needs_daemons};
