@@ -16,6 +16,7 @@ mod tidy {
     mod opaque;
     mod pages;
     mod paths;
+    mod phases;
     pub mod source;
     mod structure;
     mod wording;
