@@ -5,6 +5,7 @@
 //! - [`attack`] attacks every port, as an outsider and as a malicious minion, while a fleet works.
 //! - [`check`] finds the violations in a history. The checkers are pure, with one property per
 //!   file.
+//! - [`disk`] moves and replaces the files of a running cluster.
 //! - [`report`] renders a run as a web page.
 //! - [`command`] holds the subcommands of `saltern-jepsen`.
 //!
@@ -14,5 +15,6 @@
 pub mod attack;
 pub mod check;
 pub mod command;
+pub mod disk;
 pub mod real;
 pub mod report;

@@ -76,6 +76,7 @@ impl ExpectedRevisions {
             let aside = path.with_extension("corrupt");
             if !is_intact(&own)? {
                 GitRepository::open(&aside).reset()?;
+                #[expect(clippy::disallowed_methods, reason = "this moves a directory")]
                 std::fs::rename(&path, &aside)?;
             }
 

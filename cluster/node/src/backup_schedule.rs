@@ -22,13 +22,12 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::explain_write_error;
 use saltern_fileserver::Files;
 use saltern_members::backup::archive::{ArchiveSummary, ArchiveWriteError, write};
+use saltern_system::atomic_file::{AtomicFile, PRIVATE_MODE, ReplaceError};
 use saltern_system::lock::Mutex;
 use saltern_wire::io::Clock;
 use saltern_wire::{ClusterId, LogIndex};
-use std::fs::{File, OpenOptions};
-use std::io::Write;
 use std::ops::ControlFlow;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -224,6 +223,12 @@ impl BackupSchedule {
     }
 }
 
+impl From<ReplaceError> for BackupError {
+    fn from(error: ReplaceError) -> Self {
+        Self::File { path: error.path, source: error.cause }
+    }
+}
+
 /// Writes one backup to a temporary file, syncs it, and renames it to its final name. Then removes
 /// the old backups that `plan` does not retain.
 fn write_and_prune(
@@ -239,10 +244,7 @@ fn write_and_prune(
     // Write the archive to a temporary file that only the owner can read.
     std::fs::create_dir_all(&plan.dir).map_err(file_error(&plan.dir))?;
     let temp_path = plan.dir.join(format!(".saltern-{}.part", credentials.name));
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-
-    let mut file = options.open(&temp_path).map_err(file_error(&temp_path))?;
+    let mut file = AtomicFile::named(&temp_path, PRIVATE_MODE)?;
     let mut write_error = None;
     let written = write(files, credentials, &mut |chunk| match file.write_all(&chunk) {
         Ok(()) => ControlFlow::Continue(()),
@@ -253,22 +255,16 @@ fn write_and_prune(
     });
 
     if let Some(error) = write_error {
-        // The partial file is useless. If it cannot be removed, the next backup overwrites it.
-        let _ = std::fs::remove_file(&temp_path);
-        return Err(file_error(&temp_path)(error));
+        return Err(error.into());
     }
+    let written = written?;
 
-    let written = written.inspect_err(|_| drop(std::fs::remove_file(&temp_path)))?;
-
-    // Make the content durable first, and then the final name.
-    file.sync_all().map_err(file_error(&temp_path))?;
     let path = plan.dir.join(backup_file_name(
         credentials.cluster,
         written.revision,
         written.incomplete_environments,
     ));
-    std::fs::rename(&temp_path, &path).map_err(file_error(&path))?;
-    File::open(&plan.dir).and_then(|dir| dir.sync_all()).map_err(file_error(&plan.dir))?;
+    file.commit(&path)?;
 
     // Only now is it safe to remove older backups.
     let names = list_backups(&plan.dir, credentials.cluster).map_err(file_error(&plan.dir))?;

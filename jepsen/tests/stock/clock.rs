@@ -2,6 +2,7 @@
 //! which follow the cluster's time, do not increase.
 
 use crate::fleet::{StockFleet, patiently};
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::SETTLE_TIMEOUT;
 use saltern_jepsen::real::nemesis::clock;
 use saltern_lab::stock::Release;
@@ -29,7 +30,7 @@ async fn a_stock_minion_runs_jobs_during_a_jump_and_after_a_restore() -> anyhow:
     fleet.real.kill_master(0)?;
     let lab = &fleet.real.cluster.fleet;
     let data = lab.masters[0].data();
-    std::fs::rename(&data, data.with_file_name("former"))?;
+    move_path(&data, data.with_file_name("former"))?;
     let mut restore = Command::new(&lab.binaries().master);
     restore.arg("restore").arg(fleet.dir().join("backup.archive")).args(lab.root_key_arguments());
     let restored = restore.arg("-c").arg(lab.masters[0].config()).output()?;

@@ -5,11 +5,12 @@ use crate::cloud::{self, ConfigError};
 use crate::convert::{Check, Class, Conversion, Finding, convert_minion};
 use crate::read::{ReadError, SaltConfig, read};
 use saltern_config_loader::salt::Role;
+use saltern_system::atomic_file::AtomicFile;
 use saltern_wire::text::plural;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -286,14 +287,13 @@ impl OutputFile {
         fs::create_dir_all(dir)?;
 
         // A temporary file is private from the start.
-        let mut file = tempfile::NamedTempFile::new_in(dir)?;
-        file.write_all(self.text.as_bytes())?;
+        let mut new = AtomicFile::random_in(dir)?;
+        new.write_all(self.text.as_bytes())?;
         if !self.is_private {
-            file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+            new.file().set_permissions(Permissions::from_mode(0o644))?;
         }
-        file.as_file().sync_all()?;
-        file.persist(&self.path)?;
-        fs::File::open(dir)?.sync_all()
+        new.commit(&self.path)?;
+        Ok(())
     }
 }
 

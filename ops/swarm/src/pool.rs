@@ -17,6 +17,7 @@
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::fs::{FlockOperation, flock};
+use saltern_system::atomic_file::{AtomicFile, PRIVATE_MODE};
 use saltern_wire::io::Disk;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -250,17 +251,12 @@ impl Pool {
                 Ok(log)
             }
             (LogWrite::Append(bytes) | LogWrite::Rewrite(bytes), _) => {
-                let temporary = self.path.with_extension("tmp");
-                let mut log = open_for_append(&temporary)?;
-                log.set_len(0)?;
+                let mut new = AtomicFile::named(&self.path.with_extension("tmp"), PRIVATE_MODE)?;
 
                 // The lock belongs to the file, so take it before the file gets the log's name.
-                flock(&log, FlockOperation::NonBlockingLockExclusive)?;
-                log.write_all(bytes)?;
-                log.sync_all()?;
-                std::fs::rename(&temporary, &self.path)?;
-                sync_dir_of(&self.path)?;
-                Ok(log)
+                flock(new.file(), FlockOperation::NonBlockingLockExclusive)?;
+                new.write_all(bytes)?;
+                Ok(new.commit(&self.path)?)
             }
         }
     }

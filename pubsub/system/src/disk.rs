@@ -7,6 +7,7 @@
 //! Each file must have only one writer. Two writers that replace the same file at the same time
 //! would use the same temporary file.
 
+use crate::atomic_file::{AtomicFile, PRIVATE_MODE, ReplaceError, dir_of};
 use saltern_wire::io::Disk;
 use saltern_wire::testing::planted::{self, Planted};
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -25,11 +26,6 @@ const TEMPORARY_SUFFIX: &str = ".tmp~";
 /// Returns a function that prefixes an I/O error's message with `path`.
 fn with_path(path: &Path) -> impl FnOnce(Error) -> Error {
     move |error| Error::new(error.kind(), format!("{}: {error}", path.display()))
-}
-
-/// Returns the directory that contains `path`, which is `.` for a bare file name.
-fn dir_of(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Syncs `dir`, so that changes to its entries survive a power cut.
@@ -78,39 +74,15 @@ impl Disk for SystemDisk {
         bytes: &[u8],
         before_rename: &mut dyn FnMut() -> Result<()>,
     ) -> Result<()> {
-        let temporary = temporary_path(path);
-
-        // Remove any file that an interrupted write left, and then create a new one without
-        // following links. The directory's owner may have fewer privileges than this process, and
-        // must not be able to make it overwrite another file.
-        match std::fs::remove_file(&temporary) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(with_path(&temporary)(error));
-            }
-            Ok(()) | Err(_) => {}
-        }
-
-        let mut options = OpenOptions::new();
-        let mut file = options
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&temporary)
-            .map_err(with_path(&temporary))?;
-        let written = file.write_all(bytes).and_then(|()| file.sync_all());
-
-        // If the write failed, remove the partial file, which could occupy the last free space.
-        if let Err(error) = written {
-            drop(std::fs::remove_file(&temporary));
-            return Err(with_path(&temporary)(error));
-        }
+        let write = || {
+            let mut new = AtomicFile::named(&temporary_path(path), PRIVATE_MODE)?;
+            new.write_all(bytes)?;
+            new.sync()
+        };
+        let synced = write().map_err(ReplaceError::with_path)?;
 
         before_rename()?;
-        std::fs::rename(&temporary, path).map_err(with_path(path))?;
-
-        // Sync the directory to make the rename durable, unless a test has enabled the deliberate
-        // bug that skips this.
-        if planted::is(Planted::RenameWithoutDirsync) { Ok(()) } else { sync_dir(dir_of(path)) }
+        synced.commit(path).map(drop).map_err(ReplaceError::with_path)
     }
 
     fn append(&self, path: &Path, bytes: &[u8]) -> Result<()> {

@@ -2,20 +2,22 @@
 //! the network.
 //!
 //! ```text
-//!   clock       the machine's clock and random source
-//!   disk        durable storage of small files
-//!   signals     Unix signals
-//!   stdio       a program's output on stdout and stderr
-//!   terminal    prompts for secrets
-//!   exit_code   the descriptions of a program's exit codes
-//!   panic       the isolation of a panic in the work for one peer
-//!   lock        locks that notice a panic
-//!   curl        the syntax in which HTTP requests are passed to `curl`
+//!   clock          the machine's clock and random source
+//!   disk           durable storage of small files
+//!   atomic_file    the atomic replacement of a file
+//!   signals        Unix signals
+//!   stdio          a program's output on stdout and stderr
+//!   terminal       prompts for secrets
+//!   exit_code      the descriptions of a program's exit codes
+//!   panic          the isolation of a panic in the work for one peer
+//!   lock           locks that notice a panic
+//!   curl           the syntax in which HTTP requests are passed to `curl`
 //! ```
 //!
 //! Only [`clock`] reads the machine's clock and random source. Other code gets both, and the disk,
 //! through the traits of [`saltern_wire::io`], so that a test or the simulation can replace them.
 
+pub mod atomic_file;
 pub mod clock;
 pub mod curl;
 pub mod disk;

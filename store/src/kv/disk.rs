@@ -6,6 +6,7 @@ use super::FixedFile;
 use crate::error::StoreError;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
+use saltern_system::atomic_file::{AtomicFile, PRIVATE_MODE, ReplaceError, Step};
 use saltern_wire::testing::planted::{self, Planted};
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
@@ -120,10 +121,17 @@ pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> 
     let mut temp_path = path.as_os_str().to_owned();
     temp_path.push(".new");
     let temp_path = Path::new(&temp_path);
-    remove(temp_path)?;
-    append_file(temp_path, bytes)?;
-    sync(temp_path)?;
-    rename(temp_path, path)
+
+    let replace = || {
+        let mut new = AtomicFile::named(temp_path, PRIVATE_MODE)?;
+        new.write_all(bytes)?;
+        new.commit(path)
+    };
+    replace().map(drop).map_err(|ReplaceError { step, path, cause }| match step {
+        Step::Write => StoreError::file("writing a file", &path, &cause),
+        Step::SyncFile | Step::SyncDirectory => StoreError::file("syncing", &path, &cause),
+        Step::Rename => StoreError::file("renaming", temp_path, &cause),
+    })
 }
 
 /// Takes the lock on `path`, the lock file that RocksDB holds while it has `dir` open. Dropping the
@@ -191,6 +199,7 @@ impl FixedFile for DiskFixedFile {
 /// Renames `from` to `to`, and syncs the parent directory of `to` to make that durable.
 ///
 /// Fails on an I/O error.
+#[expect(clippy::disallowed_methods, reason = "this moves the files and directories of snapshots")]
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).map_err(|error| StoreError::file("renaming", from, &error))?;
 

@@ -6,6 +6,7 @@
 //!
 //! These files are neither replicated nor included in backups.
 
+use saltern_system::atomic_file::AtomicFile;
 use saltern_wire::MinionId;
 use saltern_wire::fetch::{FileUploadPart, ObjectPart};
 use saltern_wire::files::{ObjectHasher, ObjectId, ObjectKind, check_name, split_path};
@@ -155,15 +156,15 @@ fn finish(partial: &Path, id: Option<ObjectId>, dest: &Path, minion_dir: &Path) 
         ));
     }
 
-    file.get_ref().sync_all()?;
+    let synced = AtomicFile::adopt(file.into_inner(), partial).sync()?;
     fs::create_dir_all(dest.parent().unwrap_or(minion_dir))?;
-    fs::rename(partial, dest)?;
+    synced.commit(dest)?;
 
-    // Sync all parent directories up to the data directory, because the minion may delete its own
-    // copy next.
+    // Sync the other parent directories up to the data directory, because the minion may delete its
+    // own copy next.
     let mut dirs = dest
         .ancestors()
-        .skip(1)
+        .skip(2)
         .take_while(|dir| *dir != minion_dir)
         .chain(minion_dir.ancestors().take(3));
     dirs.try_for_each(|dir| File::open(dir)?.sync_all())

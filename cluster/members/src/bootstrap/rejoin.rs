@@ -406,6 +406,7 @@ fn install_credentials(
 
 /// Renames `from` to `to` and syncs both parent directories. Does nothing if `from` no longer
 /// exists, so a retry is safe.
+#[expect(clippy::disallowed_methods, reason = "this moves existing files and directories")]
 fn rename_durably(from: &Path, to: &Path) -> Result<(), RejoinError> {
     match std::fs::rename(from, to) {
         Ok(()) => {}

@@ -6,6 +6,7 @@
 
 use super::entrances::ExpensiveInput;
 use super::{Attempt, CostAttack, Verdict};
+use crate::disk::move_path;
 use crate::real::{RealCluster, describe_output};
 use anyhow::{Context, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -317,7 +318,7 @@ impl CommitSources {
     /// Atomically points the symlink that masters watch at the directory `name`.
     fn watch(&self, name: &str) -> anyhow::Result<()> {
         symlink(name, self.path("next"))?;
-        Ok(fs::rename(self.path("next"), self.path("watched"))?)
+        Ok(move_path(self.path("next"), self.path("watched"))?)
     }
 
     /// Creates the directory `name` with a huge tree and makes the masters watch it.

@@ -4,6 +4,7 @@
 //! The evidence for the fault is the timestamp at the start of the master's own log lines.
 
 use super::{InjectedFault, Nemesis};
+use crate::disk::replace_text;
 use crate::real::namespaces::MissingPrerequisite;
 use crate::real::testbed::Testbed;
 use anyhow::Context;
@@ -72,9 +73,7 @@ pub fn remove_faketime(environment: &mut Environment) {
 ///
 /// Fails if the file cannot be written.
 pub fn set_skew(dir: &Path, skew: &str) -> std::io::Result<()> {
-    let next = dir.join("clock.next");
-    std::fs::write(&next, skew)?;
-    std::fs::rename(next, dir.join("clock"))
+    replace_text(&dir.join("clock"), skew)
 }
 
 /// A nemesis that skews the wall clocks of a minority of the masters.

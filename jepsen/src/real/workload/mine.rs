@@ -2,6 +2,7 @@
 //! from a file at the moment the job runs, so the number never decreases, even if a job runs late.
 
 use super::{WorkloadContext, jobs, stream};
+use crate::disk::replace_text;
 use crate::real::client_context::{ClientContext, OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -103,9 +104,7 @@ async fn send(
 /// Replaces the file at `path` with `counter` atomically, so that a job never reads a partial
 /// number.
 fn write_counter_file(path: &Path, counter: u64) -> std::io::Result<()> {
-    let next = path.with_extension("next");
-    std::fs::write(&next, counter.to_string())?;
-    std::fs::rename(next, path)
+    replace_text(path, &counter.to_string())
 }
 
 /// Polls a `mine.send` job until it is done. Returns the revision of the last read if the minion

@@ -5,6 +5,7 @@ use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::ClusterStatus;
 use saltern_api_types::clock::ClockStatus;
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::nemesis::clock::{self, NO_SKEW};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
 use saltern_lab::schema;
@@ -114,7 +115,7 @@ async fn minions_run_jobs_after_a_restore_has_undone_a_confirmed_jump() -> anyho
 
     lab.test_cluster.kill_master(0)?;
     let data = lab.test_cluster.cluster.fleet.masters[0].data();
-    std::fs::rename(&data, data.with_file_name("former"))?;
+    move_path(&data, data.with_file_name("former"))?;
     restore_backup(&lab.test_cluster, 0, &archive)?;
     lab.restart(&[NO_SKEW]).await?;
     lab.wait_for_jump(false).await?;

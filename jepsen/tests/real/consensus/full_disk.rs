@@ -7,6 +7,7 @@
 use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
@@ -272,7 +273,7 @@ pub async fn move_to_small_disk(
     test_cluster.kill_master(master)?;
     let data = test_cluster.cluster.fleet.masters[master].data();
     let original_data = test_cluster.dir.path().join(format!("kept-{master}"));
-    std::fs::rename(&data, &original_data)?;
+    move_path(&data, &original_data)?;
     std::fs::create_dir(&data)?;
 
     let image = test_cluster.dir.path().join(format!("volume-{master}.img"));

@@ -2,6 +2,7 @@
 //! acknowledged job may be lost, no master may exit, and writes must continue.
 
 use anyhow::{Context, ensure};
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
@@ -72,7 +73,7 @@ impl Fixture {
         self.write(1).await?;
         self.test_cluster.kill_master(1)?;
         std::fs::remove_dir_all(self.data())?;
-        Ok(std::fs::rename(self.copy_path(), self.data())?)
+        Ok(move_path(self.copy_path(), self.data())?)
     }
 
     /// Submits a job to `master`, retrying until it is acknowledged, which means that this master

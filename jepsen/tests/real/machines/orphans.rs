@@ -3,6 +3,7 @@
 use super::fixture::{Cloud, answering};
 use crate::support::backup_steps::{restore_backup, save_backup};
 use anyhow::Context;
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::SETTLE_TIMEOUT;
 use saltern_lab::schema;
 
@@ -71,7 +72,7 @@ async fn after_a_restore_prune_offers_to_adopt_the_newer_machines() -> anyhow::R
     let test_cluster = &mut cloud.test_cluster;
     test_cluster.kill_master(0)?;
     let data = test_cluster.cluster.fleet.masters[0].data();
-    std::fs::rename(&data, data.with_file_name("former"))?;
+    move_path(&data, data.with_file_name("former"))?;
     restore_backup(test_cluster, 0, &archive)?;
     test_cluster.start_master(0)?;
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;

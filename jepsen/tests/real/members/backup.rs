@@ -5,6 +5,7 @@
 //! cluster no longer obey the masters of the former one.
 
 use crate::support::backup_steps;
+use saltern_jepsen::disk::move_path;
 
 use crate::support::backup_steps::{
     AcknowledgedWrites, WriteLoad, check_former_masters_are_refused, master_command,
@@ -155,7 +156,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     for number in 0..3 {
         test_cluster.kill_master(number)?;
         let data = test_cluster.cluster.fleet.masters[number].data();
-        std::fs::rename(&data, data.with_file_name("former"))?;
+        move_path(&data, data.with_file_name("former"))?;
     }
 
     let restored = restore_backup(&test_cluster, 0, &archive)?;
@@ -321,7 +322,7 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
 
     test_cluster.kill_master(0)?;
     let data = test_cluster.cluster.fleet.masters[0].data();
-    std::fs::rename(&data, data.with_file_name("former"))?;
+    move_path(&data, data.with_file_name("former"))?;
 
     let intact = std::fs::read(&archive)?;
     let damaged_file = dir.path().join("bent");

@@ -7,6 +7,7 @@
 use crate::support::backup_steps::{WriteLoad, master_command, shell_job};
 use anyhow::{Context, ensure};
 use saltern_api_types::{ClusterStatus, KeyView};
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
@@ -158,7 +159,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         test_cluster.kill_master(*number)?;
         // Set the directory aside, so that the lost master can return with it later.
         let data = test_cluster.cluster.fleet.masters[*number].data();
-        std::fs::rename(&data, data.with_file_name("returns"))?;
+        move_path(&data, data.with_file_name("returns"))?;
     }
 
     // `recover plan` is refused while the master runs. Once the master is stopped, the plan lists

@@ -3,6 +3,7 @@
 
 use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 
 const RULES: &str = "\
@@ -47,7 +48,7 @@ async fn a_restore_pauses_all_rules_and_repeats_no_reaction() -> anyhow::Result<
 
     test_cluster.kill_master(0)?;
     let data = test_cluster.cluster.fleet.masters[0].data();
-    std::fs::rename(&data, data.with_file_name("former"))?;
+    move_path(&data, data.with_file_name("former"))?;
     let restored = restore_backup(&test_cluster, 0, &archive)?;
     assert!(restored.contains("Any automations are paused"), "{restored}");
     test_cluster.start_master(0)?;

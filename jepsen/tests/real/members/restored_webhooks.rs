@@ -3,6 +3,7 @@
 use crate::support::backup_steps::{master_command, restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_wire::Value;
 
@@ -48,7 +49,7 @@ async fn a_webhook_outlives_rotations_a_recovery_and_a_restore() -> anyhow::Resu
     save_backup(&test_cluster, &[0], &archive)?;
     test_cluster.kill_master(0)?;
     let data = test_cluster.cluster.fleet.masters[0].data();
-    std::fs::rename(&data, data.with_file_name("former"))?;
+    move_path(&data, data.with_file_name("former"))?;
     restore_backup(&test_cluster, 0, &archive)?;
     test_cluster.start_master(0)?;
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;

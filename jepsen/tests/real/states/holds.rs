@@ -4,6 +4,7 @@ use super::orchestration::show;
 use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_model::automation::orchestration::OrchestrationStatus;
 use std::path::Path;
@@ -218,7 +219,7 @@ impl HoldScenario {
         }
 
         let data = test_cluster.cluster.fleet.masters[0].data();
-        std::fs::rename(&data, data.with_file_name("former"))?;
+        move_path(&data, data.with_file_name("former"))?;
         restore_backup(test_cluster, 0, archive)?;
         test_cluster.start_master(0)?;
         test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;

@@ -6,6 +6,7 @@
 use anyhow::{Context, ensure};
 use saltern_api_types::{MinionList, Presence, SubmitJobRequest, SubmittedJob};
 use saltern_client::Client;
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
@@ -295,8 +296,8 @@ fn swap_data_dirs(test_cluster: &mut RealCluster, name: &str, aside: &str) -> an
     for number in 0..test_cluster.cluster.fleet.masters.len() {
         test_cluster.kill_master(number)?;
         let data = test_cluster.cluster.fleet.masters[number].data();
-        std::fs::rename(&data, data.with_file_name(aside))?;
-        std::fs::rename(data.with_file_name(name), &data)?;
+        move_path(&data, data.with_file_name(aside))?;
+        move_path(data.with_file_name(name), &data)?;
     }
     (0..test_cluster.cluster.fleet.masters.len())
         .try_for_each(|number| test_cluster.start_master(number))

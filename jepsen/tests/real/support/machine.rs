@@ -6,6 +6,7 @@
 use super::namespace;
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{describe_output, eventually};
 use saltern_lab::ssh::SshAccess;
 use std::cell::Cell;
@@ -164,7 +165,7 @@ impl Machine {
         let number = self.request_count.replace(self.request_count.get() + 1);
         let request = self.requests.path().join(format!("{number:06}"));
         fs::write(&request, format!("set -e\n{lines}\n"))?;
-        fs::rename(&request, request.with_extension("sh"))?;
+        move_path(&request, request.with_extension("sh"))?;
         Ok(request)
     }
 }

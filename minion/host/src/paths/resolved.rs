@@ -140,6 +140,11 @@ impl<'a> ResolvedPath<'a> {
     /// Moves the file at this path to `destination`.
     ///
     /// Fails in the same cases as rename(2).
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a path that a job has chosen is renamed through the descriptors of directories, \
+                  so that links cannot redirect it"
+    )]
     pub fn rename(&self, destination: &ResolvedPath<'_>) -> io::Result<()> {
         Ok(rustix::fs::renameat(
             &self.directory,

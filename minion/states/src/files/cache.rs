@@ -11,6 +11,7 @@
 
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW};
+use saltern_system::atomic_file::AtomicFile;
 use saltern_wire::files::{ObjectHasher, ObjectId, ObjectKind};
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -92,7 +93,7 @@ impl ObjectCache {
             let resumed_bytes = file.metadata()?.len();
             download_rest(&file, resumed_bytes)?;
             if has_id(&partial, kind, id) {
-                fs::rename(&partial, self.path(id))?;
+                AtomicFile::adopt(file, &partial).commit_unsynced(&self.path(id))?;
                 self.verified.lock().insert(id);
                 break;
             }

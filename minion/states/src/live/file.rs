@@ -12,13 +12,14 @@
 //! reader ignores an incomplete last record. The file is never synced, and an error in writing it
 //! only delays or drops output.
 
+use saltern_system::atomic_file::{AtomicFile, PRIVATE_MODE};
 use saltern_wire::JobId;
 use saltern_wire::cast;
 use saltern_wire::live::{OutputChunk, OutputPage, OutputRequest, OutputSource, PAGE_BYTES_MAX};
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 /// The name of the directory of output files in the data directory.
@@ -161,16 +162,14 @@ impl OutputFile {
     fn rewrite(&mut self) -> io::Result<File> {
         // The directory usually exists. Any other error recurs when the file is opened.
         let _ = DirBuilder::new().mode(0o700).create(self.path.with_file_name(""));
-        let temporary = self.path.with_extension("new");
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        let mut new = AtomicFile::named(&self.path.with_extension("new"), PRIVATE_MODE)?;
 
         let mut bytes = self.head.clone();
         for record in &self.tail {
             bytes.extend(record);
         }
-        file.write_all(&bytes)?;
-        fs::rename(&temporary, &self.path)?;
+        new.write_all(&bytes)?;
+        let file = new.commit_unsynced(&self.path)?;
         self.file_bytes = bytes.len();
         Ok(file)
     }

@@ -4,6 +4,7 @@ use super::{Attempt, InstalledProgram, Replacement};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use saltern_modules::source::Algorithm;
+use saltern_system::atomic_file::{AtomicFile, ReplaceError};
 use saltern_system::disk::SystemDisk;
 use saltern_wire::Decoder;
 use saltern_wire::io::Disk;
@@ -207,12 +208,12 @@ impl ProgramsLock<'_> {
 
         let dir = self.programs.dir.join(sha256);
         SystemDisk.make_dir(&dir)?;
-        let mut copy = tempfile::NamedTempFile::new_in(&dir).map_err(in_file(&dir))?;
+        let mut copy = AtomicFile::random_in(&dir).map_err(in_file(&dir))?;
         let mut original = File::open(source).map_err(in_file(source))?;
-        io::copy(&mut original, copy.as_file_mut()).map_err(in_file(&dir))?;
+        io::copy(&mut original, copy.file()).map_err(in_file(&dir))?;
 
         // Hash the copy instead of the source, because the copy is the file that will run.
-        let actual = sha256_of(copy.path())?;
+        let actual = sha256_of(copy.temporary_path())?;
         if actual != sha256 {
             return Err(io::Error::new(
                 ErrorKind::InvalidData,
@@ -220,10 +221,9 @@ impl ProgramsLock<'_> {
             ));
         }
 
-        copy.as_file().set_permissions(Permissions::from_mode(0o700))?;
-        copy.as_file().sync_all().map_err(in_file(&dir))?;
-        copy.persist(&path).map_err(|failure| in_file(&path)(failure.error))?;
-        File::open(&dir)?.sync_all()?;
+        copy.file().set_permissions(Permissions::from_mode(0o700))?;
+        let synced = copy.sync().map_err(|error| in_file(&dir)(error.cause))?;
+        synced.commit(&path).map_err(ReplaceError::with_path)?;
         Ok(path)
     }
 

@@ -12,6 +12,7 @@ use saltern_api_types::login::{
 use saltern_api_types::{ApiError, ApiErrorCode, DeviceLogin, DevicePoll, DevicePollRequest};
 use saltern_client::server::Token;
 use saltern_client::{Client, ClientError};
+use saltern_system::atomic_file::AtomicFile;
 use saltern_system::terminal::prompt_secret;
 use saltern_wire::io::Entropy;
 use std::fs::{self, DirBuilder};
@@ -20,7 +21,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tempfile::NamedTempFile;
 
 /// The maximum length in bytes of a line of standard input. No provider takes a longer password.
 const LINE_BYTES_MAX: u64 = 16 * 1024;
@@ -256,10 +256,9 @@ fn store(path: &Path, token: &str) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
 
     // A temporary file has the mode 0600 from the start.
-    let mut file = NamedTempFile::new_in(dir)?;
-    writeln!(file, "{token}")?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
+    let mut new = AtomicFile::random_in(dir)?;
+    writeln!(new.file(), "{token}")?;
+    new.commit(path)?;
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use saltern_client::{AttemptError, ClientError};
 use saltern_model::archive::{
     ArchiveError, ArchiveHead, ArchiveMember, ArchiveSection, Reader, VerifiedArchive,
 };
+use saltern_system::atomic_file::{AtomicFile, PRIVATE_MODE, ReplaceError};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
 use saltern_wire::text::plural;
@@ -24,9 +25,8 @@ use saltern_wire::{ClusterId, LogIndex, LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,42 +158,19 @@ async fn save_archive(
     let mut part_path = file.as_os_str().to_owned();
     part_path.push(".part");
     let part_path = PathBuf::from(part_path);
-    let with_path = |path: &Path, error: io::Error| {
-        CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
-    };
+    let output_error = |error: ReplaceError| CliError::Output(error.with_path());
 
     // Install the signal handlers before creating the file, so that a signal cannot leave it
     // behind.
     let interrupt = termination_signal();
 
-    let mut options = OpenOptions::new();
-    let mut out = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&part_path)
-        .map_err(|error| with_path(&part_path, error))?;
-    let downloaded = tokio::select! {
-        result = download_archive(&mut reply, &mut out, &part_path, server) => result,
-        code = interrupt => Err(CliError::Interrupted(code)),
+    let mut out = AtomicFile::named(&part_path, PRIVATE_MODE).map_err(output_error)?;
+    let verified = tokio::select! {
+        result = download_archive(&mut reply, out.file(), &part_path, server) => result?,
+        code = interrupt => return Err(CliError::Interrupted(code)),
     };
 
-    let verified = match downloaded {
-        Ok(verified) => verified,
-        Err(error) => {
-            // The download error matters more than a failure to clean up.
-            let _ = std::fs::remove_file(&part_path);
-            return Err(error);
-        }
-    };
-
-    // Make the contents durable first, then the new name.
-    out.sync_all().map_err(|error| with_path(&part_path, error))?;
-    std::fs::rename(&part_path, file).map_err(|error| with_path(file, error))?;
-    let parent =
-        file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(parent).and_then(|dir| dir.sync_all()).map_err(|error| with_path(parent, error))?;
+    out.commit(file).map_err(output_error)?;
     Ok(verified)
 }
 

@@ -20,6 +20,7 @@ use crate::note::Note;
 use crate::plan::Plan;
 use crate::scenario::Scenario;
 use saltern_api_types::Forecast;
+use saltern_system::atomic_file::{AtomicFile, UMASK_MODE};
 use saltern_wire::{Decoder, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -237,9 +238,9 @@ pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<Path
         ("junit.xml", junit::render(report)),
         ("notes.ndjson", lines),
     ] {
-        let part = dir.join(format!("{name}.part"));
-        std::fs::write(&part, text)?;
-        std::fs::rename(&part, dir.join(name))?;
+        let mut new = AtomicFile::named(&dir.join(format!("{name}.part")), UMASK_MODE)?;
+        new.write_all(text.as_bytes())?;
+        new.commit_unsynced(&dir.join(name))?;
     }
 
     Ok(dir)

@@ -10,6 +10,7 @@ use saltern_repository::dir::{Directory, Hashed, KnownIds};
 use saltern_repository::{
     MemoryRepository, Repository, RepositoryError, ResponseRanges, ServedRevision, layer, overlay,
 };
+use saltern_system::atomic_file::AtomicFile;
 use saltern_system::clock::SystemClock;
 use saltern_wire::fetch::{ObjectPart, ObjectReadRequest, Revisions};
 use saltern_wire::files::{Environment, ObjectId};
@@ -20,7 +21,7 @@ use saltern_wire::{Map, decode, encode};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -205,7 +206,8 @@ fn hash(directory: &Directory, cache_dir: Option<&Path>) -> Result<Hashed, Repos
 fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let dir = path.parent().unwrap_or(path);
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let mut file = tempfile::NamedTempFile::new_in(dir)?;
-    file.write_all(content)?;
-    file.persist(path).map(drop).map_err(|error| error.error)
+    let mut new = AtomicFile::random_in(dir)?;
+    new.write_all(content)?;
+    new.commit_unsynced(path)?;
+    Ok(())
 }

@@ -22,6 +22,7 @@ use crate::engine::{ObjectInfo, Repository, RepositoryError};
 use crate::stream::check_readable;
 use program::{Git, Limits, feed_text, run};
 use reader::Reader;
+use saltern_system::atomic_file::AtomicFile;
 use saltern_system::lock::{Mutex, RwLock, RwLockReadGuard};
 use saltern_wire::files::{Object, ObjectId};
 use std::any::Any;
@@ -271,6 +272,10 @@ impl GitRepository {
 
         // Git finds a pack through its index, so the index is moved last.
         for extension in ["pack", "idx"] {
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "this moves the files that git has written"
+            )]
             fs::rename(
                 pack.with_extension(extension),
                 self.path.join(PACKS_DIR).join(format!("pack-{name}.{extension}")),
@@ -284,11 +289,10 @@ impl GitRepository {
     fn write_synced(&self, dir: &Path, name: &str, content: &str) -> io::Result<()> {
         // Put the temporary file among the packs, where garbage collection removes it after a
         // crash.
-        let mut file = tempfile::NamedTempFile::with_prefix_in("tmp_", self.path.join(PACKS_DIR))?;
-        file.write_all(content.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(dir.join(name))?;
-        sync(dir)
+        let mut new = AtomicFile::random_with_prefix_in("tmp_", &self.path.join(PACKS_DIR))?;
+        new.write_all(content.as_bytes())?;
+        new.commit(&dir.join(name))?;
+        Ok(())
     }
 
     /// Returns the file names in the repository's subdirectory `dir`, which may be absent.

@@ -178,6 +178,7 @@ fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
         scope.spawn(|| {
             use rustix::fs::{CWD, RenameFlags, renameat_with};
 
+            #[expect(clippy::disallowed_methods, reason = "this exchanges a directory with a link")]
             while !is_done.load(Ordering::Relaxed) {
                 renameat_with(
                     CWD,

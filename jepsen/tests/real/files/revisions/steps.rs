@@ -163,6 +163,7 @@ pub async fn files_metric(
 /// putting a regular file at the path of their directory.
 ///
 /// Fails if the directory does not exist or cannot be replaced.
+#[expect(clippy::disallowed_methods, reason = "this exchanges a directory with a file")]
 pub fn block_repositories(test_cluster: &RealCluster, at: usize) -> anyhow::Result<()> {
     let dir = repositories_dir(test_cluster, at);
     let trash = tempfile::tempdir_in(test_cluster.dir.path())?;

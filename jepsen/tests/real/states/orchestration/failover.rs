@@ -5,6 +5,7 @@ use super::{GATED, check_ran, check_reason, push, show, start_gated, statuses};
 use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::Context;
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_model::automation::orchestration::{OrchestrationStatus, StepStatus};
 use std::process::Stdio;
@@ -88,7 +89,7 @@ async fn a_restored_cluster_repeats_no_step() -> anyhow::Result<()> {
 
     test_cluster.kill_master(0)?;
     let data = test_cluster.cluster.fleet.masters[0].data();
-    std::fs::rename(&data, data.with_file_name("former"))?;
+    move_path(&data, data.with_file_name("former"))?;
     restore_backup(&test_cluster, 0, &archive)?;
     test_cluster.start_master(0)?;
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;

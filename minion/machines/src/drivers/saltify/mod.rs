@@ -12,10 +12,11 @@ use crate::driver::{Configure, Driver, DriverError, NewMachine};
 use crate::settings::{ConfigError, Key, Settings};
 use login::Login;
 use saltern_modules::HostMut;
+use saltern_system::atomic_file::AtomicFile;
 use saltern_wire::cloud::{Instance, MachineId, Tag};
 use saltern_wire::{ClusterId, Decoder};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -162,11 +163,10 @@ impl Saltify {
         let path = self.path(record.instance.machine);
         let write = || -> io::Result<()> {
             fs::create_dir_all(&self.dir)?;
-            let file = tempfile::NamedTempFile::new_in(&self.dir)?;
-            serde_json::to_writer_pretty(&file, record)?;
-            file.as_file().sync_all()?;
-            file.persist(&path)?;
-            File::open(&self.dir)?.sync_all()
+            let mut new = AtomicFile::random_in(&self.dir)?;
+            serde_json::to_writer_pretty(new.file(), record)?;
+            new.commit(&path)?;
+            Ok(())
         };
         write().map_err(file_error(&path))
     }

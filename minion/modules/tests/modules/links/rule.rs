@@ -41,6 +41,7 @@ fn while_exchanging(first: &str, second: &str, rounds: usize, mut work: impl FnM
     std::thread::scope(|scope| {
         let _stop = Stop(&is_done);
         scope.spawn(|| {
+            #[expect(clippy::disallowed_methods, reason = "this exchanges two existing paths")]
             while !is_done.load(Ordering::Relaxed) {
                 renameat_with(CWD, first, CWD, second, RenameFlags::EXCHANGE).expect("exchanged");
             }

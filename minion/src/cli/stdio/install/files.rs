@@ -1,7 +1,8 @@
 //! Writes the files of an installation atomically and durably, and only if they differ.
 
 use super::error::InstallError;
-use std::fs::{self, File, Permissions};
+use saltern_system::atomic_file::AtomicFile;
+use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -27,12 +28,11 @@ pub(super) fn replace(path: &Path, mut content: impl Read, mode: u32) -> Result<
     create_dir(dir, PARENT_MODE)?;
 
     let mut write = || -> io::Result<()> {
-        let mut file = tempfile::NamedTempFile::new_in(dir)?;
-        io::copy(&mut content, &mut file)?;
-        file.as_file().set_permissions(Permissions::from_mode(mode))?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        File::open(dir)?.sync_all()
+        let mut new = AtomicFile::random_in(dir)?;
+        io::copy(&mut content, new.file())?;
+        new.file().set_permissions(Permissions::from_mode(mode))?;
+        new.commit(path)?;
+        Ok(())
     };
     write().map_err(write_error(path))
 }

@@ -238,6 +238,7 @@ pub fn check_replacing_a_lost_master(env: &mut OperatorCluster) -> anyhow::Resul
     // Simulate a new machine by giving the old one an empty data directory. Its configuration is
     // passed in environment variables, because the runbook's commands name no file.
     let replacement = &env.cluster.fleet.masters[2];
+    #[expect(clippy::disallowed_methods, reason = "this moves a directory")]
     std::fs::rename(replacement.data(), replacement.dir.join("lost"))?;
     let config = std::fs::read_to_string(replacement.config())?;
     let settings = config.lines().filter_map(|line| line.split_once(": "));

@@ -142,6 +142,7 @@ async fn a_directory_that_other_users_could_change_is_refused() {
     set_mode(parent, 0o1777);
     assert_eq!(setup.log_in(&programs).await, Ok(0));
 
+    #[expect(clippy::disallowed_methods, reason = "this moves a directory")]
     std::fs::rename(&directory, parent.join("moved")).unwrap();
     std::os::unix::fs::symlink("moved", &directory).unwrap();
     assert_eq!(setup.log_in(&programs).await, exposed(&directory));
