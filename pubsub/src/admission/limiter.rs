@@ -20,7 +20,7 @@ use super::limits::ConnectionLimits;
 use super::violation::{ViolationLog, increment};
 use saltern_system::clock::SystemClock;
 use saltern_system::lock::Mutex;
-use saltern_wire::cast;
+use saltern_system::token_bucket::Bucket;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -48,16 +48,12 @@ pub fn source_network(address: IpAddr) -> IpAddr {
 }
 
 /// The open connections and the rate limit state of one source (an IPv4 address or IPv6 /64).
-#[derive(Default)]
 struct SourceUsage {
     connections: usize,
     /// The unauthenticated connections, keyed by connection number, so the oldest comes first.
     unauthenticated: BTreeMap<u64, UnauthenticatedConnection>,
-    /// The token bucket that limits this source address's rate of new connections, in thousandths
-    /// of a connection.
-    millitokens: u64,
-    /// The monotonic time at which the token bucket was last refilled.
-    refilled_at: Duration,
+    /// The token bucket that limits this source address's rate of new connections.
+    arrivals: Bucket,
 }
 
 /// A connection that has not authenticated yet, and can therefore be evicted.
@@ -113,9 +109,10 @@ impl ConnectionLimiter {
         let port_has_space = occupancy.connections < limits.connections_max
             && occupancy.unauthenticated < limits.unauthenticated_max;
 
-        let source = occupancy.usage_of(source_network(address), self.clock.monotonic(), limits);
+        let now = self.clock.monotonic();
+        let source = occupancy.usage_of(source_network(address), now, limits);
         port_has_space
-            && source.millitokens >= 1000
+            && source.arrivals.available(now) >= 1.0
             && source.connections < limits.connections_per_address_max / 2
     }
 
@@ -173,11 +170,9 @@ impl Occupancy {
         limits: &ConnectionLimits,
     ) -> Result<(u64, CancellationToken), ConnectionLimitError> {
         let source = self.usage_of(from, now, limits);
-        if source.millitokens < 1000 {
+        if !source.arrivals.take(now) {
             return Err(ConnectionLimitError::Rate);
         }
-
-        source.millitokens -= 1000;
         if source.connections >= limits.connections_per_address_max {
             return Err(ConnectionLimitError::PerSource);
         }
@@ -214,7 +209,7 @@ impl Occupancy {
         Ok((number, evicted))
     }
 
-    /// Returns the usage of the source `from` at the time `now`, and starts to track a new source.
+    /// Returns the usage of the source `from`. A new source is tracked from the time `now` on.
     fn usage_of(
         &mut self,
         from: IpAddr,
@@ -226,23 +221,15 @@ impl Occupancy {
             self.sources.retain(|_, source| source.connections > 0);
         }
 
-        // Refill the source's token bucket. A connection costs 1000 millitokens.
-        let bucket_capacity = u64::from(limits.arrivals_per_address_burst) * 1000;
-        let entry = self.sources.entry(from);
-        let source = entry.or_insert_with(|| SourceUsage {
-            millitokens: bucket_capacity,
-            refilled_at: now,
-            ..SourceUsage::default()
-        });
-        let elapsed_ms = cast::millis(now.saturating_sub(source.refilled_at));
-        if elapsed_ms > 0 {
-            let earned =
-                elapsed_ms.saturating_mul(u64::from(limits.arrivals_per_address_per_second));
-            source.millitokens = source.millitokens.saturating_add(earned).min(bucket_capacity);
-            source.refilled_at = now;
-        }
-
-        source
+        self.sources.entry(from).or_insert_with(|| SourceUsage {
+            connections: 0,
+            unauthenticated: BTreeMap::new(),
+            arrivals: Bucket::new(
+                limits.arrivals_per_address_per_second,
+                limits.arrivals_per_address_burst,
+                now,
+            ),
+        })
     }
 
     /// Tries to make space for a new connection by evicting an unauthenticated one, and returns

@@ -22,6 +22,7 @@ use crate::admission::violation::{ProxyCounters, increment};
 use quinn_proto::{ConnectionHandle, DatagramEvent, Endpoint, EndpointEvent, Incoming, Transmit};
 use quinn_udp::{RecvMeta, UdpSocketState};
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::Bucket;
 use saltern_system::{clock, panic};
 use std::collections::HashMap;
 use std::io::{self, ErrorKind, IoSliceMut};
@@ -96,8 +97,10 @@ struct Server {
 struct Routes {
     endpoint: Endpoint,
     connections: HashMap<ConnectionHandle, Route>,
-    handshake_packets: Allowance,
-    unproven_connections: Allowance,
+    /// The instant from which the token buckets count their time.
+    created_at: Instant,
+    handshake_packets: Bucket,
+    unproven_connections: Bucket,
 }
 
 /// A connection, with the data that decides which packets reach it.
@@ -110,11 +113,14 @@ struct Route {
 
 impl Routes {
     fn new(settings: &ServerSettings) -> Self {
+        // Each limit allows one second's worth at once.
+        let bucket = |per_second| Bucket::new(per_second, per_second, Duration::ZERO);
         Self {
             endpoint: config::endpoint(Some(settings)),
             connections: HashMap::new(),
-            handshake_packets: Allowance::per_second(HANDSHAKE_PACKETS_PER_SECOND),
-            unproven_connections: Allowance::per_second(UNPROVEN_PER_SECOND),
+            created_at: clock::instant(),
+            handshake_packets: bucket(HANDSHAKE_PACKETS_PER_SECOND),
+            unproven_connections: bucket(UNPROVEN_PER_SECOND),
         }
     }
 }
@@ -170,7 +176,8 @@ impl Server {
         source: &RecvMeta,
     ) -> Option<ConnectionTask> {
         let now = clock::instant();
-        if packet.first()? & LONG_HEADER != 0 && !routes.handshake_packets.take(now) {
+        let elapsed = now.duration_since(routes.created_at);
+        if packet.first()? & LONG_HEADER != 0 && !routes.handshake_packets.take(elapsed) {
             increment(&self.counters().quic_dropped);
             return None;
         }
@@ -209,10 +216,12 @@ impl Server {
         let mut response = Vec::new();
         let is_proven = incoming.remote_address_validated();
         let peer = incoming.remote_address();
+        let elapsed = now.duration_since(routes.created_at);
 
         // A forged packet must not evict anyone, or lock out or blame the owner of its address.
         let is_trusted = is_proven
-            || (routes.unproven_connections.take(now) && self.limiter.has_spare_slot(peer.ip()));
+            || (routes.unproven_connections.take(elapsed)
+                && self.limiter.has_spare_slot(peer.ip()));
         if !is_trusted {
             increment(&self.counters().quic_retries);
             match routes.endpoint.retry(incoming, &mut response) {
@@ -405,28 +414,5 @@ impl Drop for ConnectionTask {
             increment(&self.server.counters().quic_panics);
         }
         self.tell_endpoint(EndpointEvent::drained());
-    }
-}
-
-/// A limit on the rate of something, which allows one second's worth at once.
-struct Allowance {
-    interval: Duration,
-    /// The time up to which the allowance has been used.
-    used_until: Instant,
-}
-
-impl Allowance {
-    fn per_second(count: u32) -> Self {
-        Self { interval: Duration::from_secs(1) / count, used_until: clock::instant() }
-    }
-
-    /// Uses the allowance once at the time `now`. Returns `false` if none is left.
-    fn take(&mut self, now: Instant) -> bool {
-        let used_until = self.used_until.max(now) + self.interval;
-        let is_allowed = used_until <= now + Duration::from_secs(1);
-        if is_allowed {
-            self.used_until = used_until;
-        }
-        is_allowed
     }
 }

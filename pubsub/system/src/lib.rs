@@ -11,6 +11,7 @@
 //!   exit_code      the descriptions of a program's exit codes
 //!   panic          the isolation of a panic in the work for one peer
 //!   lock           locks that notice a panic
+//!   token_bucket   limits on how often something may happen
 //!   curl           the syntax in which HTTP requests are passed to `curl`
 //! ```
 //!
@@ -27,3 +28,4 @@ pub mod panic;
 pub mod signals;
 pub mod stdio;
 pub mod terminal;
+pub mod token_bucket;

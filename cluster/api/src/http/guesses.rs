@@ -13,8 +13,8 @@
 
 use lru::LruCache;
 use saltern_consensus::admission::Client;
-use saltern_consensus::admission::rate::Bucket;
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::Bucket;
 use saltern_wire::io::Clock;
 use std::collections::HashMap;
 use std::num::NonZeroUsize;

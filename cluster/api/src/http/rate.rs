@@ -9,8 +9,8 @@
 use super::authorise::{Caller, Operator};
 use super::error::HttpError;
 use saltern_api_types::ApiErrorCode;
-use saltern_consensus::admission::rate::Buckets;
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::Buckets;
 use saltern_wire::id::TokenId;
 use saltern_wire::io::Clock;
 use std::net::IpAddr;

@@ -23,13 +23,13 @@ use saltern_api_types::login::{
     EndedLogin, LoginMethods, LoginRequest, NewLogin, PasswordProvider,
 };
 use saltern_consensus::admission::Client;
-use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
 use saltern_identity::{LoginError, Providers};
 use saltern_model::access::{ApiToken, Identity, Provider, Role};
 use saltern_node::Node;
 use saltern_store::command::{AccessCommand, LoginKey, LoginOwner};
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::{Bucket, Buckets};
 use saltern_wire::id::TokenId;
 use saltern_wire::io::draw;
 use std::sync::Arc;

@@ -10,12 +10,12 @@ use prometheus_client::metrics::family::Family;
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::login::PasswordProvider;
 use saltern_consensus::admission::Client;
-use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::handle::Consensus;
 use saltern_identity::LoginError;
 use saltern_model::access::{Actor, Identity, Provider, Role};
 use saltern_model::audit::truncate_audit_text;
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::Bucket;
 use saltern_wire::io::Clock;
 use std::sync::Arc;
 

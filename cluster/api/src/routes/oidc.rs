@@ -14,11 +14,11 @@ use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::{ApiErrorCode, DeviceLogin, DevicePoll, DevicePollRequest};
 use saltern_consensus::admission::Client;
-use saltern_consensus::admission::rate::Buckets;
 use saltern_identity::oidc::DeviceStatus;
 use saltern_identity::{LoginError, Oidc};
 use saltern_model::access::Provider;
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::Buckets;
 use std::sync::Arc;
 
 /// The number of requests per second that one client is allowed. A device flow polls every five

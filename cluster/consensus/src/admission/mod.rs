@@ -6,19 +6,18 @@
 //!
 //! | module | limits | how |
 //! |---|---|---|
-//! | [`rate`] | requests over time | token buckets |
 //! | [`budget`] | bytes or slots in use | refuses a peer that would hold more than it leaves free |
 //! | [`semaphore`] | work in progress | each peer has its own queue, served round-robin |
 //! | [`workers`] | threads for long computations | a fair semaphore, held until the work ends |
 //! | [`connections`] | unauthenticated connections | one limit overall and one for each source |
 //! | [`quota`] | stored bytes | a replicated account, plus the writes in flight |
 //!
-//! [`rejections`] counts and logs the requests that these limits refuse.
+//! [`saltern_system::token_bucket`] limits requests over time. [`rejections`] counts and logs the
+//! requests that these limits refuse.
 
 pub mod budget;
 pub mod connections;
 pub mod quota;
-pub mod rate;
 pub mod rejections;
 pub mod semaphore;
 pub mod workers;

@@ -15,8 +15,8 @@
 //! the number of reports suppressed in between. All offenders together are limited to
 //! [`REPORTS_PER_SECOND`]. At most [`OFFENDERS_MAX`] offenders are tracked.
 
-use crate::admission::rate::Bucket;
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::Bucket;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;

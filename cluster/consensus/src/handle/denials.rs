@@ -3,11 +3,11 @@
 
 use super::{Consensus, ProposeRequest};
 use crate::admission::Client;
-use crate::admission::rate::{Bucket, Buckets};
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_model::access::{Actor, Role};
 use saltern_model::audit::truncate_audit_text;
 use saltern_store::command::{AuditCommand, Command, CommandError};
+use saltern_system::token_bucket::{Bucket, Buckets};
 use saltern_wire::MasterId;
 use std::time::Duration;
 

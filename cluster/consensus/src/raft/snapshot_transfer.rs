@@ -19,6 +19,7 @@ use crate::mesh::{Mesh, MeshError};
 use futures::{StreamExt, TryStreamExt};
 use saltern_store::{Snapshot as Files, StoreError};
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::Bucket;
 use saltern_wire::MasterId;
 use saltern_wire::io::Clock;
 use saltern_wire::limits::SNAPSHOT_CHUNK_BYTES_MAX;
@@ -166,12 +167,18 @@ impl SnapshotTransfer<'_> {
     }
 }
 
-/// A token bucket that limits the rate of a snapshot transfer. It allows a burst of one second.
-#[derive(Debug, Default)]
+/// The limit on the rate of a snapshot transfer. It allows a burst of one second.
+#[derive(Debug)]
 pub(super) struct TransferRateLimiter {
-    /// The monotonic time at which the bytes sent so far will have been paid for at the allowed
-    /// rate.
-    paid_until: Duration,
+    /// The time that the transfer may use, with one token for each second. A chunk costs the time
+    /// that it takes at the current rate.
+    seconds: Bucket,
+}
+
+impl Default for TransferRateLimiter {
+    fn default() -> Self {
+        Self { seconds: Bucket::new(1, 1, Duration::ZERO).emptied() }
+    }
 }
 
 impl TransferRateLimiter {
@@ -181,13 +188,13 @@ impl TransferRateLimiter {
         if rate == 0 {
             return None;
         }
-        if self.paid_until > now {
-            return Some(self.paid_until - now);
+
+        let pause = self.seconds.time_in_debt(now);
+        if !pause.is_zero() {
+            return Some(pause);
         }
 
-        // Unused allowance expires after one second, which limits the size of a burst.
-        let from = self.paid_until.max(now.saturating_sub(Duration::from_secs(1)));
-        self.paid_until = from + Duration::from_secs_f64(bytes as f64 / rate as f64);
+        self.seconds.spend_fractional(bytes as f64 / rate as f64, now);
         None
     }
 }

@@ -7,11 +7,11 @@
 use super::calls::Caller;
 use super::{Sessions, SessionsState, quota};
 use crate::inbox::{InboxCaller, to_call_error, unreadable_table_error};
-use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_store::command::{EventCopy, MinionEvents, ProposedEvent};
 use saltern_store::quota::Allowance;
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::Bucket;
 use saltern_wire::minion_event::{
     CALL_BYTES_MAX, CALL_EVENTS_MAX, MinionEvent, NumberedEvent, check_tag_owner,
 };

@@ -6,10 +6,10 @@
 //! address.
 
 use saltern_consensus::admission::Client;
-use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
 use saltern_pubsub::zmq::source_network;
+use saltern_system::token_bucket::{Bucket, Buckets};
 use saltern_wire::MinionId;
 use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;

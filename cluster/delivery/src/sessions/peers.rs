@@ -11,7 +11,6 @@ use super::{RETRY_AFTER_MS, Sessions, SessionsState};
 use crate::inbox::{to_call_error, unreadable_table_error};
 use crate::submit::{JobSpec, Jobs, check_call};
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_model::access::{Actor, Grant, Role};
@@ -22,6 +21,7 @@ use saltern_store::Tables;
 use saltern_store::command::{AuditCommand, Command, Reply};
 use saltern_store::view::SelectError;
 use saltern_system::lock::Mutex;
+use saltern_system::token_bucket::{Bucket, Buckets};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::peer::{

@@ -18,6 +18,7 @@ use super::{Sessions, standby};
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
+use saltern_system::token_bucket::Bucket;
 use saltern_wire::MasterId;
 use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
@@ -221,8 +222,7 @@ fn notify_standbys(sessions: &Sessions, peer: MasterId, now: Duration) {
 /// Runs forever, and moves at most `failback_per_second` minions per second.
 async fn run_failback(consensus: &Consensus, sessions: &Sessions) {
     let mut requested_at: BTreeMap<PublicKey, Duration> = BTreeMap::new();
-    let mut last_refill = consensus.clock().monotonic();
-    let mut budget = 0.0_f64;
+    let mut budget = Bucket::new(0, 0, consensus.clock().monotonic());
     let mut unlogged_count = 0;
     loop {
         consensus.next_period(if unlogged_count > 0 { CHECK_INTERVAL } else { period::IDLE }).await;
@@ -231,9 +231,8 @@ async fn run_failback(consensus: &Consensus, sessions: &Sessions) {
         let per_second = f64::from(settings.failback_per_second);
 
         // Refill the budget of moves. It holds at most one second's worth.
-        budget =
-            (budget + per_second * now.saturating_sub(last_refill).as_secs_f64()).min(per_second);
-        last_refill = now;
+        budget.set_limits(per_second, per_second);
+        budget.refill(now);
 
         if consensus.is_draining() || !consensus.quorum().fresh {
             continue;
@@ -249,8 +248,8 @@ async fn run_failback(consensus: &Consensus, sessions: &Sessions) {
         requested_at.retain(|_, at| now.saturating_sub(*at) < standby::FAILBACK_RETRY_INTERVAL);
 
         // Use the whole part of the budget. The fraction carries over to the next check.
-        let due =
-            standby::select_for_failback(&standbys, &requested_at, min_age, budget as usize, now);
+        let moves_max = budget.available(now) as usize;
+        let due = standby::select_for_failback(&standbys, &requested_at, min_age, moves_max, now);
         for (key, standby) in standbys.iter().filter(|(key, _)| due.contains(key)) {
             let to = Some(consensus.id());
             let reason = MoveReason::Failback;
@@ -260,7 +259,7 @@ async fn run_failback(consensus: &Consensus, sessions: &Sessions) {
                 within_ms: FAILBACK_WITHIN_MS,
             }));
             requested_at.insert(*key, now);
-            budget -= 1.0;
+            budget.spend(1, now);
         }
 
         // Log once at the end of a wave of failbacks, rather than on every check.

@@ -18,6 +18,7 @@
 //! successes. Thus a peer that hoards slots does not delay the fleet. A fleet behind one address,
 //! which wastes some slots in every reconnection storm, is not throttled.
 
+use saltern_system::token_bucket::Bucket;
 use saltern_wire::cast;
 use saltern_wire::handshake::slot::{SLOT_WAIT_MS_MAX, Slot, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,11 +135,8 @@ pub struct SlotCounts {
 /// those that must wait.
 #[derive(Debug)]
 pub struct Slots {
-    rate: f64,
-    burst: f64,
-    tokens: f64,
-    /// The time up to which tokens have been added to the bucket.
-    refilled_at: Duration,
+    /// The bucket from which each admission takes a token.
+    tokens: Bucket,
     /// The time at which the sources' counts were last halved.
     decayed_at: Duration,
     /// The number of the next ticket.
@@ -164,10 +162,7 @@ impl Slots {
     /// second.
     pub fn new(rate: f64, burst: f64, now: Duration) -> Self {
         Self {
-            rate: rate.max(1.0),
-            burst: burst.max(1.0),
-            tokens: burst.max(1.0),
-            refilled_at: now,
+            tokens: Bucket::fractional(rate.max(1.0), burst.max(1.0), now),
             decayed_at: now,
             next_ticket: 1,
             last_slot: now,
@@ -183,15 +178,13 @@ impl Slots {
 
     /// Changes the limits to `rate` admissions per second and `burst` admissions at once.
     pub fn set_rate(&mut self, rate: f64, burst: f64, now: Duration) {
-        self.refill(now);
-        self.rate = rate.max(1.0);
-        self.burst = burst.max(1.0);
-        self.tokens = self.tokens.min(self.burst);
+        self.tokens.refill(now);
+        self.tokens.set_limits(rate.max(1.0), burst.max(1.0));
     }
 
     /// Returns the number of minions that may be admitted per second.
     pub fn rate(&self) -> f64 {
-        self.rate
+        self.tokens.per_second()
     }
 
     /// Returns the number of current reservations.
@@ -240,7 +233,7 @@ impl Slots {
     /// Advances the queue to `now`: refills the token bucket, releases expired reservations and
     /// decays the statistics of each network address.
     pub fn poll(&mut self, now: Duration) {
-        self.refill(now);
+        self.tokens.refill(now);
         self.update_due(now);
 
         while let Some((at, number)) = self.order.first().copied()
@@ -294,13 +287,6 @@ impl Slots {
         at <= self.due_updated_at && at + TOKEN_HOLD_TIME > self.due_updated_at
     }
 
-    /// Adds the tokens that have accrued until `now`, up to the burst size.
-    fn refill(&mut self, now: Duration) {
-        let passed = now.saturating_sub(self.refilled_at).as_secs_f64();
-        self.refilled_at = self.refilled_at.max(now);
-        self.tokens = (self.tokens + passed * self.rate).min(self.burst);
-    }
-
     fn is_valid_ticket(&self, ticket: &Ticket) -> bool {
         self.reservations
             .get(&ticket.number)
@@ -315,18 +301,17 @@ impl Slots {
             return SlotDecision::Wait(slot(at.saturating_sub(now), Some(ticket)));
         }
 
-        if self.tokens < 1.0 {
+        if !self.tokens.take(now) {
             // Many minions came late together, or the rate was lowered. Postpone this minion behind
             // the last postponed one, so that they return one at a time.
-            let missing = Duration::from_secs_f64((1.0 - self.tokens) / self.rate);
+            let missing = Duration::from_secs_f64((1.0 - self.tokens.available(now)) / self.rate());
             let at = (now + missing)
-                .max(self.last_postponed_slot + Duration::from_secs_f64(1.0 / self.rate));
+                .max(self.last_postponed_slot + Duration::from_secs_f64(1.0 / self.rate()));
             self.last_postponed_slot = at;
             self.postpone(ticket.number, at);
             return SlotDecision::Wait(slot(at.saturating_sub(now), Some(ticket)));
         }
 
-        self.tokens -= 1.0;
         self.remove_reservation(ticket.number);
         self.counts.taken += 1;
         SlotDecision::Enter
@@ -350,16 +335,16 @@ impl Slots {
         let held = stats.map_or(0, |source| source.held);
 
         // Only due reservations hold tokens. The tokens for later ones have not accrued yet.
-        let free_tokens = self.tokens - self.due as f64;
+        let free_tokens = self.tokens.available(now) - self.due as f64;
         if free_tokens >= 1.0 && !is_wasteful {
-            self.tokens -= 1.0;
+            self.tokens.spend(1, now);
             self.counts.entered += 1;
             return SlotDecision::Enter;
         }
 
         // Compute the wait until a token is free. A wasteful source waits longer.
-        let slot_spacing = Duration::from_secs_f64(1.0 / self.rate);
-        let wait = Duration::from_secs_f64((1.0 - free_tokens).max(0.0) / self.rate);
+        let slot_spacing = Duration::from_secs_f64(1.0 / self.rate());
+        let wait = Duration::from_secs_f64((1.0 - free_tokens).max(0.0) / self.rate());
         let wait = if is_wasteful { wait.max(WASTEFUL_WAIT) } else { wait };
 
         // A source may hold as many reservations as remain free. A wasteful one has a lower limit.

@@ -1,4 +1,4 @@
-//! Token buckets that limit how often a peer may do something. Callers pass in the monotonic time.
+//! Token buckets that limit how often something may happen. Callers pass in the monotonic time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct Bucket {
     per_second: f64,
-    burst: u32,
+    burst: f64,
     /// The available tokens. Negative while the bucket is in debt after [`Self::spend`].
     tokens: f64,
     /// The monotonic time of the last refill.
@@ -17,17 +17,41 @@ pub struct Bucket {
 impl Bucket {
     /// Creates a full bucket that holds `burst` tokens and gains `per_second` tokens each second.
     pub fn new(per_second: u32, burst: u32, now: Duration) -> Self {
-        Self {
-            per_second: f64::from(per_second),
-            burst,
-            tokens: f64::from(burst),
-            refilled_at: now,
-        }
+        Self::fractional(per_second.into(), burst.into(), now)
+    }
+
+    /// Does the same as [`Self::new`], for limits that need not be whole numbers.
+    pub fn fractional(per_second: f64, burst: f64, now: Duration) -> Self {
+        Self { per_second, burst, tokens: burst, refilled_at: now }
     }
 
     /// Creates a full bucket that holds `burst` tokens and gains one token every `period`.
     pub fn every(period: Duration, burst: u32, now: Duration) -> Self {
-        Self { per_second: period.as_secs_f64().recip(), ..Self::new(0, burst, now) }
+        Self::fractional(period.as_secs_f64().recip(), burst.into(), now)
+    }
+
+    /// Returns this bucket without any tokens.
+    pub fn emptied(self) -> Self {
+        Self { tokens: 0.0, ..self }
+    }
+
+    /// Returns the number of tokens that the bucket gains each second.
+    pub fn per_second(&self) -> f64 {
+        self.per_second
+    }
+
+    /// Changes the limits, and discards the tokens beyond `burst`. The new rate applies from the
+    /// last refill on, so call [`Self::refill`] first to count the time until now at the old one.
+    pub fn set_limits(&mut self, per_second: f64, burst: f64) {
+        self.per_second = per_second;
+        self.burst = burst;
+        self.tokens = self.tokens.min(burst);
+    }
+
+    /// Returns the number of tokens at the time `now`, which is negative during a debt.
+    pub fn available(&mut self, now: Duration) -> f64 {
+        self.refill(now);
+        self.tokens
     }
 
     /// Takes one token if one is available. Returns whether a token was taken.
@@ -49,9 +73,19 @@ impl Bucket {
     /// Takes `count` tokens, going into debt if there are too few. Returns the time until the
     /// bucket has refilled enough to pay off the debt, or zero if there is no debt.
     pub fn spend(&mut self, count: u32, now: Duration) -> Duration {
+        self.spend_fractional(count.into(), now)
+    }
+
+    /// Does the same as [`Self::spend`], for an `amount` that need not be a whole number.
+    pub fn spend_fractional(&mut self, amount: f64, now: Duration) -> Duration {
         self.refill(now);
-        self.tokens -= f64::from(count);
-        if self.tokens >= 0.0 {
+        self.tokens -= amount;
+        self.time_in_debt(now)
+    }
+
+    /// Returns the time from `now` until the debt is paid off, or zero if there is no debt.
+    pub fn time_in_debt(&mut self, now: Duration) -> Duration {
+        if self.available(now) >= 0.0 {
             return Duration::ZERO;
         }
 
@@ -61,15 +95,14 @@ impl Bucket {
     }
 
     /// Adds the tokens that have accrued since the last refill.
-    fn refill(&mut self, now: Duration) {
+    pub fn refill(&mut self, now: Duration) {
         let elapsed_secs = now.saturating_sub(self.refilled_at).as_secs_f64();
         self.refilled_at = self.refilled_at.max(now);
-        self.tokens = (self.tokens + elapsed_secs * self.per_second).min(f64::from(self.burst));
+        self.tokens = (self.tokens + elapsed_secs * self.per_second).min(self.burst);
     }
 
     fn is_full(&mut self, now: Duration) -> bool {
-        self.refill(now);
-        self.tokens >= f64::from(self.burst)
+        self.available(now) >= self.burst
     }
 }
 
@@ -146,6 +179,28 @@ mod tests {
         assert_eq!(bucket.spend(1, SECOND), SECOND / 10);
         assert!(bucket.take_many(5, SECOND * 100));
         assert!(!bucket.take_many(6, SECOND * 200), "never more than the burst");
+    }
+
+    #[test]
+    fn fractions_of_a_token_add_up() {
+        let mut bucket = Bucket::fractional(0.5, 1.5, Duration::ZERO).emptied();
+        assert!(!bucket.take(SECOND));
+        assert!(bucket.take(SECOND * 2));
+        assert_eq!(bucket.spend_fractional(0.25, SECOND * 2), SECOND / 2);
+        assert_eq!(bucket.time_in_debt(SECOND * 3), Duration::ZERO);
+        assert_eq!(bucket.available(SECOND * 100), 1.5);
+    }
+
+    #[test]
+    fn new_limits_apply_from_the_last_refill() {
+        let mut bucket = Bucket::new(1, 100, Duration::ZERO).emptied();
+        bucket.refill(SECOND * 2);
+
+        bucket.set_limits(10.0, 100.0);
+        assert_eq!(bucket.available(SECOND * 3), 12.0);
+
+        bucket.set_limits(10.0, 5.0);
+        assert_eq!(bucket.available(SECOND * 3), 5.0);
     }
 
     #[test]
