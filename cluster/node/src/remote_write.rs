@@ -20,6 +20,9 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(10);
 /// The time within which the receiver must respond. Prometheus allows as much by default.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The maximum size of a response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// The time after which another master counts as gone. It is generous, because the rows of a master
 /// that is merely slow would be sent twice.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,7 +81,8 @@ impl Receiver for HttpReceiver {
         let reading = tokio::task::spawn_blocking(move || curl_options(&config, disk.as_ref()));
         let options = reading.await.map_err(|error| error.to_string())??;
 
-        let (status, body) = saltern_render::curl_post(options, body, REQUEST_TIMEOUT).await?;
+        let posted = saltern_http::post(options, body, REQUEST_TIMEOUT, RESPONSE_BYTES_MAX).await;
+        let saltern_http::Response { status, body } = posted.map_err(|error| error.to_string())?;
         Ok(Reply { status, body: String::from_utf8_lossy(&body).into_owned() })
     }
 }

@@ -11,6 +11,7 @@ use saltern_config::pillar::{
     ExtPillar, ExtPillarSource, Http, Vault, VaultPath, placeholder_names,
 };
 use saltern_consensus::pki::secrets;
+use saltern_http::Response;
 use saltern_sls::data::{self, Value, ValueKind, from_json, lookup_path, map_of, python_str};
 use saltern_system::curl;
 use saltern_wire::Decoder;
@@ -43,7 +44,8 @@ pub(crate) fn read(
         // Run the command line with `%s` replaced by the minion id, and parse its output.
         ExtPillarSource::Command(line) => {
             let output = host
-                .wait_for(|programs| programs.stdout(&mut shell(&line.replace("%s", id)), &[]))?;
+                .wait_for(|programs| programs.stdout(&mut shell(&line.replace("%s", id)), &[]))
+                .map_err(|error| error.to_string())?;
             parse(name, &output)?
         }
         ExtPillarSource::Http(http) => parse(name, &download(host, http)?)?,
@@ -114,9 +116,10 @@ fn download(host: &RenderHost, http: &Http) -> Result<Vec<u8>, String> {
             .iter()
             .map(|user| ("user", format!("{user}:{}", http.password.as_deref().unwrap_or("")))),
     );
-    match host.wait_for(|programs| programs.get(&options))? {
-        (200, body) => Ok(body),
-        (status, _) => Err(format!(
+    let response = host.wait_for(|programs| programs.get(&options));
+    match response.map_err(|error| error.to_string())? {
+        Response { status: 200, body } => Ok(body),
+        Response { status, .. } => Err(format!(
             "the server responded with HTTP status {status} instead of 200; check the URL and \
              credentials of this ext_pillar source"
         )),
@@ -215,7 +218,8 @@ fn vault_get(host: &RenderHost, vault: &Vault, path: &str) -> Result<Json, Strin
 
     options.extend(vault.verify.iter().map(|file| ("cacert", file.clone())));
 
-    let (status, body) = host.wait_for(|programs| programs.get(&options))?;
+    let received = host.wait_for(|programs| programs.get(&options));
+    let Response { status, body } = received.map_err(|error| error.to_string())?;
     let response: Json = Decoder::RECORD.json(&body).unwrap_or_default();
     match status {
         200 | 404 if response.is_object() && response["errors"][0].is_null() => {

@@ -291,7 +291,8 @@ impl RenderHost {
         }
 
         let input = call.keywords.get("stdin").and_then(Value::as_str).unwrap_or_default();
-        let output = self.master.programs.run(&mut command, input.as_bytes())?;
+        let output =
+            self.master.programs.run(&mut command, input.as_bytes()).map_err(error_message)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().into();
         Ok(match call.function.as_str() {
             "cmd.retcode" => output.status.code().unwrap_or(-1).into(),
@@ -342,8 +343,9 @@ impl RenderHost {
             "file.read" => {
                 // The path may be a pipe or a device. Reading it with `cat` applies the time and
                 // size limits of programs.
-                let bytes =
-                    self.master.programs.stdout(Command::new("cat").arg("--").arg(path()?), &[])?;
+                let read =
+                    self.master.programs.stdout(Command::new("cat").arg("--").arg(path()?), &[]);
+                let bytes = read.map_err(error_message)?;
                 String::from_utf8(bytes).map(Value::from).map_err(error_message)
             }
             _ => self.run_command(&call),

@@ -45,7 +45,6 @@ mod worker;
 
 pub use handle::Pillars;
 pub use master::RENDER_THREAD;
-pub use programs::{curl, curl_post};
 pub use runners::ReadingRunners;
 pub use worker::run_worker_if_asked;
 

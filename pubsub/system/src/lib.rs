@@ -12,6 +12,7 @@
 //!   panic          the isolation of a panic in the work for one peer
 //!   lock           locks that notice a panic
 //!   token_bucket   limits on how often something may happen
+//!   program        external programs of a master, with limits on time and output
 //!   curl           the syntax in which HTTP requests are passed to `curl`
 //! ```
 //!
@@ -25,6 +26,7 @@ pub mod disk;
 pub mod exit_code;
 pub mod lock;
 pub mod panic;
+pub mod program;
 pub mod signals;
 pub mod stdio;
 pub mod terminal;

@@ -3,6 +3,7 @@
 //! Viewers can read error messages, so none quotes the URL, a header or the response.
 
 use super::{Batch, Destination, Setup, WriteError};
+use saltern_http::{HttpError, Response};
 use saltern_model::automation::returner::plain::HttpOptions;
 use saltern_system::curl;
 use saltern_wire::Value;
@@ -12,6 +13,9 @@ use std::time::Duration;
 /// The statuses with which a server refuses the content of a request: malformed, too large, and
 /// not processable. Any other error may pass.
 const REFUSING_STATUSES: [u16; 3] = [400, 413, 422];
+
+/// The maximum size of a response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A server that receives batches.
 pub(super) struct Http {
@@ -50,17 +54,19 @@ impl Destination for Http {
         document["events"] = batch.records.iter().map(super::Record::as_event).collect();
 
         let body = document.to_string().into_bytes();
-        let posted = saltern_render::curl_post(self.options.clone(), body, self.timeout).await;
-        let (status, _) = posted.map_err(|error| {
-            WriteError::Unavailable(format!("{error}; check the server and the returner's url"))
-        })?;
+        let options = self.options.clone();
+        let posted = saltern_http::post(options, body, self.timeout, RESPONSE_BYTES_MAX).await;
 
-        let response = format!("the server responded with HTTP status {status}");
-        match status {
-            200..300 => Ok(()),
-            _ if REFUSING_STATUSES.contains(&status) => Err(WriteError::Refused(response)),
-            _ => Err(WriteError::Unavailable(format!(
-                "{response}; check the server's log, and the returner's url and login"
+        match posted.and_then(Response::into_success) {
+            Ok(_) => Ok(()),
+            Err(error @ HttpError::Status(status)) if REFUSING_STATUSES.contains(&status) => {
+                Err(WriteError::Refused(error.to_string()))
+            }
+            Err(error @ HttpError::Status(_)) => Err(WriteError::Unavailable(format!(
+                "{error}; check the server's log, and the returner's url and login"
+            ))),
+            Err(error) => Err(WriteError::Unavailable(format!(
+                "{error}; check the server and the returner's url"
             ))),
         }
     }

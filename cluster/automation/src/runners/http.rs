@@ -8,6 +8,7 @@ use super::arguments::Arguments;
 use super::invalid;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_api_types::ApiError;
+use saltern_http::HttpError;
 use saltern_model::automation::runner::{is_http_url, is_sendable_header};
 use saltern_system::curl;
 use saltern_wire::{Decoder, JobId, Map, Value};
@@ -23,9 +24,8 @@ const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 /// versions of `curl` read no longer option.
 const OPTION_BYTES_MAX: usize = 100_000;
 
-/// The exit codes with which `curl` ends before it has sent anything: for a malformed URL, an
-/// unknown proxy or host, a failed connection, a failed handshake and an untrusted certificate.
-const UNSENT_EXIT_CODES: [u8; 6] = [3, 5, 6, 7, 35, 60];
+/// The maximum size of a response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A validated request, with the options that shape its result.
 #[derive(Debug)]
@@ -113,13 +113,24 @@ impl HttpQuery {
             options.push(("header", format!("{IDEMPOTENCY_KEY}: {jid}")));
         }
 
-        let (status, output) = saltern_render::curl(&options, timeout).await.map_err(|error| {
-            if UNSENT_EXIT_CODES.iter().any(|code| error.contains(&format!("curl: ({code})"))) {
-                return format!("{error}; the request was not sent, so it is safe to repeat");
+        let sent = saltern_http::send(&options, timeout, RESPONSE_BYTES_MAX).await;
+        let response = sent.map_err(|error| match error {
+            HttpError::InvalidUrl(_)
+            | HttpError::UnknownHost(_)
+            | HttpError::ConnectionRefused(_)
+            | HttpError::Handshake(_) => {
+                format!("{error}; the request was not sent, so it is safe to repeat")
             }
-            format!("{error}; the server may have received the request, so check before a retry")
+            HttpError::InvalidRequest(_)
+            | HttpError::TemporaryFile(_)
+            | HttpError::TimedOut(_)
+            | HttpError::ResponseTooLarge(_)
+            | HttpError::Status(_)
+            | HttpError::Other(_) => format!(
+                "{error}; the server may have received the request, so check before a retry"
+            ),
         })?;
-        self.result(status, &String::from_utf8_lossy(&output))
+        self.result(response.status, &String::from_utf8_lossy(&response.body))
     }
 
     /// Builds the result from the output of `curl`, which has the headers before the body.

@@ -19,6 +19,9 @@ use tokio::sync::Semaphore;
 /// The time limit for one request. A sign-in needs up to three within the API's own deadline.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The maximum size of a response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// The maximum number of concurrent requests. Each is a `curl` process.
 const REQUESTS_MAX: usize = 8;
 
@@ -195,8 +198,10 @@ impl ProviderClient {
             options.push(("capath", "/dev/null".to_owned()));
         }
 
-        let response = saltern_render::curl(&options, REQUEST_TIMEOUT).await;
-        response.map_err(|error| LoginError::Unavailable(format!("cannot reach {url}: {error}")))
+        let sent = saltern_http::send(&options, REQUEST_TIMEOUT, RESPONSE_BYTES_MAX).await;
+        let response =
+            sent.map_err(|error| LoginError::Unavailable(format!("cannot reach {url}: {error}")))?;
+        Ok((response.status, response.body))
     }
 }
 
