@@ -249,7 +249,8 @@ impl Renderer for Reactions {
         variables: &Map,
     ) -> Result<Vec<Result<bool, String>>, Blocked> {
         let evaluated = Reactions::evaluate(self, expressions, variables).await;
-        evaluated.map_err(|error| Blocked(error.to_string()))
+        let results = evaluated.map_err(|error| Blocked(error.to_string()))?;
+        Ok(results.into_iter().map(|result| result.map_err(|error| error.to_string())).collect())
     }
 
     async fn file_for_other_hosts(&self, definition: &Definition) -> Option<String> {

@@ -5,12 +5,12 @@
 //! rendering holds its permits until it finishes, even if its caller has given up. The caller's
 //! next attempt then finds the result in the cache.
 
-use crate::cache::{CacheEntry, EncodedPillar};
 use crate::error::RenderError;
 use crate::master::{PillarMaster, RENDER_THREAD, STACK_BYTES};
-use crate::permit::RenderPermit;
+use crate::pillar_cache::{CacheEntry, EncodedPillar};
+use crate::pillar_permit::RenderPermit;
+use crate::pillar_rendering::{RenderRequest, Rendering};
 use crate::programs::Programs;
-use crate::render::{RenderRequest, Rendering};
 use crate::runners::ReadingRunners;
 use crate::snapshot::Revisions;
 use saltern_config::pillar::PillarConfig;

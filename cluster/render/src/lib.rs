@@ -2,13 +2,23 @@
 //! [`orchestrations`], and the [`preview`] of a branch.
 //!
 //! ```text
-//!   tables: grains, labels, secrets ─┐                    ┌─▶ serve: the minion's session
-//!   worker: compiled templates ──────┼─ render ─▶ cache ──┤
-//!   ext_pillar, gpg, sops ───────────┘                    └─▶ inspect: targets, explain, checks
+//!   tables: grains, labels, secrets ─┐                                       ┌─▶ pillar_serving
+//!   worker: compiled templates ──────┼─▶ pillar_rendering ─▶ pillar_cache ───┤
+//!   ext_pillar, vault, decrypt ──────┘                                       └─▶ pillar_queries
 //! ```
 //!
+//! | subject | modules |
+//! |---|---|
+//! | one minion's pillar | `pillar_rendering`, `pillar_passes`, `pillar_host`, `pillar_cache` |
+//! | its readers | `pillar_serving`, `pillar_queries`, `pillar_targets` |
+//! | its limits | `pillar_permit`, `large_pillars` |
+//! | data from outside the tree | `ext_pillar`, `vault`, `decrypt`, `bridge`, `programs` |
+//! | automations | [`reactions`], [`orchestrations`] |
+//! | previews | [`preview`], `pillar_sandbox`, `placeholder` |
+//! | all renderings | `handle`, `master`, `worker`, `snapshot`, `runners`, `error` |
+//!
 //! A pillar is cached together with a record of what was read to render it. Secrets are masked in
-//! the results of `inspect`.
+//! the results of `pillar_queries`. HTTP requests go through [`saltern_http`].
 //!
 //! The replicated state alone decides which minion gets which data. A minion cannot choose its id,
 //! its labels, a revision or `pillar=`, and its `pillarenv` can only narrow the result. If any
@@ -19,28 +29,29 @@
 //! be verified. The pillar settings and the decryption keys are local files of each master.
 
 mod bridge;
-mod cache;
 mod decrypt;
 mod error;
-mod external;
+mod ext_pillar;
 mod handle;
-mod host;
-mod inspect;
-mod large;
+mod large_pillars;
 mod master;
-mod matching;
 pub mod orchestrations;
-mod passes;
-mod permit;
+mod pillar_cache;
+mod pillar_host;
+mod pillar_passes;
+mod pillar_permit;
+mod pillar_queries;
+mod pillar_rendering;
+mod pillar_sandbox;
+mod pillar_serving;
+mod pillar_targets;
 mod placeholder;
 pub mod preview;
 mod programs;
 pub mod reactions;
-mod render;
 mod runners;
-mod sandbox;
-mod serve;
 mod snapshot;
+mod vault;
 mod worker;
 
 pub use handle::Pillars;

@@ -1,9 +1,9 @@
 //! The state that all pillar renderings of one master share. Every method may block.
 
 use crate::bridge::BridgePool;
-use crate::cache::Cache;
 use crate::decrypt::Decrypter;
 use crate::error::RenderError;
+use crate::pillar_cache::Cache;
 use crate::programs::Programs;
 use crate::runners::{self, ReadingRunners};
 use crate::snapshot::{Revisions, Snapshot};

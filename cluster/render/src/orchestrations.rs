@@ -16,8 +16,8 @@
 use crate::error::RenderError;
 use crate::handle::Pillars;
 use crate::master::PillarMaster;
+use crate::pillar_rendering::RenderRequest;
 use crate::reactions::{ReactionHost, Reactions, Unavailable};
-use crate::render::RenderRequest;
 use crate::worker::{
     MasterAccess, MasterResponse, OrchestrationTask, Stage, TaskInputs, TaskOutput, WorkerRequest,
     WorkerTask, has_secret, perform_without_master,

@@ -19,7 +19,7 @@ const ASYNC_LOCK_FILES: [&str; 7] = [
     "cluster/gateway/src/subscription/mod.rs",
     // Only one task or one request takes each of these locks.
     "cluster/gateway/src/claims.rs",
-    "cluster/render/src/matching.rs",
+    "cluster/render/src/pillar_targets.rs",
 ];
 
 /// Returns a complaint for each statement of the master that names a lock of another library.

@@ -175,7 +175,12 @@ impl Runners {
             Task::PythonRunner => python::run(self, call, grant, outside.timeout).await,
             Task::PythonReaction => {
                 let services = self.0.services().map_err(|error| error.message)?;
-                services.pillar.reactions().run_python(call).await
+                services
+                    .pillar
+                    .reactions()
+                    .run_python(call)
+                    .await
+                    .map_err(|error| error.to_string())
             }
         }
     }

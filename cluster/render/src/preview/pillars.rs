@@ -5,9 +5,9 @@
 
 use super::session::{Session, Stop, temporary};
 use crate::error::RenderError;
+use crate::pillar_rendering::{RenderRequest, Rendering};
+use crate::pillar_sandbox::{Sandbox, SandboxRecord};
 use crate::placeholder;
-use crate::render::{RenderRequest, Rendering};
-use crate::sandbox::{Sandbox, SandboxRecord};
 use crate::worker::preview::{MinionData, Side, Sides, Verdict};
 use saltern_sls::data::pack;
 use saltern_wire::Value;

@@ -4,9 +4,9 @@
 use super::{Branch, Comparison};
 use crate::error::RenderError;
 use crate::master::PillarMaster;
-use crate::permit::RenderPermit;
+use crate::pillar_permit::RenderPermit;
+use crate::pillar_rendering::{RenderRequest, Rendering, has_reported_grains};
 use crate::placeholder::Frozen;
-use crate::render::{RenderRequest, Rendering, has_reported_grains};
 use crate::snapshot::Snapshot;
 use crate::worker::preview::{
     PreviewRequest, PreviewTask, Side, Sides, Trees, Verdict, encode_index,

@@ -5,8 +5,8 @@
 
 use crate::error::RenderError;
 use crate::master::PillarMaster;
-use crate::permit::RenderPermit;
-use crate::render::{RenderRequest, Rendering};
+use crate::pillar_permit::RenderPermit;
+use crate::pillar_rendering::{RenderRequest, Rendering};
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::{MasterAccess, MasterResponse, TreeVersion, WorkerRequest};
 use saltern_api_types::ApiErrorCode;

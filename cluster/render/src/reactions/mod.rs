@@ -46,6 +46,22 @@ pub struct Reactions {
 #[error("{0}")]
 pub struct Unavailable(pub String);
 
+/// The reason why one Jinja expression has no value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ExpressionError(String);
+
+/// The reason why a reaction file in Python gave no result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PythonReactionError {
+    /// This master cannot run the file right now.
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    /// The file cannot be used or may not run, or it ran and failed.
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// A reaction file, or the name of one that cannot be used and the reason.
 type Found = Result<ReactionFile, (String, String)>;
 
@@ -92,16 +108,17 @@ impl Reactions {
         &self,
         expressions: &[String],
         variables: &Map,
-    ) -> Result<Vec<Result<bool, String>>, Unavailable> {
+    ) -> Result<Vec<Result<bool, ExpressionError>>, Unavailable> {
         let count = expressions.len();
         let task =
             WorkerTask::Evaluate { expressions: expressions.into(), variables: variables.clone() };
         self.with_files(&[], None, move |host, _| {
-            match host.master.reaction_workers.perform(task, host.clone()) {
-                Ok(output) => Ok(output.conditions),
-                Err(RenderError::Broken { .. }) => Ok(vec![Err(too_expensive(&host)); count]),
-                Err(later @ RenderError::Later(_)) => Err(later),
-            }
+            let results = match host.master.reaction_workers.perform(task, host.clone()) {
+                Ok(output) => output.conditions,
+                Err(RenderError::Broken { .. }) => vec![Err(too_expensive(&host)); count],
+                Err(later @ RenderError::Later(_)) => return Err(later),
+            };
+            Ok(results.into_iter().map(|result| result.map_err(ExpressionError)).collect())
         })
         .await
     }
@@ -139,7 +156,7 @@ impl Reactions {
     ///
     /// Fails unless `salt_bridge` and `pillar_host_access` are set, and if the file raises an
     /// exception.
-    pub async fn run_python(&self, call: &RunnerCall) -> Result<Value, String> {
+    pub async fn run_python(&self, call: &RunnerCall) -> Result<Value, PythonReactionError> {
         let keyword = |name: &str| call.keywords.get(name).cloned().unwrap_or_default();
         let file = keyword("file").as_str().unwrap_or_default().to_owned();
         let variables = json!({"tag": keyword("tag"), "data": keyword("data")});
@@ -147,7 +164,7 @@ impl Reactions {
         let run = move |host: Arc<ReactionHost>, found: Vec<Found>| {
             Ok(run_python_file(&host, &found, &variables))
         };
-        self.with_files(&[file], None, run).await.map_err(|error| error.to_string())?
+        self.with_files(&[file], None, run).await?.map_err(PythonReactionError::Failed)
     }
 
     /// Finds the files that `names` refer to at the current revisions, and runs `work` with them on

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::error::RenderError;
-use crate::permit::RenderPermit;
-use crate::render::{RenderRequest, Rendering};
+use crate::pillar_permit::RenderPermit;
+use crate::pillar_rendering::{RenderRequest, Rendering};
 
 /// Returns a configuration with one `cmd_json` source that runs `command`.
 fn with_command(command: &str) -> PillarConfig {

@@ -184,13 +184,15 @@ async fn a_python_file_becomes_a_call_and_is_not_run_while_rendering() {
     let call = call_of(&file);
     assert_eq!(call.function, PYTHON_REACTION);
     assert_eq!(json!(call.keywords), json!({"file": "a.sls", "tag": "shop/a", "data": {}}));
-    assert!(reactions.run_python(call).await.unwrap_err().contains("pillar_host_access"));
+    assert!(
+        reactions.run_python(call).await.unwrap_err().to_string().contains("pillar_host_access")
+    );
 
     let refused = fixture.react_with("#!py\nsalt.client.LocalClient()\n").await.calls.unwrap_err();
     assert!(refused.contains("LocalClient, which needs a Salt master; write its calls as local"));
 
     fixture.react_with("").await;
-    let refused = reactions.run_python(call).await.unwrap_err();
+    let refused = reactions.run_python(call).await.unwrap_err().to_string();
     assert_eq!(refused, "the argument file must name one file that begins with #!py");
 }
 

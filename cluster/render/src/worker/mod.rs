@@ -30,7 +30,7 @@ pub(crate) use protocol::{
 pub(crate) use reactions::{Calls, ReactionTask, TreeVersion};
 
 use crate::error::RenderError;
-use crate::large::LargePillarLimit;
+use crate::large_pillars::LargePillarLimit;
 use process::WorkerProcess;
 use saltern_config::pillar::WorkerConfig;
 use saltern_system::lock::Mutex;

@@ -6,7 +6,7 @@ use super::protocol::{
     send,
 };
 use crate::error::RenderError;
-use crate::large::LargePillarLimit;
+use crate::large_pillars::LargePillarLimit;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
 use saltern_config::pillar::WorkerConfig;

@@ -5,7 +5,7 @@ use super::orchestrations::OrchestrationTask;
 use super::preview::{PreviewRequest, PreviewTask, Verdict};
 use super::reactions::{Calls, ReactionTask};
 use crate::error::RenderError;
-use crate::large::LargePillarLimit;
+use crate::large_pillars::LargePillarLimit;
 use crate::snapshot::Revisions;
 use saltern_api_types::pillar::PillarOrigin;
 use saltern_repository::passes::Pass;

@@ -4,12 +4,12 @@
 //! Templates may run commands or read files on the master only if `pillar_host_access` is set. With
 //! that setting, anyone who may push pillar can also read the master's keys.
 
-use crate::cache::{Reads, digest_of};
 use crate::master::PillarMaster;
-use crate::permit::RenderPermit;
+use crate::pillar_cache::{Reads, digest_of};
+use crate::pillar_permit::RenderPermit;
+use crate::pillar_sandbox::Sandbox;
 use crate::programs::{Programs, shell};
 use crate::runners::is_for_pillar;
-use crate::sandbox::Sandbox;
 use crate::snapshot::Snapshot;
 use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;

@@ -9,10 +9,10 @@
 //! A grain that a template prints is a foreign value, so it cannot add keys or includes to the
 //! pillar (ADR 51).
 
-use crate::cache::EncodedPillar;
 use crate::error::RenderError;
 use crate::handle::Pillars;
-use crate::render::RenderRequest;
+use crate::pillar_cache::EncodedPillar;
+use crate::pillar_rendering::RenderRequest;
 use saltern_consensus::pki::secrets::{ClusterKeys, DataKeys};
 use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Progress};

@@ -1,14 +1,14 @@
 //! One rendering of a minion's pillar, which merges the pillar tree with the external sources.
 //! Every function here may block.
 
-use crate::cache::{CacheEntry, EncodedPillar};
 use crate::error::RenderError;
-use crate::external;
-use crate::host::{RenderHost, RenderInputs};
-use crate::large::SMALL_WEIGHT_BYTES;
+use crate::ext_pillar;
+use crate::large_pillars::SMALL_WEIGHT_BYTES;
 use crate::master::PillarMaster;
-use crate::passes;
-use crate::permit::RenderPermit;
+use crate::pillar_cache::{CacheEntry, EncodedPillar};
+use crate::pillar_host::{RenderHost, RenderInputs};
+use crate::pillar_passes;
+use crate::pillar_permit::RenderPermit;
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::{TaskOutput, WorkerTask};
 use saltern_api_types::pillar::PillarOrigin;
@@ -158,7 +158,7 @@ impl Rendering {
 
         // Leave out a `saltenv` that changes nothing, so that runs share their cached pillar.
         let snapshot = master.snapshot(&revisions)?;
-        let follows_saltenv = passes::of_repositories(&snapshot)
+        let follows_saltenv = pillar_passes::of_repositories(&snapshot)
             .iter()
             .any(|(_, _, rule)| *rule == TopFileRule::WhenSelected);
         let inputs = RenderInputs {
@@ -323,7 +323,7 @@ impl Rendering {
 
     /// Returns the locations where a grain, which a minion can forge, decides who gets pillar data.
     pub(crate) fn grain_exposures(&self) -> Result<Vec<String>, RenderError> {
-        let repositories = passes::selected(
+        let repositories = pillar_passes::selected(
             &self.host.snapshot,
             &self.host.master.config,
             &self.host.inputs,
@@ -521,7 +521,9 @@ impl<'a> PillarBuilder<'a> {
 
         let pillarenv = self.environment.as_deref();
         let mut repositories = Vec::new();
-        for pass in passes::selected(&host.snapshot, &host.master.config, &host.inputs, pillarenv) {
+        for pass in
+            pillar_passes::selected(&host.snapshot, &host.master.config, &host.inputs, pillarenv)
+        {
             if has_top(&pass)? {
                 repositories.push(pass);
             }
@@ -654,7 +656,7 @@ impl<'a> PillarBuilder<'a> {
             let location = format!("ext_pillar {number} ({})", source.name);
             let current = unpack(&self.data);
             let unnarrowed = self.unnarrowed.as_ref().map(unpack);
-            let data = external::read(
+            let data = ext_pillar::read(
                 host,
                 source,
                 &host.with_job_pillar(unnarrowed.as_ref().unwrap_or(&current)),

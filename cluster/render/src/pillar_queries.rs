@@ -5,10 +5,10 @@
 //! secret. A target whose result depends on a masked value is refused.
 
 use crate::error::RenderError;
-use crate::external;
+use crate::ext_pillar;
 use crate::handle::{ACTIVE_RENDERINGS_MAX, CHECKS_MAX, Pillars, RENDERINGS_MAX};
-use crate::matching::PillarTarget;
-use crate::render::{PillarBuilder, RenderRequest, Rendering, has_reported_grains};
+use crate::pillar_rendering::{PillarBuilder, RenderRequest, Rendering, has_reported_grains};
+use crate::pillar_targets::PillarTarget;
 use crate::snapshot::Revisions;
 use futures::{StreamExt, stream};
 use roaring::RoaringBitmap;
@@ -168,7 +168,7 @@ impl Pillars {
             );
         }
 
-        report.exposed.extend(external::forgeable_url_warnings(&self.master.config.external));
+        report.exposed.extend(ext_pillar::forgeable_url_warnings(&self.master.config.external));
         report.trusts_job_pillar = self.master.config.trusts_job_pillar;
         report.trusts_pillarenv = self.master.config.trusts_pillarenv;
         report.unmerged = self.ignored_top_files(&revisions).await;

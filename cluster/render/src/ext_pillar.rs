@@ -3,19 +3,16 @@
 //! A source that fails makes the pillar fail. Salt would log the error and continue without the
 //! source's data.
 
-use crate::host::RenderHost;
+use crate::pillar_host::RenderHost;
 use crate::programs::shell;
+use crate::vault;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_bridge::Request;
-use saltern_config::pillar::{
-    ExtPillar, ExtPillarSource, Http, Vault, VaultPath, placeholder_names,
-};
-use saltern_consensus::pki::secrets;
+use saltern_config::pillar::{ExtPillar, ExtPillarSource, Http, VaultPath, placeholder_names};
 use saltern_http::Response;
 use saltern_sls::data::{self, Value, ValueKind, from_json, lookup_path, map_of, python_str};
 use saltern_system::curl;
 use saltern_wire::Decoder;
-use saltern_wire::Value as Json;
 use saltern_wire::pillar::LABELS_GRAIN;
 
 /// The bytes that are percent-encoded when a value is inserted into a URL.
@@ -166,7 +163,7 @@ fn from_vault(
     VaultPath { path, nesting_key }: &VaultPath,
     pillar: &Value,
 ) -> Result<Value, String> {
-    let vault = host.master.config.vault.as_ref().ok_or(
+    let config = host.master.config.vault.as_ref().ok_or(
         "Vault is not configured; add the key `vault` to the configuration of every master",
     )?;
 
@@ -180,55 +177,13 @@ fn from_vault(
         },
     )?;
 
-    // Look up the store that contains the path. Version 2 of the key-value store needs `data/`
-    // after the mount point, and nests its response in another `data`.
-    let mount = vault_get(host, vault, &format!("sys/internal/ui/mounts/{path}"))?;
-    let prefix = mount["path"].as_str().ok_or_else(|| {
-        format!("Vault at {} has no secrets engine mounted at {path}; check the path", vault.url)
-    })?;
-    let data = match path.strip_prefix(prefix) {
-        Some(rest) if mount["options"]["version"] == "2" => {
-            let rest = rest.strip_prefix("data/").unwrap_or(rest);
-            vault_get(host, vault, &format!("{prefix}data/{rest}"))?["data"].clone()
-        }
-        _ => vault_get(host, vault, &path)?,
-    };
+    let data = vault::read(host, config, &path)?;
 
     let ordered = false;
     let value = from_json(&data, ordered);
     match nesting_key.as_deref() {
         Some(key) if !data.is_null() => Ok(map_of([(key, value)])),
         _ => Ok(value),
-    }
-}
-
-/// Sends a GET request for `path` to Vault and returns the `data` field of the response. Returns
-/// null if Vault has nothing at this path.
-fn vault_get(host: &RenderHost, vault: &Vault, path: &str) -> Result<Json, String> {
-    let token = secrets::read(host.master.tables(), &host.master.ring, &vault.token_secret)
-        .map_err(|error| error.to_string())?;
-    let url = format!("{}/v1/{path}", vault.url.trim_end_matches('/'));
-    let mut options = vec![("url", url), ("header", format!("X-Vault-Token: {}", *token))];
-    options.extend(
-        vault
-            .namespace
-            .iter()
-            .map(|namespace| ("header", format!("X-Vault-Namespace: {namespace}"))),
-    );
-
-    options.extend(vault.verify.iter().map(|file| ("cacert", file.clone())));
-
-    let received = host.wait_for(|programs| programs.get(&options));
-    let Response { status, body } = received.map_err(|error| error.to_string())?;
-    let response: Json = Decoder::RECORD.json(&body).unwrap_or_default();
-    match status {
-        200 | 404 if response.is_object() && response["errors"][0].is_null() => {
-            Ok(response["data"].clone())
-        }
-        _ => Err(format!(
-            "Vault responded to the request for {path} with HTTP status {status}: {}",
-            response["errors"][0].as_str().unwrap_or("no error message").trim()
-        )),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Selects the passes over the pillar tree for one rendering, by the rules of
 //! [`saltern_repository::passes`].
 
-use crate::host::RenderInputs;
+use crate::pillar_host::RenderInputs;
 use crate::snapshot::Snapshot;
 use saltern_config::pillar::PillarConfig;
 use saltern_repository::passes::{self, Pass, RepositoryPass};
