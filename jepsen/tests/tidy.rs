@@ -7,6 +7,7 @@
 
 mod tidy {
     mod decoding;
+    mod errors;
     pub mod features;
     mod formats;
     mod invariants;

@@ -86,7 +86,7 @@ async fn draft(
     actor: &Actor,
     mut request: RolloutRequest,
 ) -> Result<Draft, ApiError> {
-    request.check().map_err(invalid)?;
+    request.check().map_err(|error| invalid(error.to_string()))?;
     let tables = context.tables();
     let mut revisions = context.jobs.revisions_of_plan(request.plan)?;
     let report = read_plan(context, actor, &request).await?;
@@ -120,7 +120,7 @@ async fn draft(
     let count = ordered.len() as u64;
     let mut rest = ordered.iter().copied();
     let mut waves = Vec::new();
-    for size in request.wave_sizes(count).map_err(invalid)? {
+    for size in request.wave_sizes(count).map_err(|error| invalid(error.to_string()))? {
         let minions = rest.by_ref().take(cast::saturating::<usize>(size)).collect();
         waves.push(Wave { minions, ..Wave::default() });
     }

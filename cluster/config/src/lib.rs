@@ -23,7 +23,7 @@ pub use error::ConfigError;
 pub use flags::Flags;
 pub use keys::MasterKeys;
 pub use saltern_model::profile::{Profile, Timing};
-pub use values::{Host, HostAndPort, Interface, LogFormat, LogLevel, Name, Port};
+pub use values::{Host, HostAndPort, Interface, LogFormat, LogLevel, Name, Port, ValueError};
 
 use crate::sources::SourcesConfig;
 use saltern_config_loader::{Schema, read_flags};

@@ -1,7 +1,7 @@
 //! Types of configuration values. They are validated during deserialization, so that an error can
 //! name its line in the file.
 
-use saltern_wire::io::Address;
+use saltern_wire::io::{Address, AddressError};
 use saltern_wire::limits::NAME_BYTES_MAX;
 use serde::{Deserialize, Deserializer};
 use std::net::IpAddr;
@@ -41,18 +41,59 @@ parsed! {
     HostAndPort((String, Option<u16>))
 }
 
+/// The reason why a name, a host or an address is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum ValueError {
+    /// A name is empty or too long, or has a character that is not allowed.
+    #[error(
+        "invalid name {shown:?}; use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', '_' and \
+         '-'"
+    )]
+    Name {
+        /// The first 80 characters of the value.
+        shown: String,
+    },
+    /// The address to listen on is not an IP address.
+    #[error(
+        "{shown:?} is not an IP address to listen on; use 0.0.0.0, :: or one of this machine's \
+         addresses"
+    )]
+    Interface {
+        /// The first 80 characters of the value.
+        shown: String,
+    },
+    /// The host or the port is malformed.
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    /// The port is 0.
+    #[error("invalid port 0 in {text:?}; use a port from 1 to 65535")]
+    PortZero {
+        /// The value.
+        text: String,
+    },
+    /// A host has a port.
+    #[error(
+        "{text:?} must not include a port; write only the host, and set ports with keys such as \
+         `ret_port`"
+    )]
+    UnexpectedPort {
+        /// The value.
+        text: String,
+    },
+}
+
 impl HostAndPort {
     /// Parses `HOST` or `HOST:PORT`.
     ///
     /// Fails with a message for the operator if the host is invalid or the port is 0.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ValueError> {
         if let Ok(Host(host)) = Host::parse(text) {
             return Ok(Self((host, None)));
         }
 
-        let address = Address::parse(text, None).map_err(|error| error.to_string())?;
+        let address = Address::parse(text, None)?;
         if address.port() == 0 {
-            return Err(format!("invalid port 0 in {text:?}; use a port from 1 to 65535"));
+            return Err(ValueError::PortZero { text: text.into() });
         }
         Ok(Self((address.host().into(), Some(address.port()))))
     }
@@ -63,17 +104,14 @@ impl Name {
     ///
     /// Fails with a message for the operator if `text` is empty, too long, or has other characters
     /// than `a-z 0-9 . _ -`.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ValueError> {
         let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
         if (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(allowed) {
             return Ok(Self(text.into()));
         }
 
         let shown: String = text.chars().take(80).collect();
-        Err(format!(
-            "invalid name {shown:?}; use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', '_' \
-             and '-'"
-        ))
+        Err(ValueError::Name { shown })
     }
 }
 
@@ -81,14 +119,9 @@ impl Interface {
     /// Parses the address to listen on.
     ///
     /// Fails with a message for the operator if `text` is not an IP address.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ValueError> {
         let shown: String = text.chars().take(80).collect();
-        let wrong = |_| {
-            format!(
-                "{shown:?} is not an IP address to listen on; use 0.0.0.0, :: or one of this \
-                 machine's addresses"
-            )
-        };
+        let wrong = |_| ValueError::Interface { shown };
         text.parse().map(Self).map_err(wrong)
     }
 }
@@ -97,17 +130,14 @@ impl Host {
     /// Parses a host name or IP address.
     ///
     /// Fails with a message for the operator if `text` is neither, or includes a port.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ValueError> {
         if text.parse::<IpAddr>().is_ok() {
             return Ok(Self(text.into()));
         }
 
-        let address = Address::parse(text, Some(0)).map_err(|error| error.to_string())?;
+        let address = Address::parse(text, Some(0))?;
         if address.port() != 0 || text.contains(':') {
-            return Err(format!(
-                "{text:?} must not include a port; write only the host, and set ports with keys \
-                 such as `ret_port`"
-            ));
+            return Err(ValueError::UnexpectedPort { text: text.into() });
         }
         Ok(Self(address.host().into()))
     }

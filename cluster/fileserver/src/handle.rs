@@ -42,6 +42,18 @@ pub enum RevisionUnavailable {
     Missing(ObjectId),
 }
 
+/// The reason why a request from another master has failed. Each variant has the message for that
+/// master.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerRequestError {
+    /// This master could not fetch or store an offered revision.
+    #[error("{0}")]
+    Offer(String),
+    /// This master could not prepare a git pack, or no longer has it.
+    #[error("{0}")]
+    Pack(String),
+}
+
 impl From<RevisionUnavailable> for ApiError {
     fn from(unavailable: RevisionUnavailable) -> Self {
         let code = match unavailable {
@@ -321,17 +333,19 @@ impl Files {
         &self,
         from: MasterId,
         FilesRequest { tree, call }: FilesRequest,
-    ) -> Result<FilesReply, String> {
+    ) -> Result<FilesReply, PeerRequestError> {
         let local = self.local(tree);
         match call {
             FilesCall::Inventory => Ok(FilesReply::Inventory(local.inventory().await)),
-            FilesCall::Offer { commit, until } => advance::handle_offer(local, commit, until).await,
+            FilesCall::Offer { commit, until } => {
+                advance::handle_offer(local, commit, until).await.map_err(PeerRequestError::Offer)
+            }
             FilesCall::Pack { transfer, want, have } => {
                 self.packs.begin(local, from, transfer, want, have);
-                self.packs.read(tree, from, transfer, 0).await
+                self.packs.read(tree, from, transfer, 0).await.map_err(PeerRequestError::Pack)
             }
             FilesCall::Read { transfer, offset } => {
-                self.packs.read(tree, from, transfer, offset).await
+                self.packs.read(tree, from, transfer, offset).await.map_err(PeerRequestError::Pack)
             }
         }
     }
@@ -397,7 +411,9 @@ mod tests {
 
     /// Sends `call` to the test cluster's master as if it came from another master.
     async fn call_as_peer(cluster: &TestCluster, call: FilesCall) -> Result<FilesReply, String> {
-        cluster.files.handle_peer_request(PEER, FilesRequest { tree: TREE, call }).await
+        let reply =
+            cluster.files.handle_peer_request(PEER, FilesRequest { tree: TREE, call }).await;
+        reply.map_err(|error| error.to_string())
     }
 
     #[tokio::test(start_paused = true)]

@@ -37,7 +37,7 @@ mod survey;
 pub mod testing;
 mod upkeep;
 
-pub use handle::{Files, RevisionUnavailable};
+pub use handle::{Files, PeerRequestError, RevisionUnavailable};
 pub use local::{Repositories, RepositoryStats};
 pub use serve::{FileServer, ServeError};
 pub use survey::Survey;

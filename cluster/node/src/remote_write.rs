@@ -6,7 +6,7 @@ use crate::node::Node;
 use saltern_config::remote_write::RemoteWrite;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
-use saltern_statistics::remote_write::{HEADERS, Peers, Receiver, Reply, Sender};
+use saltern_statistics::remote_write::{HEADERS, Peers, PostError, Receiver, Reply, Sender};
 use saltern_system::curl;
 use saltern_wire::io::{Disk, read_secret};
 use std::path::Path;
@@ -74,15 +74,17 @@ struct HttpReceiver {
 }
 
 impl Receiver for HttpReceiver {
-    async fn post(&self, body: Vec<u8>) -> Result<Reply, String> {
+    async fn post(&self, body: Vec<u8>) -> Result<Reply, PostError> {
         // The credentials are read for each request, so that they can change without a restart.
         let config = Arc::clone(&self.config);
         let disk = Arc::clone(&self.disk);
         let reading = tokio::task::spawn_blocking(move || curl_options(&config, disk.as_ref()));
-        let options = reading.await.map_err(|error| error.to_string())??;
+        let options = reading.await.map_err(|error| PostError::Credentials(error.to_string()))?;
+        let options = options.map_err(PostError::Credentials)?;
 
         let posted = saltern_http::post(options, body, REQUEST_TIMEOUT, RESPONSE_BYTES_MAX).await;
-        let saltern_http::Response { status, body } = posted.map_err(|error| error.to_string())?;
+        let saltern_http::Response { status, body } =
+            posted.map_err(|error| PostError::NoResponse(error.to_string()))?;
         Ok(Reply { status, body: String::from_utf8_lossy(&body).into_owned() })
     }
 }

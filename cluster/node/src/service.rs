@@ -294,7 +294,8 @@ impl MeshService for MasterService {
                 Response::Known(wiped::cluster_relies_on(consensus, master).await)
             }
             Request::HandOver { to } => {
-                Response::HandingOver(change::transfer_own_leadership(consensus, to).await)
+                let successor = change::transfer_own_leadership(consensus, to).await;
+                Response::HandingOver(successor.map_err(|error| error.to_string()))
             }
 
             // The leader distributes a new state secret, the key that encrypts secrets in the

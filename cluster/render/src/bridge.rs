@@ -5,7 +5,7 @@
 //! with the master's privileges, so code from a pillar file runs only if `pillar_host_access` is
 //! set.
 
-use saltern_bridge::{Bridge, Peer, Request};
+use saltern_bridge::{Bridge, Peer, PeerCallError, Request};
 use saltern_config::pillar::BridgeConfig;
 use saltern_sls::data::{from_json, map_of, pairs};
 use saltern_sls::{BASE, Host, Minion, Tree};
@@ -115,8 +115,8 @@ impl Peer for HostPeer<'_> {
         self.0.log(level, message);
     }
 
-    fn call(&self, call: &Invocation) -> Result<Value, String> {
-        self.0.call(call.clone()).map_err(|error| error.to_string())
+    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
+        self.0.call(call.clone()).map_err(|error| PeerCallError::Failed(error.to_string()))
     }
 }
 

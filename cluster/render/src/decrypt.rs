@@ -2,7 +2,7 @@
 //! decrypted once rather than once per minion.
 
 use crate::programs::Programs;
-use saltern_sls::Decrypt;
+use saltern_sls::{Decrypt, DecryptError};
 use saltern_system::lock::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -39,7 +39,7 @@ impl Decrypter {
     }
 
     /// Returns the plaintext of `ciphertext`, from the cache or by piping it through `command`.
-    fn decrypt(&self, command: &mut Command, ciphertext: &str) -> Result<Vec<u8>, String> {
+    fn decrypt(&self, command: &mut Command, ciphertext: &str) -> Result<Vec<u8>, DecryptError> {
         let digest = *blake3::hash(ciphertext.as_bytes()).as_bytes();
         if let Some(plain) = self.plaintexts.lock().get(&digest) {
             return Ok(plain.to_vec());
@@ -48,11 +48,11 @@ impl Decrypter {
         let plain =
             self.programs.stdout(command.env("GNUPGHOME", &self.keydir), ciphertext.as_bytes());
         let plain = plain.map_err(|cause| {
-            format!(
+            DecryptError::Failed(format!(
                 "cannot decrypt a pillar value: {cause}; check that every master has the \
                  decryption key in {}",
                 self.keydir.display()
-            )
+            ))
         })?;
 
         let mut cache = self.plaintexts.lock();
@@ -65,14 +65,14 @@ impl Decrypter {
 }
 
 impl Decrypt for Decrypter {
-    fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
+    fn gpg(&self, message: &str) -> Result<Vec<u8>, DecryptError> {
         self.decrypt(
             Command::new("gpg").args(["--batch", "--no-tty", "--quiet", "--decrypt"]),
             message,
         )
     }
 
-    fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
+    fn sops(&self, file: &str) -> Result<Vec<u8>, DecryptError> {
         let mut sops = Command::new("sops");
         if !self.host_access {
             sops.env_clear().envs(

@@ -422,10 +422,12 @@ impl MasterAccess for RenderHost {
             }
 
             // Decrypt a GPG message or a SOPS file with the master's keys.
-            WorkerRequest::Gpg(message) => {
-                MasterResponse::Bytes(self.master.decrypter.gpg(&message)?)
-            }
-            WorkerRequest::Sops(file) => MasterResponse::Bytes(self.master.decrypter.sops(&file)?),
+            WorkerRequest::Gpg(message) => MasterResponse::Bytes(
+                self.master.decrypter.gpg(&message).map_err(|error| error.to_string())?,
+            ),
+            WorkerRequest::Sops(file) => MasterResponse::Bytes(
+                self.master.decrypter.sops(&file).map_err(|error| error.to_string())?,
+            ),
         })
     }
 }

@@ -6,7 +6,7 @@
 use anyhow::{Context, bail, ensure};
 use parking_lot::Mutex;
 use saltern_automation::returners::{Batch, Destination, Setup, WriteError};
-use saltern_automation::runners::Outside;
+use saltern_automation::runners::{Outside, OutsideFailure};
 use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_consensus::handle::ProposeRequest;
@@ -350,7 +350,11 @@ struct Nowhere;
 
 #[async_trait::async_trait]
 impl Outside for Nowhere {
-    async fn call(&self, _jid: JobId, _call: &RunnerCall) -> Result<saltern_wire::Value, String> {
+    async fn call(
+        &self,
+        _jid: JobId,
+        _call: &RunnerCall,
+    ) -> Result<saltern_wire::Value, OutsideFailure> {
         Ok(true.into())
     }
 }

@@ -2,13 +2,14 @@
 
 use crate::settings::{ConfigError, Settings};
 use saltern_modules::Host;
+use saltern_salt_config::convert::RefusedConfig;
 use saltern_wire::Map;
 use saltern_wire::cloud::bootstrap::{BootstrapError, MachineBootstrap, USER_DATA_BYTES_MAX};
 use saltern_wire::crypto::PublicKey;
 use std::sync::OnceLock;
 
 /// A function that fails with the reason why a new minion would refuse these options and grains.
-pub type MinionCheck = fn(&Map, &Map) -> Result<(), String>;
+pub type MinionCheck = fn(&Map, &Map) -> Result<(), RefusedConfig>;
 
 /// The check of the keys `minion` and `grains`. The program sets it at its start, because the
 /// minion's configuration is defined in a crate above this one.
@@ -67,7 +68,8 @@ impl Deployment {
 
         if let Some(check) = MINION_CHECK.get() {
             for (key, options) in [("grains", &Map::new()), ("minion", &bootstrap.minion)] {
-                check(options, &bootstrap.grains).map_err(|cause| settings.error(key, cause))?;
+                check(options, &bootstrap.grains)
+                    .map_err(|refused| settings.error(key, refused.0))?;
             }
         }
 

@@ -1,6 +1,6 @@
 //! Tests of reading and converting, with a check that refuses only the text `refused`.
 
-use crate::convert::{Class, Conversion, convert_minion};
+use crate::convert::{Class, Conversion, RefusedConfig, convert_minion};
 use crate::{ReadError, Role, SaltConfig, read};
 use saltern_wire::Value;
 use serde_json::json;
@@ -23,11 +23,11 @@ fn read_files(role: Role, files: &[(&str, &str)]) -> Result<SaltConfig, ReadErro
 }
 
 /// Refuses the value `refused`, and like a real program any key that it does not have.
-fn check(text: &str) -> Result<(), String> {
+fn check(text: &str) -> Result<(), RefusedConfig> {
     let is_foreign =
         |line: &str| ["mysql.", "cluster_name"].iter().any(|key| line.starts_with(key));
     if text.contains("refused") || text.lines().any(is_foreign) {
-        return Err("the value is wrong".into());
+        return Err(RefusedConfig("the value is wrong".into()));
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 //! These functions never access the agent's state directly. They send requests to the agent's loop
 //! through a [`LoopHandle`].
 
+use super::events::SendEventError;
 use super::loop_handle::{LoopHandle, LoopRequest, stopping};
 use super::scheduler::ScheduleRequest;
 use crate::config::MineFunction;
@@ -46,7 +47,10 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
         Request::Master(call) => Response::Master(
             loop_handle.request(|reply| LoopRequest::Master(call, reply)).await.ok()?,
         ),
-        Request::Event(event) => Response::Event(loop_handle.send_event(event).await.ok()?),
+        Request::Event(event) => match loop_handle.send_event(event).await {
+            Err(SendEventError::Stopping) => return None,
+            sent => Response::Event(sent.map_err(|error| error.to_string())),
+        },
         Request::Definitions(pillar) => Response::Definitions(
             loop_handle
                 .request(|reply| LoopRequest::PillarDefinitions(pillar, reply))

@@ -1,7 +1,8 @@
 //! Connects the minion's beacons to the agent's loop and its event outbox.
 
 use super::core::{AgentCore, FinishedWork};
-use super::loop_handle::{LoopHandle, LoopRequest, stopping};
+use super::events::SendEventError;
+use super::loop_handle::{LoopHandle, LoopRequest};
 use crate::beacons::{BeaconAgent, BeaconHandle};
 use crate::modules::Context;
 use crate::modules::beacons::StatisticsSource;
@@ -25,10 +26,17 @@ impl BeaconAgent for BeaconRequests {
     }
 
     async fn queue(&self, events: Vec<MinionEvent>) -> Result<(), String> {
+        self.put(events).await.map_err(|error| error.to_string())
+    }
+}
+
+impl BeaconRequests {
+    /// Puts `events` into the event outbox, and returns when they are on disk.
+    async fn put(&self, events: Vec<MinionEvent>) -> Result<(), SendEventError> {
         // If the loop has ended, the request is dropped together with the channel for its reply.
         let (reply, response) = oneshot::channel();
         let _ = self.0.send(LoopRequest::BeaconEvents(events, reply)).await;
-        response.await.map_err(|_| stopping().to_string())?
+        response.await.map_err(|_| SendEventError::Stopping)?.map_err(SendEventError::Outbox)
     }
 }
 
@@ -58,9 +66,13 @@ impl LoopHandle {
     /// Puts an event of the beacon `name` into the event outbox, and returns when it is on disk.
     ///
     /// Fails if the outbox cannot be written, or if the agent is stopping.
-    pub(super) async fn send_beacon_event(&self, name: &str, data: Value) -> Result<(), String> {
+    pub(super) async fn send_beacon_event(
+        &self,
+        name: &str,
+        data: Value,
+    ) -> Result<(), SendEventError> {
         let agent = BeaconRequests(self.requests.clone());
-        let context = agent.context().await.ok_or_else(|| stopping().to_string())?;
-        agent.queue(vec![MinionEvent::of_beacon(&context.id, name, data)]).await
+        let context = agent.context().await.ok_or(SendEventError::Stopping)?;
+        agent.put(vec![MinionEvent::of_beacon(&context.id, name, data)]).await
     }
 }

@@ -4,41 +4,57 @@
 //! reactions would run twice.
 
 use super::core::AgentCore;
-use super::loop_handle::{LoopHandle, LoopRequest};
-use crate::modules::FunctionError;
+use super::loop_handle::{LoopHandle, LoopRequest, stopping};
+
 use saltern_wire::minion_event::{MinionEvent, check_tag_owner, start_tag};
 use saltern_wire::session::Call;
 use saltern_wire::{LogicalTime, Map};
 
-const SHADOW_REFUSAL: &str = "the event was not sent, because this minion is in read-only shadow \
-                              mode; set `shadow: false` to send events";
+/// The reason why an event is not in the event outbox.
+#[derive(Debug, thiserror::Error)]
+pub enum SendEventError {
+    /// The minion is in shadow mode.
+    #[error(
+        "the event was not sent, because this minion is in read-only shadow mode; set `shadow: \
+         false` to send events"
+    )]
+    Shadow,
+    /// The event's tag or data is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The masters have refused the tag, or could not be asked about it.
+    #[error("{0}")]
+    TagNotConfirmed(String),
+    /// The outbox is full, or cannot be written.
+    #[error("{0}")]
+    Outbox(String),
+    /// The agent is stopping. The event may still be sent.
+    #[error("{}", stopping())]
+    Stopping,
+}
 
 impl LoopHandle {
-    /// Puts `event` into the event outbox. The inner error is the reason why it is not sent.
+    /// Puts `event` into the event outbox.
     ///
-    /// Fails if the agent is stopping.
-    pub(super) async fn send_event(
-        &self,
-        event: MinionEvent,
-    ) -> Result<Result<(), String>, FunctionError> {
+    /// Fails with the reason why it is not sent.
+    pub(super) async fn send_event(&self, event: MinionEvent) -> Result<(), SendEventError> {
         if self.states.salt.shadow {
-            return Ok(Err(SHADOW_REFUSAL.into()));
+            return Err(SendEventError::Shadow);
         }
-        if let Err(error) = event.check() {
-            return Ok(Err(error.to_string()));
-        }
+        event.check().map_err(|error| SendEventError::Invalid(error.to_string()))?;
 
         // Only the masters know `minion_event_tags`. They would drop the event later, when its
         // sender can no longer be told.
-        let minion = self.request(LoopRequest::Context).await?.id;
+        let stopped = |_| SendEventError::Stopping;
+        let minion = self.request(LoopRequest::Context).await.map_err(stopped)?.id;
         if check_tag_owner(&event.tag, &minion, &[]).is_err() {
             let call = Call::CheckEventTag(event.tag.clone());
-            if let Err(reason) = self.request(|reply| LoopRequest::Master(call, reply)).await? {
-                return Ok(Err(reason));
-            }
+            let response = self.request(|reply| LoopRequest::Master(call, reply)).await;
+            response.map_err(stopped)?.map_err(SendEventError::TagNotConfirmed)?;
         }
 
-        self.request(|reply| LoopRequest::Event(Box::new(event), reply)).await
+        let queued = self.request(|reply| LoopRequest::Event(Box::new(event), reply)).await;
+        queued.map_err(stopped)?.map_err(SendEventError::Outbox)
     }
 }
 

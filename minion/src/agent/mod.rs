@@ -51,6 +51,7 @@ mod statistics;
 mod subscription;
 mod template_answers;
 
+pub use events::SendEventError;
 pub use scheduler::ScheduleHandle;
 
 use crate::config::Config;
@@ -219,8 +220,8 @@ impl AgentHandle {
     ///
     /// Fails with a message for the operator if the event is invalid, the outbox is full or not
     /// writable, or the agent is stopping.
-    pub async fn send_event(&self, event: MinionEvent) -> Result<(), String> {
-        self.loop_handle.send_event(event).await.map_err(|error| error.to_string())?
+    pub async fn send_event(&self, event: MinionEvent) -> Result<(), SendEventError> {
+        self.loop_handle.send_event(event).await
     }
 
     /// Returns the handle of the scheduler that runs the minion's own schedules.
@@ -237,7 +238,7 @@ impl AgentHandle {
         &self,
         name: &str,
         data: saltern_wire::Value,
-    ) -> Result<(), String> {
+    ) -> Result<(), SendEventError> {
         self.loop_handle.send_beacon_event(name, data).await
     }
 

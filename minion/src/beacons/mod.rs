@@ -41,7 +41,7 @@ const STOPPING: &str = "the minion is stopping; try again after it has restarted
 
 /// The services of the agent that beacons need.
 #[async_trait::async_trait]
-pub trait BeaconAgent: Send + Sync {
+pub(crate) trait BeaconAgent: Send + Sync {
     /// Returns the minion's ID, current grains and clock, or `None` if the agent is stopping.
     async fn context(&self) -> Option<Context>;
 
@@ -117,7 +117,7 @@ struct Started {
 impl BeaconHandle {
     /// Creates the handle of an agent whose host is at `location`. No beacon runs before
     /// [`Self::run`] is polled.
-    pub fn new(
+    pub(crate) fn new(
         agent: Arc<dyn BeaconAgent>,
         settings: Arc<StateSettings>,
         location: Option<RunLocation>,
@@ -200,8 +200,9 @@ impl BeaconHandle {
     /// the current state tree.
     ///
     /// Fails with the reason if the beacon could not run on this minion.
-    pub async fn validate(&self, name: &str, config: &Value) -> Result<(), String> {
-        let parsed = crate::modules::beacons::parse(name, config)?;
+    pub(crate) async fn validate(&self, name: &str, config: &Value) -> Result<(), String> {
+        let parsed =
+            crate::modules::beacons::parse(name, config).map_err(|error| error.to_string())?;
         if parsed.is_built_in() {
             return Ok(());
         }
@@ -217,7 +218,7 @@ impl BeaconHandle {
     /// Returns the sorted names of the beacons that this minion can run.
     ///
     /// Fails if the Salt bridge is switched on, but cannot list its beacons.
-    pub async fn available(&self) -> Result<Vec<String>, String> {
+    pub(crate) async fn available(&self) -> Result<Vec<String>, String> {
         if !self.0.settings.salt.bridge {
             return Ok(crate::modules::beacons::available().into_iter().map(Into::into).collect());
         }

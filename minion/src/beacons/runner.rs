@@ -68,7 +68,8 @@ impl Runner {
         config: &Value,
         are_enabled: bool,
     ) -> Result<(), String> {
-        let config = Arc::new(beacons::parse(&self.name, config)?);
+        let config =
+            Arc::new(beacons::parse(&self.name, config).map_err(|error| error.to_string())?);
         self.status.lock().interval = config.interval.as_secs_f64();
 
         // In shadow mode, the stock salt-minion sends the same events.

@@ -221,6 +221,6 @@ fn roots(flag: &str, dirs: &[PathBuf]) -> Result<Vec<PathBuf>, MinionCliError> {
     dirs.iter().map(absolute).collect()
 }
 
-fn usage(message: impl Into<String>) -> MinionCliError {
-    MinionCliError { message: message.into(), code: EXIT_USAGE }
+fn usage(message: impl std::fmt::Display) -> MinionCliError {
+    MinionCliError { message: message.to_string(), code: EXIT_USAGE }
 }

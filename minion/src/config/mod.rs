@@ -139,7 +139,7 @@ impl MineFunction {
     ///
     /// Fails with a message for the operator if the target type is unknown or the target is
     /// invalid.
-    pub fn take_readers(keywords: &mut Map) -> Result<Option<Target>, String> {
+    pub(crate) fn take_readers(keywords: &mut Map) -> Result<Option<Target>, String> {
         let kind = keywords.shift_remove(ALLOW_KIND);
         let Some(expression) =
             keywords.shift_remove(ALLOW).filter(|expression| !expression.is_null())

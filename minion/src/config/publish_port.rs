@@ -25,7 +25,7 @@ impl PublishPort {
     ///
     /// Fails with a message for the operator if a port is not in 1 to 65535, or if an address is
     /// not among `masters`.
-    pub fn parse(value: &Value, masters: &[Address]) -> Result<Self, String> {
+    pub(crate) fn parse(value: &Value, masters: &[Address]) -> Result<Self, String> {
         let Value::Object(entries) = value else { return parse_port(value).map(Self::Fixed) };
 
         let mut ports = BTreeMap::new();

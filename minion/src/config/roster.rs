@@ -5,6 +5,7 @@
 
 use super::keys::MinionKeys;
 use super::salt_import;
+use saltern_salt_config::convert::RefusedConfig;
 use saltern_salt_config::{DIR_DEFAULT, Role, SaltConfig};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
@@ -24,13 +25,14 @@ pub(crate) fn convert(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
 }
 
 /// Fails with the reason why a new machine could not be installed with `options` and `grains`.
-pub(crate) fn check_for_machine(options: &Map, grains: &Map) -> Result<(), String> {
+pub(crate) fn check_for_machine(options: &Map, grains: &Map) -> Result<(), RefusedConfig> {
     for key in ["id", "append_domain", "ca_fingerprint", "enrolment_token"] {
         if options.contains_key(key) {
-            return Err(format!("the cluster decides the identity of a machine; remove `{key}`"));
+            let problem = format!("the cluster decides the identity of a machine; remove `{key}`");
+            return Err(RefusedConfig(problem));
         }
     }
-    convert_options(options, grains).map(drop)
+    convert_options(options, grains).map(drop).map_err(RefusedConfig)
 }
 
 /// Does the work of [`convert`]. The error lists the options whose effect would be lost.

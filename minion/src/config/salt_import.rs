@@ -4,7 +4,7 @@ use super::Config;
 use super::keys::MinionKeys;
 use super::load::build_config;
 use saltern_config_loader::parse_file;
-use saltern_salt_config::convert::Conversion;
+use saltern_salt_config::convert::{Conversion, RefusedConfig};
 use saltern_salt_config::{ReadError, Role};
 use std::path::Path;
 
@@ -55,8 +55,9 @@ pub(crate) fn warning_about(dir: &Path, config: &Config) -> Option<String> {
 }
 
 /// Returns the reason why the minion would refuse a configuration file with the content `text`.
-pub(crate) fn check(text: &str) -> Result<(), String> {
-    build_config(parse(text)?, "host").map(drop).map_err(|error| error.to_string())
+pub(crate) fn check(text: &str) -> Result<(), RefusedConfig> {
+    let keys = parse(text).map_err(RefusedConfig)?;
+    build_config(keys, "host").map(drop).map_err(|error| RefusedConfig(error.to_string()))
 }
 
 /// Parses the `text` of a configuration file. Fails with the reason.

@@ -166,8 +166,8 @@ impl Scheduler {
         for (name, schedule) in &schedules.entries {
             let is_enabled = schedules.enabled && schedule.enabled;
             let calendar = is_enabled.then(|| Calendar::new(&schedule.timing, zone.clone()));
-            let calendar = calendar.transpose().unwrap_or_else(|reason| {
-                self.miss(name, 1, &reason);
+            let calendar = calendar.transpose().unwrap_or_else(|error| {
+                self.miss(name, 1, &error.to_string());
                 None
             });
 
@@ -311,7 +311,7 @@ impl Scheduler {
     /// Returns the schedule `name`.
     ///
     /// Fails if there is no such schedule.
-    pub fn schedule(&self, name: &str) -> Result<&MinionSchedule, String> {
+    pub(crate) fn schedule(&self, name: &str) -> Result<&MinionSchedule, String> {
         Ok(&self.entries.get(name).ok_or(NO_SCHEDULE)?.schedule)
     }
 
@@ -335,7 +335,12 @@ impl Scheduler {
     /// With `to_ms`, a run at that time replaces it.
     ///
     /// Fails if the schedule is unknown or disabled, or if it has no such run.
-    pub fn skip(&mut self, name: &str, time_ms: u64, to_ms: Option<u64>) -> Result<(), String> {
+    pub(crate) fn skip(
+        &mut self,
+        name: &str,
+        time_ms: u64,
+        to_ms: Option<u64>,
+    ) -> Result<(), String> {
         let calendar = self.entries.get(name).ok_or(NO_SCHEDULE)?.calendar.as_ref();
         let calendar = calendar.ok_or("the schedule is disabled; enable it first")?;
         let mut cursor = self.log.contents().cursors.get(name).cloned().unwrap_or_default();
@@ -385,7 +390,7 @@ impl Scheduler {
     /// Adds `run`, and returns when it is on disk with all earlier changes. The run may start then.
     ///
     /// Fails with the reason if too many runs are not reported yet, or if the disk fails.
-    pub fn begin(&mut self, run: Run) -> Result<(), String> {
+    pub(crate) fn begin(&mut self, run: Run) -> Result<(), String> {
         let contents = self.log.contents();
         let is_full =
             contents.runs.len() >= UNREPORTED_MAX || contents.report_bytes >= UNREPORTED_BYTES_MAX;

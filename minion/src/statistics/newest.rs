@@ -2,7 +2,7 @@
 //! `statistics.sample`.
 
 use super::columns::PackedSchema;
-use crate::modules::beacons::{StatisticsReading, StatisticsSource};
+use crate::modules::beacons::{NoSamples, StatisticsReading, StatisticsSource};
 use crate::modules::{Args, ArgumentError, Context, FunctionError, Invocation};
 use parking_lot::Mutex;
 use saltern_collectors::{CollectorConfig, Collectors};
@@ -76,8 +76,11 @@ impl NewestRow {
 }
 
 impl StatisticsSource for NewestRow {
-    fn reading_after(&self, time: Option<Duration>) -> Result<Option<StatisticsReading>, String> {
-        let newer = self.get()?.filter(|newest| Some(newest.taken_at) > time);
+    fn reading_after(
+        &self,
+        time: Option<Duration>,
+    ) -> Result<Option<StatisticsReading>, NoSamples> {
+        let newer = self.get().map_err(NoSamples)?.filter(|newest| Some(newest.taken_at) > time);
         Ok(newer.map(|row| StatisticsReading { taken_at: row.taken_at, values: row.values() }))
     }
 }

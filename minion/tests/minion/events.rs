@@ -293,7 +293,8 @@ async fn the_agent_refuses_reserved_tags_and_every_event_in_shadow_mode() {
     config.states.salt.shadow = true;
 
     let minion = cluster.minion(config.clone());
-    let error = minion.send_event(MinionEvent::new("a", json!(1))).await.expect_err("shadow");
+    let error =
+        minion.send_event(MinionEvent::new("a", json!(1))).await.expect_err("shadow").to_string();
     assert!(error.contains("the event was not sent, because this minion is in read-only shadow"));
     cluster.wait_for("the grains", |state| state.facts.clone()).await;
     tokio::time::sleep(std::time::Duration::from_secs(10)).await;
@@ -303,6 +304,6 @@ async fn the_agent_refuses_reserved_tags_and_every_event_in_shadow_mode() {
     config.states.salt.shadow = false;
     let minion = cluster.minion(config);
     let result = minion.send_event(MinionEvent::new("salt/key", json!(1))).await;
-    assert_eq!(result, Err("salt/key is reserved".into()));
+    assert_eq!(result.map_err(|error| error.to_string()), Err("salt/key is reserved".into()));
     minion.stop().await;
 }

@@ -20,7 +20,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// at least that many minions must be connected.
 ///
 /// Fails with a description of the first problem found.
-pub async fn check(clients: &MasterClients, minions_min: Option<u64>) -> Result<(), String> {
+pub(crate) async fn check(clients: &MasterClients, minions_min: Option<u64>) -> Result<(), String> {
     let mut leaders = BTreeSet::new();
     for name in clients.names() {
         let mut client = clients.client(&name);
@@ -77,7 +77,7 @@ pub async fn check(clients: &MasterClients, minions_min: Option<u64>) -> Result<
 /// connected.
 ///
 /// Fails with a description of the last problem if the cluster is still unhealthy after `timeout`.
-pub async fn wait_until_healthy(
+pub(crate) async fn wait_until_healthy(
     clients: &MasterClients,
     timeout: Duration,
     minions_min: Option<u64>,

@@ -73,7 +73,7 @@ impl ComparedData {
 ///
 /// Fails with a message if the backup cannot be downloaded or restored, or if either cluster cannot
 /// be read.
-pub async fn verify_backup(context: &ProbeContext) -> Result<Note, String> {
+pub(crate) async fn verify_backup(context: &ProbeContext) -> Result<Note, String> {
     let began = context.elapsed_ms();
     let dir = tempfile::Builder::new()
         .prefix("saltern-scratch-")

@@ -1,7 +1,7 @@
 //! Tests of converting a master, with a check that refuses only the text `refused`.
 
 use crate::{MasterConversion, SecretValue, convert_master};
-use saltern_salt_config::convert::{Class, Conversion};
+use saltern_salt_config::convert::{Class, Conversion, RefusedConfig};
 use saltern_salt_config::{Role, read};
 use saltern_wire::Value;
 use serde_json::json;
@@ -20,11 +20,11 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
 }
 
 /// Refuses the value `refused`, and like a real program any key that it does not have.
-fn check(text: &str) -> Result<(), String> {
+fn check(text: &str) -> Result<(), RefusedConfig> {
     let is_foreign =
         |line: &str| ["mysql.", "cluster_name"].iter().any(|key| line.starts_with(key));
     if text.contains("refused") || text.lines().any(is_foreign) {
-        return Err("the value is wrong".into());
+        return Err(RefusedConfig("the value is wrong".into()));
     }
     Ok(())
 }

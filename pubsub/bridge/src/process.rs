@@ -203,7 +203,9 @@ impl PythonProcess {
                     self.file_count += 1;
                     let scratch_path =
                         self.temp_dir.path().join(format!("file-{}", self.file_count));
-                    let local_path = peer.file(&environment, &path, &scratch_path);
+                    let local_path = peer
+                        .file(&environment, &path, &scratch_path)
+                        .map_err(|error| error.to_string());
                     local_path.map(|local_path| {
                         local_path.map(|path| path.to_string_lossy().into_owned()).into()
                     })
@@ -213,7 +215,7 @@ impl PythonProcess {
                     .list(&environment)
                     .map(Value::from)
                     .map_err(|error| error.to_string()),
-                PythonMessage::Call(call) => peer.call(&call),
+                PythonMessage::Call(call) => peer.call(&call).map_err(|error| error.to_string()),
             };
 
             self.send(&json!(reply), peer, deadline)?;

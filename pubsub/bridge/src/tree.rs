@@ -8,6 +8,17 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The reason why [`Peer::call`] has no value. Python raises the message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PeerCallError {
+    /// The peer does not offer the function, so nothing has run.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The function was called and has failed.
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// The bridge's caller, as seen from Python. It serves the requests that Salt's code would normally
 /// send to a Salt master or minion.
 pub trait Peer {
@@ -34,21 +45,19 @@ pub trait Peer {
         environment: &str,
         path: &str,
         scratch_path: &Path,
-    ) -> Result<Option<PathBuf>, String> {
+    ) -> io::Result<Option<PathBuf>> {
         let write = |bytes| std::fs::write(scratch_path, bytes).map(|()| scratch_path.into());
-        let written =
-            self.tree().read(environment, path).and_then(|bytes| bytes.map(write).transpose());
-        written.map_err(|error| error.to_string())
+        self.tree().read(environment, path).and_then(|bytes| bytes.map(write).transpose())
     }
 
     /// Runs an execution function that [needs Salt's daemons](crate::needs_daemons).
     ///
     /// Fails if the function fails or is not available. The default implementation always fails.
-    fn call(&self, call: &Invocation) -> Result<Value, String> {
-        Err(format!(
+    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
+        Err(PeerCallError::Unavailable(format!(
             "cannot call {} here: the function is available only on a running minion",
             call.function
-        ))
+        )))
     }
 
     /// Returns whether the request is for the minion on this machine, in which case Salt may add

@@ -10,6 +10,36 @@ use std::os::unix::fs::OpenOptionsExt;
 /// The `tracing` filter for Salt's level `quiet`.
 const OFF: &str = "off";
 
+/// The reason why the options for logging cannot be followed.
+#[derive(Debug, thiserror::Error)]
+pub enum LogOptionError {
+    /// Salt has no such level.
+    #[error("invalid {flag} {level:?}; use quiet, error, warning, info or debug")]
+    Level {
+        /// The option that names the level.
+        flag: &'static str,
+        /// The value of the option.
+        level: String,
+    },
+    /// The log file has a level, but no path.
+    #[error("there is no default log file for --log-file-level; pass --log-file")]
+    NoFile,
+    /// The log file is the URL of a syslog.
+    #[error("invalid --log-file {path}: syslog is not supported; name a file")]
+    Syslog {
+        /// The value of `--log-file`.
+        path: String,
+    },
+    /// The log file cannot be opened.
+    #[error("cannot open the --log-file {path}: {error}; check its directory")]
+    Open {
+        /// The value of `--log-file`.
+        path: String,
+        /// The error of the operating system.
+        error: std::io::Error,
+    },
+}
+
 /// The open `--log-file` of a command.
 #[derive(Debug)]
 pub struct LogFile {
@@ -33,7 +63,7 @@ impl LogFile {
 impl CommonOptions {
     /// Returns the `tracing` filter for `--log-level`. Fails with a message if Salt has no such
     /// level.
-    pub fn console_level(&self) -> Result<&'static str, String> {
+    pub fn console_level(&self) -> Result<&'static str, LogOptionError> {
         filter_of("--log-level", self.log_level.as_deref().unwrap_or("warning"))
     }
 
@@ -41,7 +71,7 @@ impl CommonOptions {
     ///
     /// Fails with a message if the level is invalid or lacks a file, or if the file cannot be
     /// opened.
-    pub fn open_log_file(&self) -> Result<Option<LogFile>, String> {
+    pub fn open_log_file(&self) -> Result<Option<LogFile>, LogOptionError> {
         let level = match &self.log_file_level {
             Some(level) => filter_of("--log-file-level", level)?,
             None if self.log_file.is_some() => self.console_level()?,
@@ -52,29 +82,27 @@ impl CommonOptions {
         }
 
         let Some(path) = &self.log_file else {
-            return Err("there is no default log file for --log-file-level; pass --log-file".into());
+            return Err(LogOptionError::NoFile);
         };
         if path.contains("://") {
-            return Err(format!("invalid --log-file {path}: syslog is not supported; name a file"));
+            return Err(LogOptionError::Syslog { path: path.clone() });
         }
 
         match File::options().create(true).append(true).mode(0o640).open(path) {
             Ok(file) => Ok(Some(LogFile { file, level })),
-            Err(error) => {
-                Err(format!("cannot open the --log-file {path}: {error}; check its directory"))
-            }
+            Err(error) => Err(LogOptionError::Open { path: path.clone(), error }),
         }
     }
 }
 
 /// Converts `level`, the value of `flag`, into a `tracing` filter.
-fn filter_of(flag: &str, level: &str) -> Result<&'static str, String> {
+fn filter_of(flag: &'static str, level: &str) -> Result<&'static str, LogOptionError> {
     match level {
         "quiet" => Ok(OFF),
         "error" | "critical" | "fatal" => Ok("error"),
         "warning" | "warn" => Ok("warn"),
         "info" | "profile" => Ok("info"),
         "debug" | "trace" | "garbage" | "all" => Ok("debug"),
-        _ => Err(format!("invalid {flag} {level:?}; use quiet, error, warning, info or debug")),
+        _ => Err(LogOptionError::Level { flag, level: level.into() }),
     }
 }

@@ -81,6 +81,11 @@ pub struct Arguments {
     pub common: CommonOptions,
 }
 
+/// The error for `--doc` with more than one name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{TOO_MANY_DOC_NAMES}")]
+pub struct TooManyDocNames;
+
 impl Arguments {
     /// Returns the name that was given if it lacks a function, as in `salt-call test`. Salt then
     /// lists the functions that begin with it.
@@ -91,7 +96,7 @@ impl Arguments {
     /// Returns the function to run and its arguments.
     ///
     /// Fails with a message if `--doc` has more than one name.
-    pub fn call(&self) -> Result<(String, Vec<String>), &'static str> {
+    pub fn call(&self) -> Result<(String, Vec<String>), TooManyDocNames> {
         let function = self.function.clone().unwrap_or_default();
         if self.grains {
             Ok(("grains.items".into(), Vec::new()))
@@ -103,7 +108,7 @@ impl Arguments {
             // As in Salt, the name is a prefix.
             Ok(("sys.doc".into(), vec![format!("{function}*")]))
         } else {
-            Err(TOO_MANY_DOC_NAMES)
+            Err(TooManyDocNames)
         }
     }
 }

@@ -39,7 +39,7 @@ mod tree;
 pub use error::{Error, ErrorKind, Feature, SourceLocation, USE_BRIDGE};
 pub use guard::{SourceKind, unguarded_call};
 pub use jinja::{
-    DataReads, Decrypt, Document, FOREIGN_FILTERS, Host, Minion, Renderer, SlsSource,
-    TemplateCache, check_sops_keys, check_syntax,
+    DataReads, Decrypt, DecryptError, Document, FOREIGN_FILTERS, Host, Minion, Renderer,
+    RendererFailure, SlsSource, TemplateCache, check_sops_keys, check_syntax,
 };
 pub use tree::{BASE, Tree};

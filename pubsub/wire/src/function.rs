@@ -60,10 +60,18 @@ const SCHEDULE_KEYWORDS: [&str; 14] = [
 /// of all further ones. A longer chain needs full control of the minion.
 const NESTED_CALLS_MAX: usize = 3;
 
+/// The error for a function name that does not have the form `MODULE.FUNCTION`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid function name {name:?}; use the form MODULE.FUNCTION, for example test.ping")]
+pub struct InvalidFunctionName {
+    /// The first 80 characters of the name.
+    pub name: String,
+}
+
 /// Checks the name of an execution function.
 ///
 /// Fails with a message for the operator unless `function` has the form `MODULE.FUNCTION`.
-pub fn check_name(function: &str) -> Result<(), String> {
+pub fn check_name(function: &str) -> Result<(), InvalidFunctionName> {
     let is_identifier = |part: &str| {
         !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
@@ -72,10 +80,7 @@ pub fn check_name(function: &str) -> Result<(), String> {
         || !function.split('.').all(is_identifier)
         || function.len() > crate::limits::FUNCTION_NAME_BYTES_MAX
     {
-        let shown: String = function.chars().take(80).collect();
-        return Err(format!(
-            "invalid function name {shown:?}; use the form MODULE.FUNCTION, for example test.ping"
-        ));
+        return Err(InvalidFunctionName { name: function.chars().take(80).collect() });
     }
     Ok(())
 }

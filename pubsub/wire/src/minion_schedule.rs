@@ -2,8 +2,9 @@
 //! or its pillar.
 
 use crate::function::Invocation;
-use crate::returner::parse_names;
-use crate::schedule::Timing;
+use crate::returner::{ReturnerNameError, parse_names};
+use crate::run_report::InvalidReport;
+use crate::schedule::{Timing, TimingError};
 use crate::value::{check_depth, is_hidden};
 use crate::{Map, Value};
 
@@ -53,30 +54,89 @@ pub struct MinionSchedule {
     pub metadata: Map,
 }
 
+/// The reason why an entry is not a valid schedule of a minion. The message does not name the
+/// schedule.
+#[derive(Debug, thiserror::Error)]
+pub enum ScheduleError {
+    /// The name is empty or too long, or has a control character.
+    #[error("the name must have 1 to {NAME_BYTES_MAX} bytes and no control characters")]
+    Name,
+    /// A value is nested too deeply.
+    #[error("{0}")]
+    TooDeep(String),
+    /// The entry is too large.
+    #[error(
+        "the schedule exceeds the limit of {ENTRY_BYTES_MAX} bytes; move large arguments into a \
+         state or a file"
+    )]
+    TooLarge,
+    /// The entry is not a mapping.
+    #[error("expected a mapping such as {{function: state.apply, hours: 1}}, not {entry}")]
+    NotMapping {
+        /// The entry, as JSON.
+        entry: String,
+    },
+    /// A key is unknown, or has no meaning on a minion.
+    #[error("the key `{key}` is not supported in a minion's schedule; {remedy}")]
+    UnsupportedKey {
+        /// The key.
+        key: String,
+        /// What the operator can do instead.
+        remedy: &'static str,
+    },
+    /// The value of a key has the wrong type, or is out of range.
+    #[error("`{key}` must be {expected}, not {found}")]
+    Value {
+        /// The key.
+        key: String,
+        /// A description of the valid values.
+        expected: &'static str,
+        /// The value, as JSON.
+        found: String,
+    },
+    /// The entry names no function.
+    #[error("`function` is missing; name a function such as state.apply")]
+    NoFunction,
+    /// A schedule cannot run the function.
+    #[error(transparent)]
+    Function(InvalidReport),
+    /// The entry names a returner, but its runs are not reported.
+    #[error(
+        "a returner gets runs from the masters, so it cannot be combined with `return_job: false`; \
+         remove one of the two"
+    )]
+    ReturnerWithoutReport,
+    /// The names of the returners are invalid.
+    #[error(transparent)]
+    Returners(#[from] ReturnerNameError),
+    /// The times of the runs are invalid.
+    #[error(transparent)]
+    Timing(#[from] TimingError),
+}
+
+impl ScheduleError {
+    fn value(key: &str, expected: &'static str, found: &Value) -> Self {
+        Self::Value { key: key.into(), expected, found: found.to_string() }
+    }
+}
+
 impl MinionSchedule {
     /// Parses the schedule `name` from `entry`, a mapping with Salt's keys. A key whose value is
     /// null counts as absent.
     ///
     /// Fails with a message for the operator if the name or a value is invalid, or if a key is not
     /// supported. The message does not name the schedule.
-    pub fn parse(name: &str, entry: &Value) -> Result<Self, String> {
+    pub fn parse(name: &str, entry: &Value) -> Result<Self, ScheduleError> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(is_hidden) {
-            return Err(format!(
-                "the name must have 1 to {NAME_BYTES_MAX} bytes and no control characters"
-            ));
+            return Err(ScheduleError::Name);
         }
-        check_depth([entry]).map_err(|error| error.to_string())?;
+        check_depth([entry]).map_err(|error| ScheduleError::TooDeep(error.to_string()))?;
         if entry.to_string().len() > ENTRY_BYTES_MAX {
-            return Err(format!(
-                "the schedule exceeds the limit of {ENTRY_BYTES_MAX} bytes; move large arguments \
-                 into a state or a file"
-            ));
+            return Err(ScheduleError::TooLarge);
         }
 
         let Some(mut entry) = entry.as_object().cloned() else {
-            return Err(format!(
-                "expected a mapping such as {{function: state.apply, hours: 1}}, not {entry}"
-            ));
+            return Err(ScheduleError::NotMapping { entry: entry.to_string() });
         };
         entry.retain(|_, value| !value.is_null());
         entry.keys().try_for_each(|key| check_key(key))?;
@@ -84,9 +144,7 @@ impl MinionSchedule {
         let returners = parse_names(entry.get("returner").unwrap_or(&Value::Null))?;
         let return_job = flag(&entry, "return_job")?;
         if !return_job && !returners.is_empty() {
-            return Err("a returner gets runs from the masters, so it cannot be combined with \
-                        `return_job: false`; remove one of the two"
-                .into());
+            return Err(ScheduleError::ReturnerWithoutReport);
         }
 
         Ok(Self {
@@ -103,7 +161,7 @@ impl MinionSchedule {
 }
 
 /// Fails unless a minion's schedule may have `key`.
-fn check_key(key: &str) -> Result<(), String> {
+fn check_key(key: &str) -> Result<(), ScheduleError> {
     if FUNCTION_KEYS.contains(&key) || OTHER_KEYS.contains(&key) || Timing::KEYS.contains(&key) {
         return Ok(());
     }
@@ -118,36 +176,36 @@ fn check_key(key: &str) -> Result<(), String> {
         }
         _ => Timing::refusal(key).unwrap_or("check its spelling, or remove it"),
     };
-    Err(format!("the key `{key}` is not supported in a minion's schedule; {remedy}"))
+    Err(ScheduleError::UnsupportedKey { key: key.into(), remedy })
 }
 
-fn call(entry: &Map) -> Result<Invocation, String> {
+fn call(entry: &Map) -> Result<Invocation, ScheduleError> {
     let function = match FUNCTION_KEYS.iter().find_map(|key| entry.get(*key)) {
         Some(Value::String(function)) if function.contains('.') => function.clone(),
         Some(other) => {
-            return Err(format!("`function` must be a name such as state.apply, not {other}"));
+            return Err(ScheduleError::value("function", "a name such as state.apply", other));
         }
-        None => return Err("`function` is missing; name a function such as state.apply".into()),
+        None => return Err(ScheduleError::NoFunction),
     };
-    crate::run_report::check_function(&function).map_err(|error| error.to_string())?;
+    crate::run_report::check_function(&function).map_err(ScheduleError::Function)?;
 
     let arguments = match entry.get("args") {
         None => Vec::new(),
         Some(Value::Array(arguments)) => arguments.clone(),
-        Some(other) => return Err(format!("`args` must be a list, not {other}")),
+        Some(other) => return Err(ScheduleError::value("args", "a list", other)),
     };
     Ok(Invocation { function, arguments, keywords: mapping(entry, "kwargs")? })
 }
 
 /// Returns the number of runs that may be in progress at once. As in Salt, `jid_include: false`
 /// lifts the limit.
-fn max_running(entry: &Map) -> Result<u32, String> {
+fn max_running(entry: &Map) -> Result<u32, ScheduleError> {
     let count = match entry.get("maxrunning") {
         None => 1,
         Some(value) => {
             let count = value.as_u64().and_then(|count| u32::try_from(count).ok());
             count.filter(|count| *count > 0).ok_or_else(|| {
-                format!("`maxrunning` must be a whole number of at least 1, not {value}")
+                ScheduleError::value("maxrunning", "a whole number of at least 1", value)
             })?
         }
     };
@@ -155,19 +213,19 @@ fn max_running(entry: &Map) -> Result<u32, String> {
 }
 
 /// Returns the boolean `key`, which is true unless it is set.
-fn flag(entry: &Map, key: &str) -> Result<bool, String> {
+fn flag(entry: &Map, key: &str) -> Result<bool, ScheduleError> {
     match entry.get(key) {
         None => Ok(true),
         Some(Value::Bool(flag)) => Ok(*flag),
-        Some(other) => Err(format!("`{key}` must be true or false, not {other}")),
+        Some(other) => Err(ScheduleError::value(key, "true or false", other)),
     }
 }
 
-fn mapping(entry: &Map, key: &str) -> Result<Map, String> {
+fn mapping(entry: &Map, key: &str) -> Result<Map, ScheduleError> {
     match entry.get(key) {
         None => Ok(Map::new()),
         Some(Value::Object(mapping)) => Ok(mapping.clone()),
-        Some(other) => Err(format!("`{key}` must be a mapping, not {other}")),
+        Some(other) => Err(ScheduleError::value(key, "a mapping", other)),
     }
 }
 
@@ -177,7 +235,7 @@ mod tests {
     use serde_json::json;
 
     /// Parses an hourly schedule of `test.ping` in which `key` has `value`.
-    fn parse_with(key: &str, value: Value) -> Result<MinionSchedule, String> {
+    fn parse_with(key: &str, value: Value) -> Result<MinionSchedule, ScheduleError> {
         let mut entry = json!({"function": "test.ping", "hours": 1});
         entry[key] = value;
         MinionSchedule::parse("hourly", &entry)
@@ -220,7 +278,7 @@ mod tests {
             ("window", json!("night"), "or a schedule of the cluster, which can have a window"),
             ("return_config", json!("b"), "the masters write to returners, so define another"),
         ] {
-            let reason = parse_with(key, value).expect_err(key);
+            let reason = parse_with(key, value).expect_err(key).to_string();
             assert!(reason.contains(expected), "{key}: {reason}");
         }
 
@@ -230,7 +288,7 @@ mod tests {
             ("a", json!([]), "expected a mapping such as {function: state.apply, hours: 1}, not"),
             ("a", unreported, "a returner gets runs from the masters, so it cannot be combined"),
         ] {
-            let reason = MinionSchedule::parse(name, &entry).expect_err(name);
+            let reason = MinionSchedule::parse(name, &entry).expect_err(name).to_string();
             assert!(reason.contains(expected), "{reason}");
         }
     }

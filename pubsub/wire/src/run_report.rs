@@ -75,9 +75,9 @@ pub enum RunVerdict {
 /// The reason why the cluster does not record a run of a minion's schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidReport {
-    /// The function's name is malformed. The field is the message.
+    /// The function's name is malformed.
     #[error("{0}")]
-    FunctionName(String),
+    FunctionName(function::InvalidFunctionName),
     /// The function needs revisions or approvals that only an operator's job has.
     #[error(
         "{0} cannot run from a minion's schedule, because it needs an operator's job; schedule \
@@ -209,8 +209,9 @@ mod tests {
         ] {
             let entry = serde_json::json!({"function": function, "hours": 1});
 
-            let refusal =
-                crate::minion_schedule::MinionSchedule::parse("a", &entry).expect_err("refused");
+            let refusal = crate::minion_schedule::MinionSchedule::parse("a", &entry)
+                .expect_err("refused")
+                .to_string();
 
             assert!(refusal.contains(expected), "{refusal}");
         }

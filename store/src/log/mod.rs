@@ -68,6 +68,11 @@ const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// memory. A small cache also reuses its memory, which avoids page faults.
 const TAIL_ENTRIES_MAX: usize = 8192;
 
+/// The error for bytes that are not an encoded [`LogEntry`]. It describes the problem.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct MalformedEntry(pub String);
+
 /// An entry that can be stored in the Raft [`Log`].
 pub trait LogEntry: Clone + Send + Sync + 'static {
     /// Returns the entry's log index.
@@ -77,7 +82,7 @@ pub trait LogEntry: Clone + Send + Sync + 'static {
     /// Decodes the output of [`LogEntry::encode`].
     ///
     /// Fails with a description of the problem if `bytes` is malformed.
-    fn decode(bytes: &[u8]) -> Result<Self, String>;
+    fn decode(bytes: &[u8]) -> Result<Self, MalformedEntry>;
     /// Checks whether `bytes` is in a format that only a newer build can read.
     ///
     /// If so, returns the format version of `bytes` and the newest version that this build reads.
@@ -528,7 +533,7 @@ fn decode<E: LogEntry>(index: u64, row: &[u8]) -> Result<E, StoreError> {
         );
     }
 
-    let entry = E::decode(body).map_err(corrupt)?;
+    let entry = E::decode(body).map_err(|error| corrupt(error.0))?;
     if entry.index() != index {
         return Err(corrupt(format!("it contains the data of entry {}", entry.index())));
     }

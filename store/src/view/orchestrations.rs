@@ -15,6 +15,7 @@ use saltern_model::automation::orchestration::{
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_model::automation::workflow::{Workflow, WorkflowKind};
 use saltern_model::automation::{Automation, AutomationId};
+use saltern_model::refusal::CommandError;
 use saltern_wire::{JobId, Ordinal, cast};
 
 /// The number of records that are read at once for a list of orchestrations.
@@ -52,10 +53,9 @@ impl Tables {
     }
 
     /// Returns the permissions that the starter of `workflow` has now, or why it has none.
-    pub fn workflow_grant(&self, workflow: &Workflow) -> Result<Grant, String> {
+    pub fn workflow_grant(&self, workflow: &Workflow) -> Result<Grant, CommandError> {
         let live = self.live();
         workflow::current_grant(&live.index, live.index.time, workflow)
-            .map_err(|denied| denied.to_string())
     }
 
     /// Returns the open jobs that the automation `id` has opened, oldest first.

@@ -6,6 +6,7 @@ use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_model::access::ReadScope;
 use saltern_model::automation::peers::{PeerDenied, Peers};
+use saltern_model::refusal::JobRefusal;
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Budget, Target};
@@ -18,8 +19,8 @@ impl Tables {
     }
 
     /// Checks that `caller` may have one more open job. Fails with a message for the caller.
-    pub fn check_peer_slot(&self, caller: &MinionId) -> Result<(), String> {
-        peer::check_slot(&self.live().index, caller).map_err(|refused| refused.to_string())
+    pub fn check_peer_slot(&self, caller: &MinionId) -> Result<(), JobRefusal> {
+        peer::check_slot(&self.live().index, caller)
     }
 
     /// Returns the ordinals of the minions on which `caller` makes `call` with `target`. This can

@@ -1,6 +1,7 @@
 //! The log entry type of the tests, which consists of an index and a text.
 
 use saltern_store::LogEntry;
+use saltern_store::log::MalformedEntry;
 
 /// The first byte of an entry in a newer build's format. No index in the tests begins with this
 /// byte.
@@ -31,9 +32,11 @@ impl LogEntry for Entry {
         bytes.first().filter(|first| **first == NEWER_FORMAT).map(|first| (*first, 0))
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let (index, text) = bytes.split_first_chunk::<8>().ok_or("no index")?;
-        let text = String::from_utf8(text.to_vec()).map_err(|error| error.to_string())?;
+    fn decode(bytes: &[u8]) -> Result<Self, MalformedEntry> {
+        let (index, text) =
+            bytes.split_first_chunk::<8>().ok_or_else(|| MalformedEntry("no index".into()))?;
+        let text =
+            String::from_utf8(text.to_vec()).map_err(|error| MalformedEntry(error.to_string()))?;
         Ok(Self { index: u64::from_be_bytes(*index), text })
     }
 }

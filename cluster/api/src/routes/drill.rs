@@ -133,7 +133,7 @@ pub async fn perform_step(
         DrillRequest::RemoveWorkload { name } => {
             workload::remove(&api.consensus, &api.files, operator.actor(), &name)
                 .await
-                .map_err(|reason| HttpError::new(ApiErrorCode::Conflict, reason))?;
+                .map_err(|error| HttpError::new(ApiErrorCode::Conflict, error.to_string()))?;
         }
         DrillRequest::Canary { drill: id, value } => {
             // A canary is a test write that shows whether the cluster can still commit.

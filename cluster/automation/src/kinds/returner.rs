@@ -133,7 +133,7 @@ impl ReturnerKind {
         let opening = async {
             let mut destination =
                 context.returners.open(&context.io, &context.runners, &setup).await?;
-            let position = destination.position().await?;
+            let position = destination.position().await.map_err(|error| error.to_string())?;
             Ok::<_, String>(Connection { destination, position })
         };
         let opened = tokio::time::timeout(CALL_TIMEOUT, opening).await;

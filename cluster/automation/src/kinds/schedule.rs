@@ -106,7 +106,8 @@ impl Kind for ScheduleKind {
         let id = &row.definition.id;
         let calendar = match self.calendar.take() {
             Some(calendar) => calendar,
-            None => Calendar::new(&schedule.timing, TimeZone::UTC).map_err(Blocked)?,
+            None => Calendar::new(&schedule.timing, TimeZone::UTC)
+                .map_err(|error| Blocked(error.to_string()))?,
         };
         let calendar = &*self.calendar.insert(calendar);
 

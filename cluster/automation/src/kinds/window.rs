@@ -23,7 +23,7 @@ pub(crate) struct WindowKind(pub(crate) Window);
 
 impl Kind for WindowKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
-        let calendar = self.0.calendar().map_err(Blocked)?;
+        let calendar = self.0.calendar().map_err(|error| Blocked(error.to_string()))?;
         let wall_ms = now_ms(context)?;
         let now = context.replica.now();
         let state = calendar.state_at(wall_ms, now);

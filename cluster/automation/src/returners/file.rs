@@ -19,7 +19,9 @@ pub(super) struct JsonFile(PathBuf);
 impl JsonFile {
     /// Reads the name of the file. Fails if the options are invalid.
     pub(super) fn new(setup: &Setup) -> Result<Self, String> {
-        FileOptions::parse(&setup.options).map(|options| Self(options.path))
+        FileOptions::parse(&setup.options)
+            .map(|options| Self(options.path))
+            .map_err(|error| error.to_string())
     }
 }
 

@@ -30,7 +30,7 @@ impl Http {
     /// Prepares the requests. Fails if the options are invalid.
     pub(super) fn new(setup: &Setup) -> Result<Self, String> {
         let HttpOptions { url, mut headers, login, verifies, authorities, timeout } =
-            HttpOptions::parse(&setup.options)?;
+            HttpOptions::parse(&setup.options).map_err(|error| error.to_string())?;
         if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type")) {
             headers.push(("Content-Type".into(), "application/json".into()));
         }

@@ -48,7 +48,7 @@ pub trait Destination: Send + Sync {
     /// with the records. The returner continues after that record.
     ///
     /// Fails with a message for the operator if the destination cannot be reached.
-    async fn position(&mut self) -> Result<Option<Cursor>, String> {
+    async fn position(&mut self) -> Result<Option<Cursor>, PositionError> {
         Ok(None)
     }
 
@@ -64,6 +64,17 @@ pub trait Destination: Send + Sync {
     /// [`Batch::last`] in the same transaction. If it finds another position, it must write nothing
     /// and fail with [`WriteError::Unavailable`].
     async fn write(&mut self, batch: &Batch<'_>) -> Result<(), WriteError>;
+}
+
+/// The reason why a destination cannot tell its position.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PositionError {
+    /// The destination cannot be reached or read.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The stored position is not the id of a record.
+    #[error("{0}")]
+    Malformed(String),
 }
 
 /// The reason why a batch was not written. Each message says what happened and what to do.
@@ -179,7 +190,11 @@ impl Returners {
                  `salt_bridge` and `pillar_host_access` on all masters to run Python returners"
             ));
         }
-        if runners.has_host_access() { Ok(()) } else { plain::check_paths(module, options) }
+        if runners.has_host_access() {
+            Ok(())
+        } else {
+            plain::check_paths(module, options).map_err(|error| error.to_string())
+        }
     }
 
     /// Opens the destination that `setup` describes.

@@ -24,7 +24,7 @@ impl Syslog {
     /// Connects to the daemon. Fails if the options are invalid or no daemon listens.
     pub(super) fn connect(setup: &Setup) -> Result<Self, String> {
         let SyslogOptions { socket: path, priority, tag, has_pid } =
-            SyslogOptions::parse(&setup.options)?;
+            SyslogOptions::parse(&setup.options).map_err(|error| error.to_string())?;
         let pid = if has_pid { format!("[{}]", std::process::id()) } else { String::new() };
 
         let connected =

@@ -26,7 +26,7 @@ mod python;
 
 pub(crate) use cloud::MapFileCall;
 pub(crate) use orchestrate::OrchestrateCall;
-pub use outside::Outside;
+pub use outside::{Outside, OutsideFailure};
 pub(crate) use outside::{OutsideCall, Slot};
 pub(crate) use python::PythonSession;
 

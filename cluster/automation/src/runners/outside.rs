@@ -31,11 +31,16 @@ const REQUESTS_MAX: usize = 32;
 /// The maximum number of concurrent Python calls. Each process takes about 100 MiB.
 const PYTHONS_MAX: usize = 4;
 
+/// The failure of a call to an [`Outside`], with the message that becomes its result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct OutsideFailure(pub String);
+
 /// A replacement for the world outside the cluster.
 #[async_trait::async_trait]
 pub trait Outside: Send + Sync {
     /// Makes `call`, whose id is `jid`, and returns its result or an error message.
-    async fn call(&self, jid: JobId, call: &RunnerCall) -> Result<Value, String>;
+    async fn call(&self, jid: JobId, call: &RunnerCall) -> Result<Value, OutsideFailure>;
 }
 
 /// A validated call that must not be repeated.
@@ -163,7 +168,7 @@ impl Runners {
         grant: &Grant,
     ) -> Result<Value, String> {
         if let Some(replacement) = self.0.outside.get() {
-            return replacement.call(jid, call).await;
+            return replacement.call(jid, call).await.map_err(|failure| failure.0);
         }
 
         match &outside.task {

@@ -9,7 +9,7 @@
 
 use super::{Runners, invalid};
 use saltern_api_types::ApiError;
-use saltern_bridge::{Bridge, Peer, Request, Settings};
+use saltern_bridge::{Bridge, Peer, PeerCallError, Request, Settings};
 use saltern_config::pillar::PillarConfig;
 use saltern_model::access::Grant;
 use saltern_repository::View;
@@ -221,16 +221,16 @@ impl Peer for Master {
         &self.modules
     }
 
-    fn call(&self, call: &Invocation) -> Result<Value, String> {
+    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
         let (client, function, arguments) = match (call.function.as_str(), &call.arguments[..]) {
             ("saltutil.runner", [Value::String(name), rest @ ..]) => (Client::Runner, name, rest),
             ("saltutil.wheel", [Value::String(name), rest @ ..]) => (Client::Wheel, name, rest),
             ("mine.get", all) => (Client::Runner, &call.function, all),
             (other, _) => {
-                return Err(format!(
+                return Err(PeerCallError::Unavailable(format!(
                     "a Python runner cannot call {other}, which needs a minion; use a `local` \
                      reaction instead"
-                ));
+                )));
             }
         };
 
@@ -241,7 +241,7 @@ impl Peer for Master {
             keywords: call.keywords.clone(),
         };
         let read = self.runners.read_value(&call, &self.function, self.grant.clone());
-        self.runtime.block_on(read).map_err(|error| error.message)
+        self.runtime.block_on(read).map_err(|error| PeerCallError::Failed(error.message))
     }
 
     fn is_stopped(&self) -> bool {

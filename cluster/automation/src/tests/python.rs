@@ -1,7 +1,7 @@
 //! Tests of the calls that reaction files in Python return.
 
 use super::*;
-use crate::runners::Outside;
+use crate::runners::{Outside, OutsideFailure};
 use saltern_wire::JobId;
 use saltern_wire::runner::RunnerCall;
 
@@ -10,7 +10,7 @@ struct Program(Value);
 
 #[async_trait::async_trait]
 impl Outside for Program {
-    async fn call(&self, _: JobId, _: &RunnerCall) -> Result<Value, String> {
+    async fn call(&self, _: JobId, _: &RunnerCall) -> Result<Value, OutsideFailure> {
         pass(2).await;
         Ok(self.0.clone())
     }

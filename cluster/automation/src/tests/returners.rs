@@ -1,7 +1,7 @@
 //! Tests of the automation of a returner, with a destination in memory.
 
 use super::{Driver, World, pass};
-use crate::returners::{Batch, Destination, Record, Setup, WriteError};
+use crate::returners::{Batch, Destination, PositionError, Record, Setup, WriteError};
 use saltern_api_types::automation::ReturnerStatus;
 use saltern_consensus::handle::ProposeError;
 use saltern_model::automation::reaction::SkipReason;
@@ -58,9 +58,13 @@ impl Memory {
 
 #[async_trait::async_trait]
 impl Destination for Memory {
-    async fn position(&mut self) -> Result<Option<Cursor>, String> {
+    async fn position(&mut self) -> Result<Option<Cursor>, PositionError> {
         let is_down = self.0.lock().is_down;
-        if is_down { Err("the database is down".into()) } else { Ok(self.ids().pop()) }
+        if is_down {
+            Err(PositionError::Unavailable("the database is down".into()))
+        } else {
+            Ok(self.ids().pop())
+        }
     }
 
     async fn write(&mut self, batch: &Batch<'_>) -> Result<(), WriteError> {

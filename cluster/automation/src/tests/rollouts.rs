@@ -1,7 +1,7 @@
 //! Tests of rollouts. The test plays the minions web-1 to web-8, which have the ordinals 1 to 8.
 
 use super::*;
-use crate::runners::Outside;
+use crate::runners::{Outside, OutsideFailure};
 use saltern_api_types::ApiError;
 use saltern_consensus::mesh::presence::AttachedMinion;
 use saltern_delivery::watch::changes::changes;
@@ -33,8 +33,8 @@ struct BrokenServer;
 
 #[async_trait::async_trait]
 impl Outside for BrokenServer {
-    async fn call(&self, _: JobId, _: &RunnerCall) -> Result<Value, String> {
-        Err("HTTP status 503; pass raise_error=False".into())
+    async fn call(&self, _: JobId, _: &RunnerCall) -> Result<Value, OutsideFailure> {
+        Err(OutsideFailure("HTTP status 503; pass raise_error=False".into()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests of started runner calls, with a fake world outside the cluster.
 
 use super::{Driver, World, admin, assert_failed, pass};
-use crate::runners::Outside;
+use crate::runners::{Outside, OutsideFailure};
 use saltern_consensus::handle::ProposeError;
 use saltern_consensus::replica::Replica;
 use saltern_model::automation::reaction::ActionOutcome;
@@ -21,7 +21,7 @@ struct Server {
 
 #[async_trait::async_trait]
 impl Outside for Server {
-    async fn call(&self, _: JobId, _: &RunnerCall) -> Result<Value, String> {
+    async fn call(&self, _: JobId, _: &RunnerCall) -> Result<Value, OutsideFailure> {
         self.calls.fetch_add(1, Ordering::SeqCst);
         pass(self.seconds).await;
         Ok("done".into())

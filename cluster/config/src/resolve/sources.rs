@@ -75,6 +75,6 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
         ),
     };
 
-    config.check()?;
+    config.check().map_err(|error| error.to_string())?;
     Ok(config)
 }

@@ -67,12 +67,71 @@ pub struct SourcesConfig {
     pub pillar_update_interval: Duration,
 }
 
+/// The reason why the settings of the sources are refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SourcesError {
+    /// A key configures a backend that `fileserver_backend` does not list.
+    #[error(
+        "`{key}` has no effect because its backend is not enabled; add `{name}` to \
+         fileserver_backend"
+    )]
+    BackendDisabled {
+        /// The key of the configuration.
+        key: &'static str,
+        /// The name of the backend.
+        name: &'static str,
+    },
+    /// `reactor_roots` names an environment other than `base`.
+    #[error(
+        "`reactor_roots` names the environment {name}, which no rule can use; list the directories \
+         under base"
+    )]
+    ReactorEnvironment {
+        /// The environment.
+        name: Environment,
+    },
+    /// A directory is relative, or contains `*`.
+    #[error(
+        "cannot watch {}: a directory in file_roots, pillar_roots or reactor_roots must be an \
+         absolute path without `*`",
+        .dir.display()
+    )]
+    Unwatchable {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// A link target is relative.
+    #[error("`{option}` contains the relative path {}; use an absolute path", .target.display())]
+    RelativeLinkTarget {
+        /// The key that lists the link targets.
+        option: &'static str,
+        /// The link target.
+        target: PathBuf,
+    },
+    /// A tree has link targets, but no watched directory.
+    #[error(
+        "`{option}` has no effect because this master watches no directory of {tree}; remove it"
+    )]
+    UnusedLinkTargets {
+        /// The key that lists the link targets.
+        option: &'static str,
+        /// The tree.
+        tree: TreeKind,
+    },
+    /// An update interval is zero.
+    #[error("{key} is 0; set it to at least 1 (seconds)")]
+    ZeroInterval {
+        /// The key of the configuration.
+        key: &'static str,
+    },
+}
+
 impl SourcesConfig {
     /// Validates the settings.
     ///
     /// Fails with a message for the operator if a key would have no effect, a path is relative, a
     /// watched path contains `*`, or the update interval is zero.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), SourcesError> {
         // A backend that is configured must be listed in `fileserver_backend`, if that is set.
         let backends = [
             (Backend::Roots, "roots", "file_roots", self.file_roots.is_empty()),
@@ -84,28 +143,18 @@ impl SourcesConfig {
                 && !self.fileserver_backend.is_empty()
                 && !self.fileserver_backend.contains(&backend)
             {
-                return Err(format!(
-                    "`{key}` has no effect because its backend is not enabled; add `{name}` to \
-                     fileserver_backend"
-                ));
+                return Err(SourcesError::BackendDisabled { key, name });
             }
         }
 
         if let Some(name) = self.reactor_roots.keys().find(|name| **name != Environment::base()) {
-            return Err(format!(
-                "`reactor_roots` names the environment {name}, which no rule can use; list the \
-                 directories under base"
-            ));
+            return Err(SourcesError::ReactorEnvironment { name: name.clone() });
         }
 
         let mut dirs = self.file_roots.values().flatten().chain(self.confidential_roots());
         if let Some(dir) = dirs.find(|dir| dir.is_relative() || dir.to_string_lossy().contains('*'))
         {
-            return Err(format!(
-                "cannot watch {}: a directory in file_roots, pillar_roots or reactor_roots must be \
-                 an absolute path without `*`",
-                dir.display()
-            ));
+            return Err(SourcesError::Unwatchable { dir: dir.clone() });
         }
 
         // Link targets are the places outside a watched directory that its symbolic links may point
@@ -113,17 +162,11 @@ impl SourcesConfig {
         for tree in TreeKind::WITH_SOURCES {
             let LinkPolicy { roots, targets, option } = self.links(tree);
             if let Some(target) = targets.iter().find(|target| target.is_relative()) {
-                return Err(format!(
-                    "`{option}` contains the relative path {}; use an absolute path",
-                    target.display()
-                ));
+                return Err(SourcesError::RelativeLinkTarget { option, target: target.clone() });
             }
 
             if roots.is_empty() && !targets.is_empty() {
-                return Err(format!(
-                    "`{option}` has no effect because this master watches no directory of {tree}; \
-                     remove it"
-                ));
+                return Err(SourcesError::UnusedLinkTargets { option, tree });
             }
         }
 
@@ -132,7 +175,7 @@ impl SourcesConfig {
             ("git_pillar_update_interval", self.pillar_update_interval),
         ] {
             if interval.is_zero() {
-                return Err(format!("{key} is 0; set it to at least 1 (seconds)"));
+                return Err(SourcesError::ZeroInterval { key });
             }
         }
 

@@ -195,7 +195,7 @@ impl RemoteEntry {
     /// such as `gitfs_base`, which apply where the entry sets none.
     ///
     /// Fails if the entry has the option `env`, or if its URL or options are invalid.
-    pub fn for_files(self, defaults: RemoteOptions) -> Result<Remote, String> {
+    pub(crate) fn for_files(self, defaults: RemoteOptions) -> Result<Remote, String> {
         if self.options.env.is_some() {
             return Err("the option `env` is only valid in git_pillar; in gitfs_remotes, use \
                         `saltenv`"
@@ -211,7 +211,7 @@ impl RemoteEntry {
     ///
     /// Fails if the branch is missing or is no valid environment name, or if the URL or options are
     /// invalid.
-    pub fn for_pillar(
+    pub(crate) fn for_pillar(
         self,
         defaults: RemoteOptions,
         default_branch: Option<&str>,

@@ -24,15 +24,27 @@ use crate::handle::ProposeError;
 use crate::pki::signer::CaError;
 use saltern_api_types::{ApiError, ApiErrorCode};
 
-/// The error for a CA signature that no majority of the masters contributed to. It holds the
-/// reason.
+/// The beginning of the message of every [`CaSigningError`].
+const CANNOT_SIGN: &str =
+    "cannot sign with the cluster's CA key, which needs a majority of the masters";
+
+/// The reason why no majority of the masters has contributed to a CA signature.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("cannot sign with the cluster's CA key, which needs a majority of the masters: {0}")]
-pub struct CaSigningError(pub String);
+pub enum CaSigningError {
+    /// No majority has confirmed that this master is current.
+    #[error("{CANNOT_SIGN}: {0}")]
+    Unconfirmed(String),
+    /// The replicated state does not allow the signature, or cannot be read.
+    #[error("{CANNOT_SIGN}: {0}")]
+    State(String),
+    /// Too few of the masters that hold a share of the key have signed.
+    #[error("{CANNOT_SIGN}: {0}")]
+    TooFewShares(String),
+}
 
 impl From<CaError> for CaSigningError {
     fn from(error: CaError) -> Self {
-        Self(error.to_string())
+        Self::State(error.to_string())
     }
 }
 

@@ -162,6 +162,16 @@ struct MasterFile {
 /// The newest format of [`MASTER_FILE`] that this build reads, and the one it writes.
 const FORMAT: u32 = 1;
 
+/// The error for a file of the credentials that does not belong to the others.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{cause}")]
+pub struct InconsistentFile {
+    /// The name of the file.
+    pub name: &'static str,
+    /// The description of the problem.
+    pub cause: String,
+}
+
 impl Credentials {
     /// Loads the credentials from the data directory `dir` and checks that they are consistent.
     /// Uses the saved master list if it is valid and newer than the one in [`MASTER_FILE`].
@@ -227,7 +237,7 @@ impl Credentials {
             master_list: file.master_list,
         };
 
-        credentials.check().map_err(|(name, cause)| malformed(dir, name, cause))?;
+        credentials.check().map_err(|file| malformed(dir, file.name, file.cause))?;
 
         // Prefer a newer saved master list. A damaged one does not prevent the start.
         match credentials.load_newer_master_list(disk, dir) {
@@ -351,36 +361,46 @@ impl Credentials {
     /// and its CA.
     ///
     /// Fails with the name of the inconsistent file and a description of the problem.
-    pub fn check(&self) -> Result<(), (&'static str, String)> {
+    pub fn check(&self) -> Result<(), InconsistentFile> {
+        let inconsistent = |name, cause: &str| InconsistentFile { name, cause: cause.into() };
+
         // The master's own certificate (not X.509) and the master list must be signed by the CA.
         let own_key = self.identity.public_key();
-        let certificate =
-            self.certificate.verify(&self.ca).map_err(|error| (MASTER_FILE, error.to_string()))?;
+        let certificate = self
+            .certificate
+            .verify(&self.ca)
+            .map_err(|error| inconsistent(MASTER_FILE, &error.to_string()))?;
         if (certificate.cluster, certificate.master, certificate.public_key)
             != (self.cluster, self.master, own_key)
         {
-            return Err((
+            return Err(inconsistent(
                 IDENTITY_FILE,
-                "the certificate in master.json is for another key or master".into(),
+                "the certificate in master.json is for another key or master",
             ));
         }
 
-        self.master_list
-            .verify(&self.ca)
-            .map_err(|error| (MASTER_FILE, format!("its master list is invalid: {error}")))?;
+        self.master_list.verify(&self.ca).map_err(|error| {
+            inconsistent(MASTER_FILE, &format!("its master list is invalid: {error}"))
+        })?;
 
         // The X.509 certificates must be for the same CA, key and master.
         if certified_key(&self.ca_certificate) != Some(self.ca) {
-            return Err((CA_FILE, "it is not the certificate of the CA in master.json".into()));
+            return Err(inconsistent(
+                CA_FILE,
+                "it is not the certificate of the CA in master.json",
+            ));
         }
         if certified_key(&self.tls_certificate) != Some(own_key) {
-            return Err((TLS_FILE, "it is not a certificate of the key in identity.key".into()));
+            return Err(inconsistent(
+                TLS_FILE,
+                "it is not a certificate of the key in identity.key",
+            ));
         }
 
         if peer_master_id(self.cluster, &self.tls_certificate) != Some(self.master) {
-            return Err((
+            return Err(inconsistent(
                 TLS_FILE,
-                format!("the certificate is not for master {} of this cluster", self.master),
+                &format!("the certificate is not for master {} of this cluster", self.master),
             ));
         }
 

@@ -27,7 +27,7 @@ pub mod secrets;
 pub mod signer;
 pub mod tls;
 
-pub use credentials::Credentials;
+pub use credentials::{Credentials, InconsistentFile};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyUsagePurpose,

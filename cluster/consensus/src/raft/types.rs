@@ -9,6 +9,7 @@ use crate::raft::runtime::Runtime;
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use saltern_store::LogEntry;
 use saltern_store::command::{Applied, Proposal};
+use saltern_store::log::MalformedEntry;
 use saltern_system::lock::Mutex;
 use saltern_wire::codec::{CodecError, Encoded, decode_bounded};
 use saltern_wire::limits::PROPOSAL_BYTES_MAX;
@@ -204,8 +205,8 @@ impl LogEntry for LogRecord {
         let known = <Packed<Entry> as Encoded>::VERSION;
         bytes.first().filter(|version| **version > known).map(|version| (*version, known))
     }
-    fn decode(bytes: &[u8]) -> Result<Self, String> {
-        unpack(bytes).map(LogRecord)
+    fn decode(bytes: &[u8]) -> Result<Self, MalformedEntry> {
+        unpack(bytes).map(LogRecord).map_err(MalformedEntry)
     }
 }
 
@@ -226,7 +227,7 @@ pub fn pack<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
 /// Decodes a value that [`pack`] encoded.
 ///
 /// Fails with a description of the problem if the bytes are malformed or come from a newer version.
-pub fn unpack<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn unpack<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     saltern_wire::decode::<Packed<T>>(bytes)
         .map(|packed| packed.0)
         .map_err(|error| error.to_string())

@@ -361,7 +361,9 @@ impl Replica for MemoryReplica {
 
     async fn sign(&self, subject: &Signable) -> Result<Signature, CaSigningError> {
         // As in a real cluster, signing needs a majority.
-        self.confirm(Duration::ZERO).await.map_err(|error| CaSigningError(error.to_string()))?;
+        self.confirm(Duration::ZERO)
+            .await
+            .map_err(|error| CaSigningError::Unconfirmed(error.to_string()))?;
         Ok(ca().sign_message(&subject.message(&self.tables)?))
     }
 

@@ -189,8 +189,8 @@ async fn publish(
         Err(SelectError::Store(error)) => return Err(unreadable_table_error(&error)),
         Err(error) => return Err(CallError::Invalid(error.to_string())),
     };
-    if let Err(reason) = tables.check_peer_slot(caller.minion) {
-        return Ok(PeerResponse::Busy(reason));
+    if let Err(refusal) = tables.check_peer_slot(caller.minion) {
+        return Ok(PeerResponse::Busy(refusal.to_string()));
     }
 
     let ttl_ms = timeout_ms.clamp(TTL_MS_MIN, TIMEOUT_MS_MAX);

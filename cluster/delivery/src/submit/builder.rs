@@ -165,7 +165,7 @@ impl Jobs {
             let kind_of =
                 |name: &str| Some(tables.automation(&returner::id_of(name))?.definition.kind);
             returner::check_defined(&returners, kind_of)
-                .map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
+                .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))?;
         }
 
         // Only a rollout brings sealed arguments, which were sealed for its starter. Any other

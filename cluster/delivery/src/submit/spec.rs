@@ -157,7 +157,7 @@ pub(crate) fn check_call(
     arguments: &[Value],
     keywords: &Map,
 ) -> Result<(), ApiError> {
-    saltern_wire::function::check_name(function).or_else(refuse)?;
+    saltern_wire::function::check_name(function).or_else(|error| refuse(error.to_string()))?;
     check_depth(arguments.iter().chain(keywords.values()))
         .or_else(|error| refuse(format!("invalid job arguments: {error}")))
 }

@@ -462,12 +462,12 @@ async fn add_to_master_list(
 pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
     let invalid = |cause: String| ApiError::new(ApiErrorCode::Invalid, cause);
     for name in [&joiner.name, &joiner.region, &joiner.zone] {
-        Name::parse(name).map_err(invalid)?;
+        Name::parse(name).map_err(|error| invalid(error.to_string()))?;
     }
 
     let Endpoints { fanout, session, mesh, api } = &joiner.endpoints;
     for address in [fanout, session, mesh, api] {
-        Host::parse(address.host()).map_err(invalid)?;
+        Host::parse(address.host()).map_err(|error| invalid(error.to_string()))?;
         let unspecified =
             address.host().parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
         if address.port() == 0 || unspecified {

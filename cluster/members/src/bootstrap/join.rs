@@ -159,7 +159,7 @@ pub async fn join(
         // directory.
         let unusable = |cause: String| JoinError::Grant { address: address.clone(), cause };
         let credentials = credentials_from_grant(config, identity, grant, token.ca_fingerprint)
-            .map_err(unusable)?;
+            .map_err(|error| unusable(error.to_string()))?;
         prepare(disk, entropy, config, &credentials, None)?;
 
         return Ok(Joined {
@@ -188,6 +188,31 @@ pub fn joiner(config: &Config, identity: &Identity, level: u32) -> Joiner {
     }
 }
 
+/// The reason why a master cannot use the grant that it has received.
+#[derive(Debug, thiserror::Error)]
+pub enum GrantError {
+    /// The grant comes from a cluster with another CA.
+    #[error("that master's CA has the fingerprint {found}, but {pinned} was expected")]
+    OtherCa {
+        /// The fingerprint of the grant's CA.
+        found: Fingerprint,
+        /// The expected fingerprint.
+        pinned: Fingerprint,
+    },
+    /// The cluster uses features that this build lacks.
+    #[error(transparent)]
+    NewerVersion(#[from] NewerVersionError),
+    /// A key or a certificate cannot be decoded.
+    #[error("{0}")]
+    Malformed(String),
+    /// The certificates and the master list do not belong together.
+    #[error("{0}")]
+    Inconsistent(String),
+    /// The master list lacks the new master.
+    #[error("the master list that it sent does not include this machine")]
+    NotListed,
+}
+
 /// Verifies a `grant`, the cluster's response to a join request, against the `pinned` CA
 /// fingerprint, and converts it into this master's credentials. The new master has no share of the
 /// CA's key yet.
@@ -199,24 +224,22 @@ pub fn credentials_from_grant(
     identity: Identity,
     grant: JoinGrant,
     pinned: Fingerprint,
-) -> Result<Credentials, String> {
+) -> Result<Credentials, GrantError> {
     if grant.ca.fingerprint() != pinned {
-        return Err(format!(
-            "that master's CA has the fingerprint {}, but {pinned} was expected",
-            grant.ca.fingerprint()
-        ));
+        return Err(GrantError::OtherCa { found: grant.ca.fingerprint(), pinned });
     }
 
     if grant.level > feature_level::supported() {
-        return Err(NewerVersionError::level("that cluster", grant.level).to_string());
+        return Err(NewerVersionError::level("that cluster", grant.level).into());
     }
 
     let mut state_secret = Zeroizing::new([0; 32]);
-    hex::decode_to_slice(&grant.state_secret, state_secret.as_mut_slice())
-        .map_err(|_| "the cluster encryption key is not 64 hexadecimal digits".to_owned())?;
+    hex::decode_to_slice(&grant.state_secret, state_secret.as_mut_slice()).map_err(|_| {
+        GrantError::Malformed("the cluster encryption key is not 64 hexadecimal digits".to_owned())
+    })?;
 
     let pem = |what: &str, text: &str| {
-        certificate_from_pem(what, text).map_err(|error| error.to_string())
+        certificate_from_pem(what, text).map_err(|error| GrantError::Malformed(error.to_string()))
     };
     let credentials = Credentials {
         cluster: grant.cluster,
@@ -239,11 +262,13 @@ pub fn credentials_from_grant(
     };
 
     // The certificates must be consistent, and the signed master list must contain this master.
-    credentials.check().map_err(|(_, cause)| cause)?;
-    let master_list =
-        credentials.master_list.verify(&credentials.ca).map_err(|error| error.to_string())?;
+    credentials.check().map_err(|error| GrantError::Inconsistent(error.cause))?;
+    let master_list = credentials
+        .master_list
+        .verify(&credentials.ca)
+        .map_err(|error| GrantError::Inconsistent(error.to_string()))?;
     if master_list.master(credentials.master).is_none() {
-        return Err("the master list that it sent does not include this machine".into());
+        return Err(GrantError::NotListed);
     }
 
     Ok(credentials)

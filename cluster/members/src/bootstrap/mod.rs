@@ -23,7 +23,7 @@ mod rejoin;
 pub mod token;
 
 pub use init::{Bootstrapped, DEFAULT_MASTER_WEIGHT, init};
-pub use join::{JoinError, Joined, credentials_from_grant, join, joiner};
+pub use join::{GrantError, JoinError, Joined, credentials_from_grant, join, joiner};
 pub use rejoin::{RejoinError, Rejoined, rejoin};
 
 use crate::settings;

@@ -313,8 +313,8 @@ async fn obtain_credentials(
 
     // The grant must be for the same cluster, and for an id that is really new.
     let unusable = |cause: String| RejoinError::Grant { master: granted_by.clone(), cause };
-    let fresh =
-        credentials_from_grant(config, identity, grant, old.ca.fingerprint()).map_err(unusable)?;
+    let fresh = credentials_from_grant(config, identity, grant, old.ca.fingerprint())
+        .map_err(|error| unusable(error.to_string()))?;
     if fresh.cluster != old.cluster || master_list.master(fresh.master).is_some() {
         return Err(unusable(format!(
             "they are for master {} of cluster {}, but a new id in this cluster was expected",

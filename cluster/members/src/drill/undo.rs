@@ -149,7 +149,9 @@ impl Cleanup {
             }
 
             UndoStep::RemoveWorkload { name } => {
-                workload::remove(&self.consensus, &self.files, actor, name).await
+                workload::remove(&self.consensus, &self.files, actor, name)
+                    .await
+                    .map_err(|error| error.to_string())
             }
         }
     }

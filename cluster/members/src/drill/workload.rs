@@ -4,19 +4,38 @@
 //! Everything that belongs to a workload has the same name, which contains the drill's random id.
 //! The operator's own definitions, files, orchestrations and rollouts are not touched.
 
-use saltern_consensus::handle::{Consensus, ProposeRequest};
+use saltern_api_types::ApiError;
+use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
 use saltern_fileserver::Files;
 use saltern_model::access::{Actor, ReadScope};
 use saltern_model::automation::orchestration::OrchestrationSummary;
 use saltern_model::automation::rollout::{RolloutControl, RolloutStatus};
 use saltern_model::automation::{AutomationId, DefinitionKind};
-use saltern_store::command::{AutomationCommand, Command, JobCommand};
+use saltern_store::StoreError;
+use saltern_store::command::{AutomationCommand, Command, CommandError, JobCommand};
 use saltern_wire::Value;
 use saltern_wire::files::{Environment, TreeKind};
 use std::time::Duration;
 
 /// The timeout for each consensus operation.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a workload is not removed yet.
+#[derive(Debug, thiserror::Error)]
+pub enum RemovalError {
+    /// The cluster has not confirmed a read or a write.
+    #[error(transparent)]
+    Consensus(#[from] ProposeError),
+    /// The cluster has refused a command, for example while a minion applies the rollout.
+    #[error(transparent)]
+    Refused(CommandError),
+    /// The replicated state cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The environment cannot be removed.
+    #[error("{}", .0.message)]
+    Files(ApiError),
+}
 
 /// Deletes the definition called `name`, ends the orchestration or rollout of the SLS file called
 /// `name`, and then removes the environment of that name. Parts that are already gone are skipped.
@@ -28,8 +47,8 @@ pub async fn remove(
     files: &Files,
     actor: Actor,
     name: &Environment,
-) -> Result<(), String> {
-    consensus.confirm(TIMEOUT).await.map_err(|error| error.to_string())?;
+) -> Result<(), RemovalError> {
+    consensus.confirm(TIMEOUT).await?;
     delete_definition(consensus, &actor, name).await?;
     end_orchestration(consensus, &actor, name).await?;
     end_rollout(consensus, &actor, name).await?;
@@ -37,7 +56,7 @@ pub async fn remove(
     let Some(record) = consensus.tables().environment(TreeKind::Files, name) else { return Ok(()) };
     let removed =
         files.remove(Some(actor), TreeKind::Files, name.clone(), record.current.version, None);
-    removed.await.map(drop).map_err(|error| error.message)
+    removed.await.map(drop).map_err(RemovalError::Files)
 }
 
 /// Pushes the current definitions without the one called `name`. The push fails if an admin has
@@ -46,7 +65,7 @@ async fn delete_definition(
     consensus: &Consensus,
     actor: &Actor,
     name: &Environment,
-) -> Result<(), String> {
+) -> Result<(), RemovalError> {
     let id = AutomationId(name.to_string());
     let based_on = Some(consensus.tables().definitions_version());
     if consensus.tables().automation(&id).is_none() {
@@ -66,11 +85,11 @@ async fn end_orchestration(
     consensus: &Consensus,
     actor: &Actor,
     name: &Environment,
-) -> Result<(), String> {
+) -> Result<(), RemovalError> {
     let is_own = |summary: &OrchestrationSummary| summary.name == name.as_str();
     let only_open = true;
     let open = consensus.tables().orchestrations(None, 1, only_open, &is_own);
-    let Some(summary) = open.map_err(|error| error.to_string())?.pop() else { return Ok(()) };
+    let Some(summary) = open?.pop() else { return Ok(()) };
 
     let end = JobCommand::End { jid: summary.jid, by: actor.name.clone() };
     commit(consensus, actor, Command::Job(end)).await
@@ -81,10 +100,9 @@ async fn end_rollout(
     consensus: &Consensus,
     actor: &Actor,
     name: &Environment,
-) -> Result<(), String> {
+) -> Result<(), RemovalError> {
     let arguments = vec![Value::from(name.as_str())];
-    let rollouts =
-        consensus.tables().rollouts(&ReadScope::default()).map_err(|error| error.to_string())?;
+    let rollouts = consensus.tables().rollouts(&ReadScope::default())?;
     let own = rollouts.into_iter().find(|summary| {
         let record = consensus.tables().rollout_record(summary.id);
         summary.is_active() && record.is_some_and(|record| record.spec.arguments == arguments)
@@ -100,8 +118,12 @@ async fn end_rollout(
 }
 
 /// Commits `command` on behalf of `actor`. Fails with the reason if it is not applied.
-async fn commit(consensus: &Consensus, actor: &Actor, command: Command) -> Result<(), String> {
+async fn commit(
+    consensus: &Consensus,
+    actor: &Actor,
+    command: Command,
+) -> Result<(), RemovalError> {
     let proposal = ProposeRequest::control(command).on_behalf_of(actor.clone()).within(TIMEOUT);
-    let entry = consensus.propose(proposal).await.map_err(|error| error.to_string())?;
-    entry.applied.map(drop).map_err(|refusal| refusal.to_string())
+    let entry = consensus.propose(proposal).await?;
+    entry.applied.map(drop).map_err(RemovalError::Refused)
 }

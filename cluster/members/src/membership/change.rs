@@ -19,6 +19,7 @@ use saltern_api_types::member::{
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
+use saltern_consensus::raft::GroupError;
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::{Files, Survey};
 use saltern_model::access::Actor;
@@ -148,7 +149,7 @@ impl MemberAdmin<'_> {
         let successor = if from == self.consensus.id() {
             transfer_own_leadership(self.consensus, to)
                 .await
-                .map_err(|reason| transfer_error(&reason))?
+                .map_err(|error| transfer_error(&error.to_string()))?
         } else {
             match self
                 .consensus
@@ -465,6 +466,22 @@ impl MemberAdmin<'_> {
     }
 }
 
+/// The reason why a master does not start a transfer of leadership.
+#[derive(Debug, thiserror::Error)]
+pub enum TransferError {
+    /// This master is not the leader.
+    #[error("this master is no longer the leader; try again")]
+    NotLeader,
+    /// No voter is suitable.
+    #[error(
+        "no other voter is reachable, up to date and not draining; check `saltern cluster status`"
+    )]
+    NoSuccessor,
+    /// Raft has rejected the transfer.
+    #[error(transparent)]
+    Raft(#[from] GroupError),
+}
+
 /// Starts a transfer of leadership from this master to `to`, or to a suitable voter if `to` is
 /// `None`. Returns the id of the successor.
 ///
@@ -473,16 +490,16 @@ impl MemberAdmin<'_> {
 pub async fn transfer_own_leadership(
     consensus: &Consensus,
     to: Option<MasterId>,
-) -> Result<MasterId, String> {
+) -> Result<MasterId, TransferError> {
     if !consensus.group().leader_state().is_self {
-        return Err("this master is no longer the leader; try again".into());
+        return Err(TransferError::NotLeader);
     }
 
-    let no_successor =
-        "no other voter is reachable, up to date and not draining; check `saltern cluster status`";
-    let successor = to.or_else(|| super::drain::choose_successor(consensus)).ok_or(no_successor)?;
+    let successor = to
+        .or_else(|| super::drain::choose_successor(consensus))
+        .ok_or(TransferError::NoSuccessor)?;
     tracing::info!(%successor, "transferring leadership at an operator's request");
-    consensus.group().transfer(successor).await.map_err(|error| error.to_string())?;
+    consensus.group().transfer(successor).await?;
     Ok(successor)
 }
 

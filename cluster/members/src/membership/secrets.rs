@@ -24,12 +24,13 @@
 //! reasons.
 
 use saltern_consensus::ca::sharing::{check_own_share, erase_old_shares};
-use saltern_consensus::handle::{Consensus, ProposeRequest};
+use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::keyring::{SecretBytes, make_secret_check, secret_matches_check};
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_model::access::{Actor, Role};
+use saltern_store::StoreError;
 use saltern_store::command::{Command, SecretCommand};
 use saltern_store::secret::DrawnSecret;
 use saltern_store::view::CertificateAuthority;
@@ -111,7 +112,10 @@ pub(crate) async fn rotate_if_wanted(
     };
 
     // Store the secret on this master's disk, unless the log has abandoned it meanwhile.
-    if !store_if_committed(consensus, credentials, epoch, &secret).await? {
+    if !store_if_committed(consensus, credentials, epoch, &secret)
+        .await
+        .map_err(|error| error.to_string())?
+    {
         return Err(format!(
             "new cluster encryption key number {epoch} was abandoned before it was distributed; \
              the current key stays in use, and no action is needed unless this repeats"
@@ -206,6 +210,48 @@ async fn distribute_secret(
     stored.into_iter().flatten().chain([consensus.id()]).collect()
 }
 
+/// The reason why a master does not store or send the state secret at another master's request.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    /// No majority has confirmed that this master is current.
+    #[error(transparent)]
+    Unconfirmed(#[from] ProposeError),
+    /// The replicated state cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The secret cannot be written to disk.
+    #[error("cannot write the cluster encryption key to disk: {cause}")]
+    Disk {
+        /// The reason why the write has failed.
+        cause: String,
+    },
+    /// The secret is already in force.
+    #[error("cluster encryption key number {epoch} is already in use; no action is needed")]
+    InForce {
+        /// The number of the secret.
+        epoch: u64,
+    },
+    /// The log has not committed to the secret.
+    #[error(
+        "refused a cluster encryption key that the cluster has not agreed on; if master {sender} \
+         keeps sending such keys, it may be compromised and should be removed with `saltern \
+         cluster remove`"
+    )]
+    NotCommitted {
+        /// The master that has sent the secret.
+        sender: MasterId,
+    },
+    /// The master list does not contain the master that asks for the secret.
+    #[error(
+        "refused to send the cluster encryption key to master {requester}, which is not in the \
+         master list; if that master was removed, stop it"
+    )]
+    NotMember {
+        /// The master that asks.
+        requester: MasterId,
+    },
+}
+
 /// Handles [`Request::KeepSecret`] from the master `sender`: stores the new state secret with the
 /// number `epoch` on disk.
 ///
@@ -218,8 +264,8 @@ pub async fn accept_secret(
     sender: MasterId,
     epoch: u64,
     secret: &Zeroizing<[u8; 32]>,
-) -> Result<(), String> {
-    consensus.confirm(CONFIRM_TIMEOUT).await.map_err(|error| error.to_string())?;
+) -> Result<(), SecretError> {
+    consensus.confirm(CONFIRM_TIMEOUT).await?;
     if store_if_committed(consensus, credentials, epoch, secret).await? {
         return Ok(());
     }
@@ -227,19 +273,13 @@ pub async fn accept_secret(
     // A slow follower gets the request after a majority has put the secret in force. It fetches the
     // secret by itself.
     if consensus.tables().ca().is_some_and(|ca| secret_matches_check(secret, &ca.secret_check)) {
-        return Err(format!(
-            "cluster encryption key number {epoch} is already in use; no action is needed"
-        ));
+        return Err(SecretError::InForce { epoch });
     }
 
-    let reason = format!(
-        "refused a cluster encryption key that the cluster has not agreed on; if master {sender} \
-         keeps sending such keys, it may be compromised and should be removed with `saltern \
-         cluster remove`"
-    );
+    let reason = SecretError::NotCommitted { sender };
     let actor = Actor { name: format!("master {sender}"), role: Role::Admin, token: None };
     consensus
-        .audit_denied_request(actor, "secret.keep".into(), epoch.to_string(), reason.clone())
+        .audit_denied_request(actor, "secret.keep".into(), epoch.to_string(), reason.to_string())
         .await;
     Err(reason)
 }
@@ -252,11 +292,11 @@ async fn store_if_committed(
     credentials: &Credentials,
     epoch: u64,
     secret: &Zeroizing<[u8; 32]>,
-) -> Result<bool, String> {
+) -> Result<bool, SecretError> {
     // Read the key ring before the log. Any candidate found now then belongs to an earlier
     // commitment, never to a later one.
     let superseded = credentials.ring.find_by_epoch(epoch);
-    let drawn = consensus.tables().drawn_secret().map_err(|error| error.to_string())?;
+    let drawn = consensus.tables().drawn_secret()?;
     if !drawn.is_some_and(|drawn| {
         drawn.epoch == epoch && secret_matches_check(secret, &drawn.secret_check)
     }) {
@@ -275,7 +315,7 @@ async fn store_secret(
     epoch: u64,
     secret: &Zeroizing<[u8; 32]>,
     superseded: Option<Zeroizing<[u8; 32]>>,
-) -> Result<(), String> {
+) -> Result<(), SecretError> {
     let ring = Arc::clone(&credentials.ring);
     let secret = secret.clone();
     let stored = consensus
@@ -284,9 +324,7 @@ async fn store_secret(
         .disk_work()
         .run(move || ring.add_replacing(epoch, &secret, superseded.as_ref()))
         .await;
-    stored
-        .and_then(|stored| stored)
-        .map_err(|error| format!("cannot write the cluster encryption key to disk: {error}"))
+    stored.and_then(|stored| stored).map_err(|error| SecretError::Disk { cause: error.to_string() })
 }
 
 /// Returns the epoch and the value of the state secret in force, for the master `requester`.
@@ -298,18 +336,15 @@ pub async fn secret_for_peer(
     consensus: &Consensus,
     credentials: &Credentials,
     requester: MasterId,
-) -> Result<Option<(u64, SecretBytes)>, String> {
-    consensus.confirm(CONFIRM_TIMEOUT).await.map_err(|error| error.to_string())?;
-    let epoch = consensus.tables().secret_epochs().map_err(|error| error.to_string())?.epoch;
+) -> Result<Option<(u64, SecretBytes)>, SecretError> {
+    consensus.confirm(CONFIRM_TIMEOUT).await?;
+    let epoch = consensus.tables().secret_epochs()?.epoch;
     let secret = consensus.tables().ca().and_then(|ca| credentials.ring.current_secret(&ca));
 
     // Read the master list last. This proves that the requester was still a member when the secret
     // was read.
     if master_list(consensus).is_none_or(|master_list| master_list.master(requester).is_none()) {
-        return Err(format!(
-            "refused to send the cluster encryption key to master {requester}, which is not in \
-             the master list; if that master was removed, stop it"
-        ));
+        return Err(SecretError::NotMember { requester });
     }
     Ok(secret.map(|secret| (epoch, SecretBytes(secret))))
 }
@@ -411,7 +446,7 @@ async fn fetch_from_peers(consensus: &Consensus, credentials: &Credentials) -> F
 
         if let Err(cause) = store_secret(consensus, credentials, epoch, &secret, None).await {
             tracing::warn!(
-                cause,
+                cause = cause.to_string(),
                 "cannot store the cluster encryption key that another master sent; retrying, but \
                  if this repeats, check the disk of the data directory"
             );

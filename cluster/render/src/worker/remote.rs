@@ -10,7 +10,9 @@ use crate::snapshot::Revisions;
 use jiff::ZonedDateTime;
 use saltern_sls::data::{load, pack};
 use saltern_sls::secrets::{Secrets, scalar_texts};
-use saltern_sls::{Decrypt, Host, Minion, SlsSource, Tree, check_sops_keys};
+use saltern_sls::{
+    Decrypt, DecryptError, Host, Minion, RendererFailure, SlsSource, Tree, check_sops_keys,
+};
 use saltern_system::lock::Mutex;
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
@@ -231,8 +233,12 @@ impl Host for MasterProxy {
         self.link.request(WorkerRequest::Call(call)).map_err(saltern_sls::Error::other)
     }
 
-    fn render(&self, minion: &Minion, sls: &SlsSource<'_>) -> Option<Result<Value, String>> {
-        self.bridge.then(|| self.render_with_salt(minion, sls))
+    fn render(
+        &self,
+        minion: &Minion,
+        sls: &SlsSource<'_>,
+    ) -> Option<Result<Value, RendererFailure>> {
+        self.bridge.then(|| self.render_with_salt(minion, sls).map_err(RendererFailure))
     }
 
     fn now(&self) -> ZonedDateTime {
@@ -261,20 +267,28 @@ impl Host for MasterProxy {
 }
 
 impl Decrypt for MasterProxy {
-    fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
-        let response = self.files.master.handle(WorkerRequest::Gpg(message.into()))?;
+    fn gpg(&self, message: &str) -> Result<Vec<u8>, DecryptError> {
+        let response = self
+            .files
+            .master
+            .handle(WorkerRequest::Gpg(message.into()))
+            .map_err(DecryptError::Failed)?;
         let plain = response.into_bytes().unwrap_or_default();
 
         self.secrets.hide(str::from_utf8(&plain).ok().map(|text| text.trim().to_owned()));
         Ok(plain)
     }
 
-    fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
+    fn sops(&self, file: &str) -> Result<Vec<u8>, DecryptError> {
         if !self.host_access {
-            check_sops_keys(file).map_err(|error| error.to_string())?;
+            check_sops_keys(file).map_err(|error| DecryptError::Refused(error.to_string()))?;
         }
 
-        let response = self.files.master.handle(WorkerRequest::Sops(file.into()))?;
+        let response = self
+            .files
+            .master
+            .handle(WorkerRequest::Sops(file.into()))
+            .map_err(DecryptError::Failed)?;
         let plain = response.into_bytes().unwrap_or_default();
 
         // A file may leave some of its values unencrypted.

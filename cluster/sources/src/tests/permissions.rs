@@ -153,5 +153,5 @@ async fn the_reactor_tree_is_for_admins_and_has_one_environment() {
 
     let reactor_roots = [(dev, vec!["/srv/reactor".into()])].into();
     let refused = SourcesConfig { reactor_roots, ..SourcesConfig::default() }.check().unwrap_err();
-    assert!(refused.contains("which no rule can use; list the directories under base"));
+    assert!(refused.to_string().contains("which no rule can use; list the directories under base"));
 }

@@ -17,15 +17,27 @@ const GROUP_HOSTS_MAX: usize = 16;
 pub trait Receiver: Send + Sync {
     /// Posts `body` with the [`HEADERS`](super::HEADERS) of the protocol.
     ///
-    /// Fails if no response arrives. Viewers can read the message, so it must quote no credentials.
-    fn post(&self, body: Vec<u8>) -> impl Future<Output = Result<Reply, String>> + Send;
+    /// Fails if no response arrives.
+    fn post(&self, body: Vec<u8>) -> impl Future<Output = Result<Reply, PostError>> + Send;
+}
+
+/// The reason why a [`Receiver`] has no reply. Viewers can read the message, so it must quote no
+/// credentials.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PostError {
+    /// The credentials cannot be read, so nothing was sent.
+    #[error("{0}")]
+    Credentials(String),
+    /// No response has arrived. The server may still have received the request.
+    #[error("{0}")]
+    NoResponse(String),
 }
 
 /// The reason why a batch has to be sent again later.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DeliveryError {
-    #[error("{0}")]
-    NoResponse(String),
+    #[error(transparent)]
+    NoResponse(PostError),
     #[error("the receiver responded with HTTP status {}", .0.status)]
     Status(Reply),
     #[error("cannot compress the request: {0}")]

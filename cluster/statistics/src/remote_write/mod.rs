@@ -18,7 +18,7 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 
-pub use batch::Receiver;
+pub use batch::{PostError, Receiver};
 pub use progress::{Counts, Progress};
 pub use protocol::{HEADERS, Reply};
 

@@ -45,7 +45,7 @@ struct Server {
 }
 
 impl Receiver for Arc<Mutex<Server>> {
-    async fn post(&self, body: Vec<u8>) -> Result<Reply, String> {
+    async fn post(&self, body: Vec<u8>) -> Result<Reply, PostError> {
         let mut server = self.lock();
         server.requests += 1;
         if let Some(status) = server.status {

@@ -310,7 +310,8 @@ impl Master {
             *granted.identity,
             *granted.grant,
             pinned,
-        )?;
+        )
+        .map_err(|error| to_text(&error))?;
         self.wipe().map_err(|error| to_text(&error))?;
         if granted.is_new_member {
             self.disk.format();

@@ -16,7 +16,7 @@ pub mod rules;
 use crate::history::{History, NEVER, Op, Operation, nanos, simulated_now};
 use crate::plan::Host;
 use crate::workflow_jobs::orchestrations::Label;
-use saltern_automation::runners::Outside;
+use saltern_automation::runners::{Outside, OutsideFailure};
 use saltern_consensus::handle::Consensus;
 use saltern_store::command::Effect;
 use saltern_wire::runner::RunnerCall;
@@ -64,13 +64,13 @@ pub struct OutsideServer {
 
 #[async_trait::async_trait]
 impl Outside for OutsideServer {
-    async fn call(&self, _jid: JobId, call: &RunnerCall) -> Result<Value, String> {
+    async fn call(&self, _jid: JobId, call: &RunnerCall) -> Result<Value, OutsideFailure> {
         if let Some(label) = Label::of_call(call) {
             return Ok(Value::Bool(label.run(&self.history, rules::SERVER).await));
         }
 
         let reaction = rules::reaction_of_call(call)
-            .ok_or_else(|| format!("no rule of the simulation calls {call:?}"))?;
+            .ok_or_else(|| OutsideFailure(format!("no rule of the simulation calls {call:?}")))?;
         self.history.note(rules::SERVER, Op::React { reaction }, 0, simulated_now());
 
         tokio::time::sleep(OUTSIDE_CALL).await;

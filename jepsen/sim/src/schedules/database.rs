@@ -5,7 +5,7 @@ use crate::history::{Op, Stream, simulated_now};
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use saltern_automation::returners::{Batch, Destination, WriteError};
+use saltern_automation::returners::{Batch, Destination, PositionError, WriteError};
 use saltern_wire::event::Cursor;
 use saltern_wire::testing::planted::{self, Planted};
 use std::ops::Range;
@@ -88,10 +88,10 @@ impl Database {
 
 #[async_trait::async_trait]
 impl Destination for Database {
-    async fn position(&mut self) -> Result<Option<Cursor>, String> {
-        self.travel().await?;
+    async fn position(&mut self) -> Result<Option<Cursor>, PositionError> {
+        self.travel().await.map_err(PositionError::Unavailable)?;
         let position = self.0.lock().position;
-        self.travel().await?;
+        self.travel().await.map_err(PositionError::Unavailable)?;
         Ok(position)
     }
 

@@ -718,7 +718,7 @@ impl Simulation {
         let pinned = consensus.tables().ca().map(|ca| ca.public_key.fingerprint());
         let pinned = pinned.ok_or_else(|| setup_error("the first master knows no CA".into()))?;
         let credentials = bootstrap::credentials_from_grant(&config, identity, *grant, pinned)
-            .map_err(setup_error)?;
+            .map_err(|error| setup_error(error.to_string()))?;
         let disk = &self.masters[index].disk;
         credentials.store(disk, &config.data_dir).map_err(|error| setup_error(error.to_string()))
     }

@@ -42,7 +42,7 @@ impl Sections {
     /// Reads the files in `dir`, which does not have to exist. Later files override earlier ones.
     ///
     /// Fails with a message for the operator if a file cannot be read.
-    pub fn load(dir: &Path) -> Result<Self, String> {
+    pub(crate) fn load(dir: &Path) -> Result<Self, String> {
         let mut sections = Self::default();
         let names = match list_files(dir) {
             Ok(names) => names,

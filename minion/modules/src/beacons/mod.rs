@@ -20,7 +20,7 @@ mod services;
 mod statistic;
 mod status;
 
-pub use statistic::{StatisticsReading, StatisticsSource};
+pub use statistic::{NoSamples, StatisticsReading, StatisticsSource};
 
 use crate::{Args, FunctionError, HostMut};
 use options::Options;
@@ -199,6 +199,16 @@ pub fn available() -> Vec<&'static str> {
     BUILT_IN.iter().map(|(name, _)| *name).collect()
 }
 
+/// The error for a beacon whose name or configuration is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid beacon {name:?}: {problem}")]
+pub struct InvalidBeacon {
+    /// The name of the beacon.
+    pub name: String,
+    /// The invalid option and the remedy, without the name of the beacon.
+    pub problem: String,
+}
+
 /// Parses the configuration of the beacon `name`, which is Salt's list of mappings, such as
 /// `[{"percent": "90%"}, {"interval": 60}]`.
 ///
@@ -206,14 +216,14 @@ pub fn available() -> Vec<&'static str> {
 /// knows them.
 ///
 /// Fails with a message that names the beacon, the invalid option and the remedy.
-pub fn parse(name: &str, config: &Value) -> Result<BeaconConfig, String> {
-    parse_entry(name, config).map_err(|problem| format!("invalid beacon {name:?}: {problem}"))
+pub fn parse(name: &str, config: &Value) -> Result<BeaconConfig, InvalidBeacon> {
+    parse_entry(name, config).map_err(|problem| InvalidBeacon { name: name.into(), problem })
 }
 
 /// Parses the configuration of the beacon `name`, like [`parse`].
 ///
 /// Fails with a message that does not name the beacon.
-pub fn parse_entry(name: &str, config: &Value) -> Result<BeaconConfig, String> {
+fn parse_entry(name: &str, config: &Value) -> Result<BeaconConfig, String> {
     // The minion's own events about its beacons have names that begin with an underscore.
     let is_reserved = name.starts_with('_') || name == "enabled";
     if is_reserved || name.len() > NAME_BYTES_MAX || check_tag(name).is_err() {

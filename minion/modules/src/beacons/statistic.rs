@@ -18,13 +18,19 @@ use std::time::Duration;
 /// minute apart are often a few milliseconds closer.
 const DURATION_TOLERANCE: Duration = Duration::from_secs(1);
 
+/// The error of a minion that takes no samples. It tells the operator how to switch them on.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct NoSamples(pub String);
+
 /// The access of a beacon to the rows that the minion samples.
 pub trait StatisticsSource: Send + Sync {
     /// Returns the newest row if it was sampled after the monotonic `time`, and otherwise `None`.
     /// If `time` is `None`, any row is new.
     ///
     /// Fails with a message for the operator if the minion takes no samples.
-    fn reading_after(&self, time: Option<Duration>) -> Result<Option<StatisticsReading>, String>;
+    fn reading_after(&self, time: Option<Duration>)
+    -> Result<Option<StatisticsReading>, NoSamples>;
 }
 
 /// One row of the host's statistics.
@@ -248,7 +254,9 @@ impl Monitor for Statistic {
         })?;
 
         let examined_at = self.previous.as_ref().map(|previous| previous.taken_at);
-        if let Some(reading) = source.reading_after(examined_at).map_err(FunctionError::Failed)? {
+        if let Some(reading) =
+            source.reading_after(examined_at).map_err(|error| FunctionError::Failed(error.0))?
+        {
             report.events.extend(self.examine(reading));
         }
         self.error.clone().map_or(Ok(()), |error| Err(FunctionError::Failed(error)))

@@ -34,9 +34,14 @@ const RESTRICTIONS: &str = "
     grains_blacklist lock_saltenv max_minions mine_get publisher_acl_blacklist renderer_blacklist
     renderer_whitelist sudo_acl sudo_user user whitelist_modules whitelist_state_modules";
 
+/// The error for a configuration that the master or the minion would not load, with its message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RefusedConfig(pub String);
+
 /// A function that loads the text of a configuration file as the master or the minion would, and
-/// returns the error message if that fails.
-pub type Check<'a> = &'a dyn Fn(&str) -> Result<(), String>;
+/// fails if they would refuse it.
+pub type Check<'a> = &'a dyn Fn(&str) -> Result<(), RefusedConfig>;
 
 /// The result of converting a configuration.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -7,7 +7,7 @@
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::render::{RenderedMinion, Usage, sls_names, validate_document};
 use super::{AssessmentInput, id_of_minion};
-use saltern_bridge::{Bridge, Peer, Request};
+use saltern_bridge::{Bridge, Peer, PeerCallError, Request};
 use saltern_sls::data::{self, from_json, to_json};
 use saltern_sls::{Document, Host, Minion, Renderer, SourceLocation, Tree};
 use saltern_wire::function::Invocation;
@@ -250,8 +250,8 @@ impl Peer for ComparedTree<'_> {
         if self.prefix == STATE_TREE { &self.input.custom_python.files } else { &[] }
     }
 
-    fn call(&self, call: &Invocation) -> Result<Value, String> {
-        self.input.host.call(call.clone()).map_err(|error| error.to_string())
+    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
+        self.input.host.call(call.clone()).map_err(|error| PeerCallError::Failed(error.to_string()))
     }
 }
 

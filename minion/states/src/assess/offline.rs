@@ -3,7 +3,7 @@
 
 use parking_lot::Mutex;
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
-use saltern_sls::{Decrypt, Error, ErrorKind, Host, Minion, Renderer};
+use saltern_sls::{Decrypt, DecryptError, Error, ErrorKind, Host, Minion, Renderer};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use std::collections::BTreeSet;
@@ -103,11 +103,11 @@ impl Host for OfflineHost {
 }
 
 impl Decrypt for OfflineHost {
-    fn gpg(&self, _: &str) -> Result<Vec<u8>, String> {
+    fn gpg(&self, _: &str) -> Result<Vec<u8>, DecryptError> {
         Ok("encrypted".into())
     }
 
-    fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
+    fn sops(&self, file: &str) -> Result<Vec<u8>, DecryptError> {
         Ok(file.into())
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn schedules(sources: &Sources) -> (Schedules, Vec<Problem>) {
                 fields.entry(key).or_insert_with(|| default.clone());
             }
         }
-        MinionSchedule::parse(name, &entry)
+        MinionSchedule::parse(name, &entry).map_err(|error| error.to_string())
     };
 
     let Parsed { enabled, entries, mut problems } = parse_all(Kind::Schedule, sources, parse);
@@ -81,7 +81,8 @@ pub(super) fn schedules(sources: &Sources) -> (Schedules, Vec<Problem>) {
 /// invalid unless the minion `has_bridge`.
 pub(super) fn beacons(sources: &Sources, has_bridge: bool) -> (Beacons, Vec<Problem>) {
     let parse = |name: &str, config: &Value| {
-        let parsed = saltern_modules::beacons::parse_entry(name, config)?;
+        let parsed =
+            saltern_modules::beacons::parse(name, config).map_err(|invalid| invalid.problem)?;
         if !parsed.is_built_in() && !has_bridge {
             return Err(parsed.needs_bridge(name));
         }

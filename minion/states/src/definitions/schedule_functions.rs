@@ -113,7 +113,7 @@ fn describe(store: &DefinitionStore, verb: &str, args: &Args) -> Reply {
 
 fn build_item(name: &str, args: &Args) -> Reply {
     let entry = build(name, args.keywords()).and_then(|entry| {
-        MinionSchedule::parse(name, &entry).map_err(|reason| invalid(name, &reason))?;
+        MinionSchedule::parse(name, &entry).map_err(|error| invalid(name, &error.to_string()))?;
         Ok(entry)
     });
     entry.or_else(refused)

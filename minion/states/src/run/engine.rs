@@ -617,11 +617,11 @@ impl saltern_sls::Host for TemplateHost {
         &self,
         minion: &Minion,
         sls: &saltern_sls::SlsSource<'_>,
-    ) -> Option<Result<Value, String>> {
+    ) -> Option<Result<Value, saltern_sls::RendererFailure>> {
         Some(
             Self::bridged_run_context()?
                 .request_salt_as(minion, &sls.into())
-                .map_err(|failure| failure.to_string()),
+                .map_err(|failure| saltern_sls::RendererFailure(failure.to_string())),
         )
     }
 

@@ -11,7 +11,7 @@ use saltern_modules::{Context, Invocation};
 use saltern_sls::data::{from_json, pack};
 use saltern_sls::pillar::{self, HOST_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{Decrypt, Error, Host, Minion, Renderer};
+use saltern_sls::{Decrypt, DecryptError, Error, Host, Minion, Renderer};
 use saltern_wire::pillar::Pillar;
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, Value};
@@ -127,7 +127,7 @@ impl Host for RestrictedHost {
 }
 
 impl Decrypt for RestrictedHost {
-    fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
+    fn gpg(&self, message: &str) -> Result<Vec<u8>, DecryptError> {
         let cause = match self.run_gpg(message) {
             Ok(output) if output.status.success() => {
                 let text = str::from_utf8(&output.stdout).ok();
@@ -137,11 +137,15 @@ impl Decrypt for RestrictedHost {
             Ok(output) => String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; "),
             Err(error) => format!("cannot run gpg: {error}"),
         };
-        Err(format!("cannot decrypt a pillar value: {cause}; check gpg_keydir"))
+        Err(DecryptError::Failed(format!(
+            "cannot decrypt a pillar value: {cause}; check gpg_keydir"
+        )))
     }
 
-    fn sops(&self, _file: &str) -> Result<Vec<u8>, String> {
-        Err("salt-ssh does not decrypt sops files; use the renderer gpg, or `saltern ssh attach`"
-            .into())
+    fn sops(&self, _file: &str) -> Result<Vec<u8>, DecryptError> {
+        Err(DecryptError::Refused(
+            "salt-ssh does not decrypt sops files; use the renderer gpg, or `saltern ssh attach`"
+                .into(),
+        ))
     }
 }

@@ -11,6 +11,7 @@ use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
 use saltern_config::Config;
 use saltern_config_loader::parse_file;
+use saltern_salt_config::convert::RefusedConfig;
 use saltern_salt_config::{
     DIR_DEFAULT, Import, ImportError, ImportOptions, ImportReport, OUTPUT_DIR_DEFAULT, Role,
 };
@@ -148,8 +149,8 @@ pub(super) fn load_master(text: &str) -> Result<Config, String> {
 }
 
 /// Returns the reason why a master would refuse a configuration file with the content `text`.
-pub(super) fn check_master(text: &str) -> Result<(), String> {
-    load_master(text).map(drop)
+pub(super) fn check_master(text: &str) -> Result<(), RefusedConfig> {
+    load_master(text).map(drop).map_err(RefusedConfig)
 }
 
 /// Builds the command `saltern-minion import` with the given `options`.

@@ -100,7 +100,7 @@ pub fn one_of<T: Copy + Send + Sync + 'static>(
 }
 
 /// Parses a point in time from the command line, as [`LogicalTime::parse`] describes.
-pub fn parse_time(text: &str) -> Result<TimeBound, String> {
+pub(crate) fn parse_time(text: &str) -> Result<TimeBound, String> {
     if let Ok(duration) = saltern_wire::duration::parse(text) {
         return Ok(TimeBound::Ago(duration));
     }

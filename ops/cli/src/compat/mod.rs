@@ -268,7 +268,7 @@ async fn run_in_session<A: FromArgMatches + AsRef<CommonOptions>>(
     let arguments =
         A::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
     let common: &CommonOptions = arguments.as_ref();
-    let log_file = common.open_log_file().map_err(CliError::Usage)?;
+    let log_file = common.open_log_file().map_err(|error| CliError::Usage(error.to_string()))?;
 
     let result = match session_from_environment(common, entropy) {
         Ok(mut session) => program(arguments, &mut session).await,

@@ -137,7 +137,8 @@ pub async fn run(matches: &ArgMatches, words: &[OsString]) -> Result<u8, CliErro
         arguments = parse_with_defaults(words, defaults)?;
     }
 
-    let log_file = arguments.common.open_log_file().map_err(CliError::Usage)?;
+    let log_file =
+        arguments.common.open_log_file().map_err(|error| CliError::Usage(error.to_string()))?;
     let result = if arguments.list_hosts {
         list_hosts(&arguments, &settings)
     } else {

@@ -38,7 +38,7 @@ const JOB_PAUSE: Duration = Duration::from_millis(60);
 /// report on lost and duplicated returns and reactions, and on the length of the outage.
 ///
 /// Fails if the cluster has only one master, or if a request to the surviving masters fails.
-pub async fn kill_leader_during_burst(
+pub(crate) async fn kill_leader_during_burst(
     cluster: &mut Cluster,
     states: &mut StatesDemo,
     mut reactor: ReactorDemo,

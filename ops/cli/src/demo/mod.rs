@@ -126,7 +126,7 @@ impl DemoNarrator {
 ///
 /// Fails if the cluster cannot be started, a step of the demo fails, the demo is interrupted, or it
 /// times out with `--once`.
-pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8> {
+pub(crate) async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8> {
     let dir = tempfile::Builder::new().prefix("saltern-demo-").tempdir()?;
     let clock = SystemClock::new();
     let mut narrator = DemoNarrator::new(format);

@@ -70,7 +70,10 @@ impl ReactorDemo {
     /// Writes the reaction file, the rule and the demo's schedule, and pushes them to the masters.
     ///
     /// Fails if a file cannot be written or a `saltern` command fails.
-    pub async fn define(cluster: &Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<Self> {
+    pub(crate) async fn define(
+        cluster: &Cluster,
+        narrator: &mut DemoNarrator,
+    ) -> anyhow::Result<Self> {
         let dir = cluster.fleet.masters[0].dir.with_file_name("");
         let log = dir.join("orders");
         let reaction = REACTION.replace("LOG", &format!("'{}'", log.display()));
@@ -89,7 +92,7 @@ impl ReactorDemo {
     /// Sends all events at once, and returns as soon as the cluster has acknowledged them.
     ///
     /// Fails if an event is not acknowledged.
-    pub async fn send_events(
+    pub(crate) async fn send_events(
         &mut self,
         client: &Client,
         narrator: &mut DemoNarrator,
@@ -109,7 +112,7 @@ impl ReactorDemo {
     /// Waits for the reactions, and counts them. Then shows the rule and the cause of its last job.
     ///
     /// Fails if a request or a `saltern` command fails.
-    pub async fn finish(
+    pub(crate) async fn finish(
         self,
         client: &mut Client,
         narrator: &mut DemoNarrator,

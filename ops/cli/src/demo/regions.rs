@@ -14,7 +14,7 @@
 use super::DemoNarrator;
 use anyhow::Context;
 use saltern_api_types::{Answer, ClusterStatus, Forecast};
-use saltern_client::query;
+use saltern_client::{ClientError, query};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::measure::{load, percentile};
 use saltern_lab::probe::{WriteProbe, write};
@@ -42,7 +42,7 @@ const FORECAST_TOLERANCE_MS: u64 = 1_500;
 ///
 /// Fails unless there is one round-trip time per pair of regions, at least one master per region,
 /// and a profile that supports the longest round trip.
-pub fn distances(
+pub(crate) fn distances(
     regions: &[String],
     round_trips_ms: &[u64],
     masters: usize,
@@ -141,7 +141,7 @@ impl RegionsReport {
 ///
 /// Fails if the masters do not measure their links in time, the other regions would have no
 /// majority, or a request fails.
-pub async fn demonstrate_region_loss(
+pub(crate) async fn demonstrate_region_loss(
     cluster: &mut Cluster,
     clock: &(impl Clock + Clone),
     narrator: &mut DemoNarrator,
@@ -303,7 +303,10 @@ fn region_of_leader(cluster: &Cluster, status: &ClusterStatus) -> anyhow::Result
 /// Requests the first master's forecast of what would happen if `region` were lost.
 ///
 /// Fails if the request fails.
-pub async fn forecast_region_loss(cluster: &Cluster, region: &str) -> anyhow::Result<Forecast> {
+pub async fn forecast_region_loss(
+    cluster: &Cluster,
+    region: &str,
+) -> Result<Forecast, ClientError> {
     let parameters = query(&[("lose", &format!("region:{region}"))]);
     let response = cluster.client(0).get("/v1/cluster/forecast", &parameters).await?;
     Ok(response.value)

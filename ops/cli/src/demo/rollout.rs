@@ -62,7 +62,7 @@ impl RolloutReport {
 /// change and dismisses the rollout. Returns `None` if the cluster has too few minions for this.
 ///
 /// Fails if a master cannot be started again, or if a request or a `saltern` command fails.
-pub async fn demonstrate(
+pub(crate) async fn demonstrate(
     cluster: &mut Cluster,
     narrator: &mut DemoNarrator,
 ) -> anyhow::Result<Option<RolloutReport>> {

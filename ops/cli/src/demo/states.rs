@@ -66,7 +66,10 @@ impl StatesDemo {
     /// Writes the demo's state tree, pushes it to the masters and makes a plan for all minions.
     ///
     /// Fails if the tree cannot be written or a `saltern` command fails.
-    pub async fn plan(cluster: &Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<Self> {
+    pub(crate) async fn plan(
+        cluster: &Cluster,
+        narrator: &mut DemoNarrator,
+    ) -> anyhow::Result<Self> {
         let fleet = &cluster.fleet;
         let dir = fleet.masters[0].dir.with_file_name("");
         let roots: Vec<PathBuf> =
@@ -96,7 +99,10 @@ impl StatesDemo {
     /// and is therefore in the middle of the run, or once the command has exited.
     ///
     /// Fails if the command cannot be started or polled.
-    pub async fn start_applying(&mut self, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
+    pub(crate) async fn start_applying(
+        &mut self,
+        narrator: &mut DemoNarrator,
+    ) -> anyhow::Result<()> {
         let applying =
             self.applying.insert(self.terminal.start(&format!("apply {}", self.plan), narrator)?);
         while !self.roots.iter().any(|root| root.join(CONFIG_FILE).exists())
@@ -112,7 +118,7 @@ impl StatesDemo {
     ///
     /// Fails if a command exits with an unexpected code, a state did not run exactly once on every
     /// minion, or the drift was not fixed.
-    pub async fn finish(self, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
+    pub(crate) async fn finish(self, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
         let (exit_success, exit_drift_found) = (0, 1);
         let applying =
             self.applying.context("the demo did not start applying its plan; this is a bug")?;

@@ -17,7 +17,10 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(15);
 /// masters.
 ///
 /// Fails if a request fails or a targeted minion does not return.
-pub async fn run_tour(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
+pub(crate) async fn run_tour(
+    cluster: &mut Cluster,
+    narrator: &mut DemoNarrator,
+) -> anyhow::Result<()> {
     show_keys(cluster, narrator).await?;
     show_ping(cluster, narrator).await?;
     show_cmd_run(cluster, narrator).await?;

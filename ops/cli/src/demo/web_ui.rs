@@ -17,7 +17,7 @@ pub struct WebLogin {
 /// start page loads. Returns the address and the token that were used.
 ///
 /// Fails if no master is running, its token file cannot be read, or signing in does not work.
-pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<WebLogin> {
+pub(crate) async fn sign_in(cluster: &Cluster) -> anyhow::Result<WebLogin> {
     let session = WebSession::sign_in(cluster).await?;
     session.page("/ui/").await?;
 

@@ -512,7 +512,7 @@ impl Target {
     /// Parses a target such as `leader` or `region:eu`.
     ///
     /// Fails with a message that lists the valid forms if `text` is none of them.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         Ok(match text.split_once(':') {
             Some(("region", name)) if !name.is_empty() => Self::Region(name.into()),
             Some(("zone", name)) if !name.is_empty() => Self::Zone(name.into()),

@@ -29,16 +29,27 @@ const SOPS_LOCAL_KEYS: [&str; 9] = [
     "unencrypted_*",
 ];
 
+/// The reason why a [`Decrypt`] returns no plaintext.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DecryptError {
+    /// The holder does not decrypt this kind of data, and has not tried.
+    #[error("{0}")]
+    Refused(String),
+    /// The decryption has failed, for example because a key or a program is missing.
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// A holder of the private keys that decrypt the data in a tree.
 pub trait Decrypt {
     /// Decrypts one ASCII-armoured PGP message.
     ///
     /// Fails with a description if the message cannot be decrypted.
-    fn gpg(&self, message: &str) -> Result<Vec<u8>, String>;
+    fn gpg(&self, message: &str) -> Result<Vec<u8>, DecryptError>;
     /// Decrypts the content of a sops file, and returns its plain YAML.
     ///
     /// Fails with a description if the file cannot be decrypted.
-    fn sops(&self, file: &str) -> Result<Vec<u8>, String>;
+    fn sops(&self, file: &str) -> Result<Vec<u8>, DecryptError>;
 }
 
 /// Returns whether sops has encrypted `source`. The check uses sops's metadata, because sops also
@@ -100,7 +111,7 @@ impl Renderer {
                  move the file to the masters' pillar",
             )
         })?;
-        let plain = decrypter.sops(source).map_err(|cause| location.error(cause))?;
+        let plain = decrypter.sops(source).map_err(|error| location.error(error.to_string()))?;
         RenderedText::new(path, String::from_utf8_lossy(&plain).into_owned(), Vec::new())
             .into_yaml(&self.0.guard)
     }
@@ -123,7 +134,9 @@ pub(super) fn decrypt_gpg(
             "gpg: cannot decrypt a PGP message that does not come from a pillar file; put the \
              message in this file, or import the file that contains it",
         )?;
-        decrypter.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
+        decrypter
+            .gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
+            .map_err(|error| error.to_string())
     };
 
     // Foreign text stays behind placeholders, and so keeps its marks.

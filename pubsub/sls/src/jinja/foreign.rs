@@ -15,6 +15,11 @@ use saltern_wire::id::MASTER_ID;
 /// `x` is called as the execution function `__filter__.x`.
 pub const FOREIGN_FILTERS: [&str; 2] = ["dns_check", "urlize"];
 
+/// The failure of a renderer that is not built in, with the message of the host that ran it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RendererFailure(pub String);
+
 /// An SLS file to render: its name, location, text and extra template variables.
 #[derive(Debug, Clone, Copy)]
 pub struct SlsSource<'a> {
@@ -81,7 +86,7 @@ impl Renderer {
         };
 
         let data =
-            from_json(&data.map_err(|cause| location.error(cause))?, /* ordered */ true);
+            from_json(&data.map_err(|failure| location.error(failure.0))?, /* ordered */ true);
         let inputs = list_of([marked_source, self.pillar().clone()]);
         Ok(Document::foreign(sls.path, sls.source, guard.mark_copies(&inputs, &data)))
     }

@@ -32,8 +32,8 @@ mod tracking;
 
 pub use document::Document;
 pub(crate) use encrypted::PGP_BEGIN;
-pub use encrypted::{Decrypt, check_sops_keys};
-pub use foreign::{FOREIGN_FILTERS, SlsSource};
+pub use encrypted::{Decrypt, DecryptError, check_sops_keys};
+pub use foreign::{FOREIGN_FILTERS, RendererFailure, SlsSource};
 pub use reads::DataReads;
 pub use salt::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 pub use syntax::check_syntax;
@@ -125,7 +125,11 @@ pub trait Host: Send + Sync {
     fn log(&self, level: &str, message: &str);
     /// Renders an SLS that uses renderers that are not built in, and returns its data or an error
     /// message. Returns `None` if the host has no further renderers.
-    fn render(&self, _minion: &Minion, _sls: &SlsSource<'_>) -> Option<Result<Json, String>> {
+    fn render(
+        &self,
+        _minion: &Minion,
+        _sls: &SlsSource<'_>,
+    ) -> Option<Result<Json, RendererFailure>> {
         None
     }
     /// Returns whether a state module that is not built in may react to `watch`.

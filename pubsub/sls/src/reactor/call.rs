@@ -144,7 +144,8 @@ fn job(function: &str, mut options: Map, guard: &Guard) -> Result<Request, Strin
     let size = options.shift_remove("batch").map(|size| text_of(&size).parse::<BatchSize>());
     let size = size.transpose().map_err(|error| error.to_string())?;
     let batch = size.map(|size| Batch { size, wait_ms: 0, failhard: false, minions_min: 0 });
-    let returners = returner::parse_names(&options.shift_remove("ret").unwrap_or_default())?;
+    let returners = returner::parse_names(&options.shift_remove("ret").unwrap_or_default())
+        .map_err(|error| error.to_string())?;
 
     if let Some(option) = options.keys().next() {
         let remedy = match option.as_str() {

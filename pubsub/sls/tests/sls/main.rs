@@ -21,7 +21,7 @@ use saltern_sls::compile::{High, Low};
 use saltern_sls::data::from_json;
 use saltern_sls::secrets::Secrets;
 use saltern_sls::top::{self, TOP_FILE};
-use saltern_sls::{BASE, Decrypt, Host, Minion, Renderer, Tree};
+use saltern_sls::{BASE, Decrypt, DecryptError, Host, Minion, Renderer, Tree};
 use saltern_wire::function::Invocation;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -80,11 +80,11 @@ impl Host for StubTemplateHost {
 
 /// A fake cipher. A PGP message decrypts to its body in upper case, and a SOPS file to itself.
 impl Decrypt for StubTemplateHost {
-    fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
+    fn gpg(&self, message: &str) -> Result<Vec<u8>, DecryptError> {
         Ok(message.split("-----").nth(2).unwrap_or_default().trim().to_uppercase().into())
     }
 
-    fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
+    fn sops(&self, file: &str) -> Result<Vec<u8>, DecryptError> {
         Ok(file.into())
     }
 }

@@ -74,20 +74,43 @@ struct Period {
     is_excluded: bool,
 }
 
+/// The reason why a timing has no calendar.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TimingError {
+    /// A value is invalid, or keys contradict each other. The text names the key and a remedy.
+    #[error("{0}")]
+    Invalid(String),
+    /// This host does not know the time zone. Another host may.
+    #[error(
+        "unknown time zone {name:?}; use a name such as Europe/Berlin, and check that the package \
+         tzdata is installed"
+    )]
+    UnknownZone {
+        /// The name of the zone.
+        name: String,
+    },
+    /// The timing is valid, but has no occurrence.
+    #[error(
+        "the schedule never occurs ({timing}); check its dates, and that its ranges include one of \
+         its times"
+    )]
+    Never {
+        /// The description of the timing.
+        timing: String,
+    },
+}
+
 impl Timing {
     /// Reads the [`Self::KEYS`] of a schedule. The caller checks the other keys of `entry`.
     ///
     /// Fails with the reason and a remedy if a value is invalid, if keys contradict each other, or
     /// if the schedule could never run. This reads the host's time zone database, so the state
     /// machine must not call it.
-    pub fn parse(entry: &Map) -> Result<Self, String> {
-        let timing = Self::read(entry)?;
+    pub fn parse(entry: &Map) -> Result<Self, TimingError> {
+        let timing = Self::read(entry).map_err(TimingError::Invalid)?;
         let calendar = Calendar::new(&timing, TimeZone::UTC)?;
         if calendar.first_from(0, 0).is_none() {
-            return Err(format!(
-                "the schedule never occurs ({timing}); check its dates, and that its ranges \
-                 include one of its times"
-            ));
+            return Err(TimingError::Never { timing: timing.to_string() });
         }
         Ok(timing)
     }
@@ -97,31 +120,31 @@ impl Calendar {
     /// Creates the calendar of `timing`. `default_zone` applies unless the timing names a zone.
     ///
     /// Fails if the timing is invalid, or if this host does not know its time zone.
-    pub fn new(timing: &Timing, default_zone: TimeZone) -> Result<Self, String> {
+    pub fn new(timing: &Timing, default_zone: TimeZone) -> Result<Self, TimingError> {
         assert_outside_state_machine("a calendar with its time zone");
 
         let zone = match timing.timezone.as_deref() {
             None => default_zone,
             Some("UTC") => TimeZone::UTC,
-            Some(name) => TimeZone::get(name).map_err(|_| {
-                format!(
-                    "unknown time zone {name:?}; use a name such as Europe/Berlin, and check that \
-                     the package tzdata is installed"
-                )
-            })?,
+            Some(name) => {
+                TimeZone::get(name).map_err(|_| TimingError::UnknownZone { name: name.into() })?
+            }
         };
         if let Some(Splay { start, end }) = timing.splay.filter(|splay| splay.end < splay.start) {
-            return Err(format!("splay ends at {end}, before its start at {start}; swap the two"));
+            let problem = format!("splay ends at {end}, before its start at {start}; swap the two");
+            return Err(TimingError::Invalid(problem));
         }
 
-        let pattern = Pattern::new(timing)?;
+        let pattern = Pattern::new(timing).map_err(TimingError::Invalid)?;
         let missed = timing.missed.unwrap_or_default();
         let catch_up_ms = match (missed, timing.catch_up_ms) {
             (Missed::Skip, Some(_)) => {
-                return Err("catch_up has no effect with `missed: skip`; remove one of them".into());
+                let problem = "catch_up has no effect with `missed: skip`; remove one of them";
+                return Err(TimingError::Invalid(problem.into()));
             }
             (_, Some(..1000)) => {
-                return Err("catch_up is less than a second; use `missed: skip` instead".into());
+                let problem = "catch_up is less than a second; use `missed: skip` instead";
+                return Err(TimingError::Invalid(problem.into()));
             }
             (_, Some(millis)) => millis,
             (Missed::Skip, None) => ON_TIME_MS,
@@ -131,7 +154,7 @@ impl Calendar {
 
         Ok(Self {
             pattern,
-            periods: Period::all_of(timing)?,
+            periods: Period::all_of(timing).map_err(TimingError::Invalid)?,
             zone,
             splay: timing.splay,
             runs_on_start: timing.runs_on_start(),
@@ -442,7 +465,7 @@ mod tests {
     use crate::Value;
     use serde_json::json;
 
-    fn parse(entry: &Value) -> Result<Timing, String> {
+    fn parse(entry: &Value) -> Result<Timing, TimingError> {
         Timing::parse(entry.as_object().unwrap())
     }
 
@@ -680,7 +703,7 @@ mod tests {
             (range("Monday 8:00", "9:00"), "have different forms"),
             (range("2027-02-01", "2027-01-01"), "make the end later than the start"),
         ] {
-            let message = parse(&entry).expect_err(expected);
+            let message = parse(&entry).expect_err(expected).to_string();
             assert!(message.contains(expected), "{message}");
         }
     }

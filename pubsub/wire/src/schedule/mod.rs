@@ -7,6 +7,6 @@ mod calendar;
 mod moment;
 mod timing;
 
-pub use calendar::{Calendar, Due};
+pub use calendar::{Calendar, Due, TimingError};
 pub use jiff::tz::TimeZone;
 pub use timing::{Missed, Splay, TimeRange, Timing};

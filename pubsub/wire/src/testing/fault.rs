@@ -159,7 +159,8 @@ macro_rules! fault_point {
         const INDEX: usize = $crate::testing::fault::index_of($name).expect("a name in POINTS");
         const _: () =
             assert!($crate::testing::fault::POINTS[INDEX].fallible, "a point that takes an error");
-        if let Err($cause) = $crate::testing::fault::pass(INDEX) {
+        if let Err(error) = $crate::testing::fault::pass(INDEX) {
+            let $cause = error.to_string();
             $otherwise
         }
     }};
@@ -180,7 +181,9 @@ macro_rules! fault_point {
 pub fn start() {}
 
 #[cfg(feature = "faults")]
-pub use armed::{Action, Fault, FaultSpecError, arm, clear, hits, parse, pass, start};
+pub use armed::{
+    Action, Fault, FaultSpecError, InjectedError, arm, clear, hits, parse, pass, start,
+};
 
 #[cfg(feature = "faults")]
 mod armed {
@@ -309,11 +312,19 @@ mod armed {
         HITS.iter().map(|hits| hits.load(Ordering::Relaxed)).collect()
     }
 
+    /// The error that the action `error` causes at a fault point.
+    #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+    #[error("the fault point {point}")]
+    pub struct InjectedError {
+        /// The name of the fault point.
+        pub point: &'static str,
+    }
+
     /// Records a hit of the fault point with this `index` in [`POINTS`], and runs the armed action
     /// if it is due. The action may sleep, panic or abort.
     ///
     /// Fails if the action is `error`. The caller must then fail with the returned message.
-    pub fn pass(index: usize) -> Result<(), String> {
+    pub fn pass(index: usize) -> Result<(), InjectedError> {
         start();
         let hit = HITS[index].fetch_add(1, Ordering::Relaxed) + 1;
         if !ANY_ARMED.load(Ordering::Acquire) {
@@ -333,7 +344,7 @@ mod armed {
                 std::thread::sleep(pause);
                 Ok(())
             }
-            Action::Error => Err(format!("the fault point {name}")),
+            Action::Error => Err(InjectedError { point: name }),
         }
     }
 

@@ -127,7 +127,7 @@ impl Schedule {
         let values = ["args", "kwargs", "metadata"].into_iter().filter_map(|key| entry.get(key));
         check_depth(values).map_err(|error| error.to_string())?;
 
-        let timing = Timing::parse(&entry)?;
+        let timing = Timing::parse(&entry).map_err(|error| error.to_string())?;
         entry.retain(|key, _| !Timing::KEYS.contains(&key.as_str()));
 
         let request = take_request(&mut entry)?;
@@ -257,7 +257,8 @@ fn take_request(entry: &mut Map) -> Result<Request, String> {
         batch: size.transpose()?.map(batch),
         subset: take_count(entry, "subset")?,
         follow: false,
-        returners: parse_names(&entry.shift_remove("returner").unwrap_or_default())?,
+        returners: parse_names(&entry.shift_remove("returner").unwrap_or_default())
+            .map_err(|error| error.to_string())?,
     })))
 }
 

@@ -10,7 +10,7 @@
 
 use super::workflow::WorkflowChange;
 use super::{AutomationId, Step};
-use saltern_wire::schedule::{Calendar, TimeZone, Timing};
+use saltern_wire::schedule::{Calendar, TimeZone, Timing, TimingError};
 use saltern_wire::{LogicalTime, Map, Value, duration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,7 @@ impl Window {
                         exactly one of them"
                 .into());
         }
-        let starts = Timing::parse(&start_keys)?;
+        let starts = Timing::parse(&start_keys).map_err(|error| error.to_string())?;
 
         let mut length_ms: u64 = 0;
         for (key, unit_ms) in LENGTH_KEYS {
@@ -142,7 +142,7 @@ impl Window {
     /// machine must not call it.
     ///
     /// Fails with the reason and a remedy if this host does not know the window's time zone.
-    pub fn calendar(&self) -> Result<WindowCalendar, String> {
+    pub fn calendar(&self) -> Result<WindowCalendar, TimingError> {
         let starts = Calendar::new(&self.starts, TimeZone::UTC)?;
         Ok(WindowCalendar { starts, length_ms: self.length_ms })
     }

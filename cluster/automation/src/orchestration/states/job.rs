@@ -124,7 +124,7 @@ pub(super) fn parse_state(args: &Args, call: &StateCall) -> Result<Task, Argumen
 /// Parses the arguments of `salt.function`.
 pub(super) fn parse_function(args: &Args, call: &StateCall) -> Result<Task, ArgumentError> {
     let function = args.required_text("name")?;
-    check_name(&function).map_err(ArgumentError)?;
+    check_name(&function).map_err(|error| ArgumentError(error.to_string()))?;
 
     let mut warnings = Vec::new();
     let arguments = match args.get("arg").and_then(Value::as_str) {
@@ -213,7 +213,7 @@ impl JobStep {
             ttl_ms: ttl.map(|ttl| cast::millis(ttl).max(1)),
             batch,
             subset,
-            returners: returners.map_err(ArgumentError)?,
+            returners: returners.map_err(|error| ArgumentError(error.to_string()))?,
             ..plain_request(parse_target(args)?, call)
         };
         Ok(Self {

@@ -8,7 +8,7 @@
 mod statement;
 mod tls;
 
-use super::{Batch, Destination, Record, Setup, WriteError};
+use super::{Batch, Destination, PositionError, Record, Setup, WriteError};
 use saltern_model::automation::returner::postgres::{Columns, Options, SslMode};
 use saltern_wire::Value;
 use saltern_wire::event::Cursor;
@@ -70,7 +70,7 @@ impl Postgres {
     ///
     /// Fails if an option or a TLS file is invalid, or if no host accepts the login.
     pub(super) async fn connect(io: &Io, setup: &Setup, columns: Columns) -> Result<Self, String> {
-        let options = Options::parse(columns, &setup.options)?;
+        let options = Options::parse(columns, &setup.options).map_err(|error| error.to_string())?;
         let tls = tls::connector(&*io.disk, &options)?;
 
         // The library limits only the time to open a socket. A host that hangs after that would
@@ -158,18 +158,25 @@ impl Postgres {
 
 #[async_trait::async_trait]
 impl Destination for Postgres {
-    async fn position(&mut self) -> Result<Option<Cursor>, String> {
+    async fn position(&mut self) -> Result<Option<Cursor>, PositionError> {
         // The user may lack the privilege for this, and the returner works without it.
         let _ = self.client.batch_execute(END_ABANDONED).await;
-        self.add_cursor().await?;
+        self.add_cursor().await.map_err(PositionError::Unavailable)?;
 
         let sql = format!("SELECT last_event FROM saltern_cursor WHERE {OWN_ROW}");
-        let rows = self.query(&sql, &[], &[]).await.map_err(|error| explain(&error))?;
+        let rows = self
+            .query(&sql, &[], &[])
+            .await
+            .map_err(|error| PositionError::Unavailable(explain(&error)))?;
         let stored = rows.first().map(|row| row.try_get::<_, String>(0)).transpose();
-        let stored = stored.map_err(|error| explain(&error))?.filter(|text| !text.is_empty());
+        let stored = stored
+            .map_err(|error| PositionError::Malformed(explain(&error)))?
+            .filter(|text| !text.is_empty());
 
         let parsed = stored.map(|text| text.parse::<Cursor>()).transpose();
-        parsed.map_err(|error| format!("in the table saltern_cursor: {error}"))
+        parsed.map_err(|error| {
+            PositionError::Malformed(format!("in the table saltern_cursor: {error}"))
+        })
     }
 
     fn objection(&self, record: &Record) -> Option<String> {

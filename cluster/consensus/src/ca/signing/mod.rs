@@ -111,20 +111,20 @@ pub async fn sign(consensus: &Consensus, subject: &Signable) -> Result<Signature
     loop {
         // Catch up with the log first, since the message is derived from the tables.
         let reason = match consensus.confirm(CONFIRM_TIMEOUT).await {
-            Err(error) => error.to_string(),
+            Err(error) => CaSigningError::Unconfirmed(error.to_string()),
             Ok(_) => {
                 let message = subject.message(consensus.tables())?;
                 let custody = custody(consensus)?;
                 let key = ca_public_key(consensus.tables())?;
                 match coordinator.attempt(&key, &custody.holders, &message).await {
                     Ok(signature) => return Ok(signature),
-                    Err(reason) => reason,
+                    Err(reason) => CaSigningError::TooFewShares(reason),
                 }
             }
         };
 
         if consensus.clock().monotonic() >= deadline {
-            return Err(CaSigningError(reason));
+            return Err(reason);
         }
 
         tokio::time::sleep(RETRY_DELAY).await;

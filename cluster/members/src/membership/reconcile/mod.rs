@@ -58,7 +58,7 @@ impl ReconcileStep {
 /// Checks that a majority of `voters` is in `reachable`.
 ///
 /// Fails with a message that gives the numbers if it is not, or if there are no voters.
-pub fn require_reachable_majority(
+pub(crate) fn require_reachable_majority(
     voters: &BTreeSet<MasterId>,
     reachable: &BTreeSet<MasterId>,
 ) -> Result<(), String> {
@@ -106,7 +106,7 @@ pub struct MembershipView<'a> {
 /// is nothing to do now.
 ///
 /// Fails with the reason if a step is due but must wait, because too few voters are reachable.
-pub fn next_step(view: &MembershipView<'_>) -> Result<Option<ReconcileStep>, String> {
+pub(crate) fn next_step(view: &MembershipView<'_>) -> Result<Option<ReconcileStep>, String> {
     if view.group.joint {
         return Ok(Some(ReconcileStep::LeaveJointConsensus));
     }

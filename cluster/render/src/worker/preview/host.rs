@@ -8,7 +8,7 @@ use crate::worker::remote::weigh;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{Error, ErrorKind, Host, Minion, SlsSource, Tree};
+use saltern_sls::{Error, ErrorKind, Host, Minion, RendererFailure, SlsSource, Tree};
 use saltern_system::lock::Mutex;
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
@@ -126,7 +126,7 @@ impl Host for StateHost {
         response.map(MasterResponse::into_value).map_err(|reason| self.unanswered(reason))
     }
 
-    fn render(&self, _: &Minion, _: &SlsSource<'_>) -> Option<Result<Value, String>> {
+    fn render(&self, _: &Minion, _: &SlsSource<'_>) -> Option<Result<Value, RendererFailure>> {
         if self.task.has_bridge {
             self.unanswered("an SLS file uses a renderer that is not built in".into());
         }

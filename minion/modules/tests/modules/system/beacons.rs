@@ -104,7 +104,7 @@ fn an_invalid_beacon_is_refused_with_the_reason() {
         ("cert_info", json!([{"files": [1]}]), "files contains 1; use a path"),
         ("network_settings", json!([{"interfaces": {"a": {"ip": null}}}]), "unknown attribute ip"),
     ] {
-        let error = parse(name, &config).expect_err(expected);
+        let error = parse(name, &config).expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");
     }
 }

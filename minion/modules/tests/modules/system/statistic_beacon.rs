@@ -1,7 +1,9 @@
 //! Tests of the beacon `statistic`, on rows that the tests make up.
 
 use super::context_of;
-use saltern_modules::beacons::{Monitor, Report, StatisticsReading, StatisticsSource, parse};
+use saltern_modules::beacons::{
+    Monitor, NoSamples, Report, StatisticsReading, StatisticsSource, parse,
+};
 use saltern_modules::{HostMut, NoTree};
 use saltern_wire::statistics::{Series, SeriesKind};
 use serde_json::{Value, json};
@@ -21,7 +23,10 @@ struct Beacon {
 }
 
 impl StatisticsSource for Newest {
-    fn reading_after(&self, time: Option<Duration>) -> Result<Option<StatisticsReading>, String> {
+    fn reading_after(
+        &self,
+        time: Option<Duration>,
+    ) -> Result<Option<StatisticsReading>, NoSamples> {
         Ok(self.0.lock().expect("locked").clone().filter(|row| Some(row.taken_at) > time))
     }
 }
@@ -164,7 +169,7 @@ fn invalid_options_are_refused_with_the_reason() {
         (json!({"series": "a", "above": 1, "onchangeonly": false}), "reports only changes"),
         (json!({"series": "a", "above": 1, "run_once": true}), "run_once is true"),
     ] {
-        let error = parse("statistic", &json!([options])).expect_err(expected);
+        let error = parse("statistic", &json!([options])).expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");
     }
 }

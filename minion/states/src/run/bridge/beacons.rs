@@ -12,7 +12,7 @@ use crate::run::STACK_BYTES;
 use crate::run::engine::{Engine, RunContext, RunLocation, failed};
 use crate::run::lock::is_state_run_in_progress;
 use crate::settings::StateSettings;
-use saltern_bridge::{BeaconAction, Bridge, BridgeError, Peer, Request};
+use saltern_bridge::{BeaconAction, Bridge, BridgeError, Peer, PeerCallError, Request};
 use saltern_modules::beacons::{self, BeaconConfig};
 use saltern_modules::dir::RUN_LOCK_FILE;
 use saltern_modules::{Context, FunctionError, Invocation};
@@ -160,7 +160,7 @@ impl RunContext {
         name: &str,
         config: &Value,
     ) -> Result<(), FunctionError> {
-        let config = beacons::parse(name, config).map_err(failed)?;
+        let config = beacons::parse(name, config).map_err(|error| failed(error.to_string()))?;
         if config.is_built_in() {
             return Ok(());
         }
@@ -383,7 +383,7 @@ impl Peer for BeaconCallbacks<'_> {
         &self.tree.modules.files
     }
 
-    fn call(&self, call: &Invocation) -> Result<Value, String> {
+    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
         self.callbacks.call(call)
     }
 

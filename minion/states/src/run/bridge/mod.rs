@@ -16,7 +16,7 @@ mod sync;
 pub use beacons::{SaltBeaconCheck, SaltBeaconError, SaltBeacons};
 
 use super::engine::{RunContext, failed};
-use saltern_bridge::{Bridge, CustomModules, Peer, Request, needs_daemons};
+use saltern_bridge::{Bridge, CustomModules, Peer, PeerCallError, Request, needs_daemons};
 use saltern_modules::{
     self as modules, FunctionError, FunctionOutput, FunctionResult, Invocation, Tree as _,
 };
@@ -210,15 +210,21 @@ impl Peer for SaltCallbacks<'_> {
         &self.custom_python.files
     }
 
-    fn file(&self, environment: &str, path: &str, _: &Path) -> Result<Option<PathBuf>, String> {
-        let local_path =
-            self.run_context.file(environment, path).map_err(|failure| failure.to_string())?;
-        local_path.map(std::path::absolute).transpose().map_err(|error| error.to_string())
+    fn file(&self, environment: &str, path: &str, _: &Path) -> std::io::Result<Option<PathBuf>> {
+        let local_path = self
+            .run_context
+            .file(environment, path)
+            .map_err(|failure| std::io::Error::other(failure.to_string()))?;
+        local_path.map(std::path::absolute).transpose()
     }
 
-    fn call(&self, call: &Invocation) -> Result<Value, String> {
+    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
         if call.function == super::freeze::BRIDGE_CALL {
-            return self.run_context.check_bridged_run().map(|()| Value::Null);
+            return self
+                .run_context
+                .check_bridged_run()
+                .map(|()| Value::Null)
+                .map_err(PeerCallError::Failed);
         }
 
         let host = self
@@ -226,15 +232,15 @@ impl Peer for SaltCallbacks<'_> {
             .host()
             .filter(|_| self.run_context.templates.is_built_in(&call.function));
         let host = host.ok_or_else(|| {
-            format!(
+            PeerCallError::Unavailable(format!(
                 "{} is not available here: it needs Salt's own daemons, or a minion that is \
                  connected to masters",
                 call.function
-            )
+            ))
         })?;
         modules::call(&host, call)
             .map(|returned| returned.value)
-            .map_err(|failure| failure.to_string())
+            .map_err(|failure| PeerCallError::Failed(failure.to_string()))
     }
 
     fn is_local(&self) -> bool {

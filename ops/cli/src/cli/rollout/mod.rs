@@ -217,7 +217,7 @@ pub async fn run(command: RolloutCommand, session: &mut Session) -> Result<u8, C
 /// Shows the waves, asks for confirmation, starts the rollout and follows it.
 async fn start(arguments: &StartArguments, session: &mut Session) -> Result<u8, CliError> {
     let mut request = arguments.to_request();
-    request.check().map_err(CliError::Usage)?;
+    request.check().map_err(|error| CliError::Usage(error.to_string()))?;
 
     // With --yes, only the start itself may fail. The preview of a retry with --request-id is
     // refused, because it conflicts with the rollout that the first attempt has started.

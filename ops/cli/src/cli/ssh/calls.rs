@@ -83,7 +83,7 @@ impl Action {
     /// Returns the call of `function` with the command-line arguments `words`. Fails if either is
     /// malformed.
     pub(super) fn call(function: &str, words: &[String]) -> Result<Self, CliError> {
-        check_name(function).map_err(CliError::Usage)?;
+        check_name(function).map_err(|error| CliError::Usage(error.to_string()))?;
         let invocation = Invocation::from_words(function, words);
         invocation.map(Self::Call).map_err(|error| CliError::Usage(error.to_string()))
     }

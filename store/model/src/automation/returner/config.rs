@@ -61,7 +61,8 @@ pub(in crate::automation) fn parse(keys: &mut Map) -> Result<Vec<Definition>, De
     let mut options: BTreeMap<String, Map> =
         for_events.iter().chain(&for_jobs).map(|name| (name.clone(), Map::new())).collect();
     take_options(keys, &mut options)?;
-    check_count(options.len()).map_err(|error| DefinitionError::new("the definitions", error))?;
+    check_count(options.len())
+        .map_err(|error| DefinitionError::new("the definitions", error.to_string()))?;
 
     let mut definitions = Vec::new();
     for (name, mut options) in options {
@@ -114,12 +115,13 @@ fn in_key(key: &str, problem: impl Into<String>) -> DefinitionError {
 }
 
 /// Removes `key` from `keys` and parses its value. A missing key counts as null.
-fn take(
+fn take<E: std::fmt::Display>(
     keys: &mut Map,
     key: &str,
-    parse: fn(&Value) -> Result<Vec<String>, String>,
+    parse: fn(&Value) -> Result<Vec<String>, E>,
 ) -> Result<Vec<String>, DefinitionError> {
-    parse(&keys.shift_remove(key).unwrap_or_default()).map_err(|problem| in_key(key, problem))
+    parse(&keys.shift_remove(key).unwrap_or_default())
+        .map_err(|problem| in_key(key, problem.to_string()))
 }
 
 fn parse_globs(value: &Value) -> Result<Vec<String>, String> {
@@ -190,8 +192,8 @@ fn mapping(key: &str, value: Value) -> Result<Map, DefinitionError> {
 }
 
 fn check(name: &str, returner: &Returner) -> Result<(), String> {
-    check_name(name)?;
-    check_name(&returner.module)?;
+    check_name(name).map_err(|error| error.to_string())?;
+    check_name(&returner.module).map_err(|error| error.to_string())?;
     check_passwords(&returner.options)?;
     for secret in returner.secrets() {
         check_word(WordKind::SecretName, secret).map_err(|error| error.to_string())?;

@@ -4,14 +4,16 @@
 //! destination, so minions need neither a route to it nor its password.
 
 mod config;
+mod option_error;
 pub mod plain;
 pub mod postgres;
 
 pub use config::BUILT_IN;
 pub(super) use config::{parse, write};
+pub use option_error::OptionError;
 
 use super::{AutomationId, DefinitionKind};
-use saltern_wire::returner::{check_count, check_name};
+use saltern_wire::returner::{ReturnerNameError, check_count, check_name};
 use saltern_wire::{Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -103,21 +105,35 @@ pub fn id_of(name: &str) -> AutomationId {
     AutomationId(name.to_owned())
 }
 
+/// The reason why a job cannot use the returners that it names.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NamedReturnerError {
+    /// A name is invalid, or there are too many.
+    #[error(transparent)]
+    Name(#[from] ReturnerNameError),
+    /// No returner has the name.
+    #[error(
+        "the returner {name} is not defined; see `saltern returner list`, or define it with the \
+         key `returner.{name}` in the file for `saltern automation push`"
+    )]
+    Undefined {
+        /// The name.
+        name: String,
+    },
+}
+
 /// Checks the returners that a job names. `kind_of` returns the kind of the automation with a name.
 ///
 /// Fails with a message that names the first one that is not defined.
 pub fn check_defined(
     names: &[String],
     kind_of: impl Fn(&str) -> Option<DefinitionKind>,
-) -> Result<(), String> {
+) -> Result<(), NamedReturnerError> {
     check_count(names.len())?;
     for name in names {
         check_name(name)?;
         if !matches!(kind_of(name), Some(DefinitionKind::Returner(_))) {
-            return Err(format!(
-                "the returner {name} is not defined; see `saltern returner list`, or define it \
-                 with the key `returner.{name}` in the file for `saltern automation push`"
-            ));
+            return Err(NamedReturnerError::Undefined { name: name.clone() });
         }
     }
     Ok(())
@@ -128,7 +144,7 @@ fn check_options(returner: &Returner) -> Result<(), String> {
     match postgres::Columns::of_module(&returner.module) {
         Some(columns) => {
             let options = returner.options_with(&|_| SECRET_KEY.to_owned());
-            postgres::Options::parse(columns, &options).map(drop)
+            postgres::Options::parse(columns, &options).map(drop).map_err(|error| error.to_string())
         }
         None => plain::check(returner),
     }

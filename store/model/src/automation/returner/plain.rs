@@ -4,7 +4,7 @@
 //! with a message that names the first unknown or invalid option.
 
 use super::postgres::{given, number, path, text};
-use super::{Returner, SECRET_KEY, secret_name};
+use super::{OptionError, Returner, SECRET_KEY, secret_name};
 use crate::automation::runner::{is_http_url_without_login, is_sendable_header};
 use saltern_wire::{Map, Value};
 use std::path::PathBuf;
@@ -87,7 +87,7 @@ pub struct SyslogOptions {
 
 impl HttpOptions {
     /// Parses the options of the module [`HTTP`].
-    pub fn parse(options: &Map) -> Result<Self, String> {
+    pub fn parse(options: &Map) -> Result<Self, OptionError> {
         let known = [
             "url",
             "headers",
@@ -103,18 +103,26 @@ impl HttpOptions {
         // A password in the URL would be stored unencrypted.
         let url = text(options, "url")?.unwrap_or_default();
         if !is_http_url_without_login(url) {
-            return Err("the option url must begin with https:// or http://, and have no spaces; \
-                        put a login into username and password"
-                .into());
+            return Err(OptionError::Invalid(
+                "the option url must begin with https:// or http://, and have no spaces; \
+                 put a login into username and password"
+                    .into(),
+            ));
         }
 
         let login = match (text(options, "username")?, text(options, "password")?) {
             (Some(user), Some(password)) => Some((user.to_owned(), password.to_owned())),
             (None, None) => None,
-            _ => return Err("username and password belong together; set both, or neither".into()),
+            _ => {
+                return Err(OptionError::Conflict(
+                    "username and password belong together; set both, or neither",
+                ));
+            }
         };
         let verifies = given(options, "verify_ssl").map_or(Some(true), Value::as_bool);
-        let verifies = verifies.ok_or("the option verify_ssl is invalid; specify true or false")?;
+        let verifies = verifies.ok_or_else(|| {
+            OptionError::Invalid("the option verify_ssl is invalid; specify true or false".into())
+        })?;
         let seconds = number(options, "timeout", TIMEOUT_SECONDS_MAX)?.unwrap_or(TIMEOUT_SECONDS);
         let parsed = Self {
             url: url.to_owned(),
@@ -129,23 +137,26 @@ impl HttpOptions {
             |(name, _): &&(String, String)| name.eq_ignore_ascii_case("authorization");
         let logins = parsed.headers.iter().filter(is_authorization).count();
         if logins + usize::from(parsed.login.is_some()) > 1 {
-            return Err("there are several ways to log in; keep only one of token, username and \
-                        the header Authorization"
-                .into());
+            return Err(OptionError::Conflict(
+                "there are several ways to log in; keep only one of token, username and \
+                 the header Authorization",
+            ));
         }
         if parsed.authorities.is_some() && !parsed.verifies {
-            return Err("verify_ssl is false, so ca_bundle would not be used; remove one".into());
+            return Err(OptionError::Conflict(
+                "verify_ssl is false, so ca_bundle would not be used; remove one",
+            ));
         }
         Ok(parsed)
     }
 }
 
 /// Returns the headers that the options `headers` and `token` set.
-fn headers(options: &Map) -> Result<Vec<(String, String)>, String> {
+fn headers(options: &Map) -> Result<Vec<(String, String)>, OptionError> {
     let invalid = || {
-        "the option headers or token is invalid; map each header's name to one line of text, and \
-         leave out Host, Content-Length and Transfer-Encoding"
-            .to_owned()
+        let problem = "the option headers or token is invalid; map each header's name to one line \
+                       of text, and leave out Host, Content-Length and Transfer-Encoding";
+        OptionError::Invalid(problem.into())
     };
 
     let mut headers = Vec::new();
@@ -164,7 +175,7 @@ fn headers(options: &Map) -> Result<Vec<(String, String)>, String> {
 
 impl FileOptions {
     /// Parses the options of the module [`FILE`].
-    pub fn parse(options: &Map) -> Result<Self, String> {
+    pub fn parse(options: &Map) -> Result<Self, OptionError> {
         check_names(options, &["filename"])?;
         Ok(Self { path: path(options, "filename")?.unwrap_or(FILE_DEFAULT.into()) })
     }
@@ -172,7 +183,7 @@ impl FileOptions {
 
 impl SyslogOptions {
     /// Parses the options of the module [`SYSLOG`].
-    pub fn parse(options: &Map) -> Result<Self, String> {
+    pub fn parse(options: &Map) -> Result<Self, OptionError> {
         check_names(options, &["level", "facility", "tag", "options", "socket"])?;
         let level = syslog_number(options, "level", &LEVELS, "LOG_INFO")?;
         let facility = syslog_number(options, "facility", &FACILITIES, "LOG_USER")?;
@@ -180,17 +191,20 @@ impl SyslogOptions {
         let tag = text(options, "tag")?.unwrap_or("saltern-master");
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
         if tag.len() > TAG_BYTES_MAX || !tag.bytes().all(is_plain) {
-            return Err(format!(
+            return Err(OptionError::Invalid(format!(
                 "invalid syslog tag {tag:.80}; use up to {TAG_BYTES_MAX} letters, digits, '-', \
                  '_', '.' or '/'"
-            ));
+            )));
         }
 
         let flags = given(options, "options")
             .map_or(Some(&[][..]), |flags| flags.as_array().map(Vec::as_slice));
         let flags = flags.filter(|flags| flags.iter().all(|flag| flag == "LOG_PID"));
-        let flags =
-            flags.ok_or("the only supported syslog option is LOG_PID; write [LOG_PID] or []")?;
+        let flags = flags.ok_or_else(|| {
+            OptionError::Invalid(
+                "the only supported syslog option is LOG_PID; write [LOG_PID] or []".into(),
+            )
+        })?;
 
         Ok(Self {
             socket: path(options, "socket")?.unwrap_or(SOCKET_DEFAULT.into()),
@@ -207,19 +221,19 @@ fn syslog_number(
     name: &str,
     constants: &[&str],
     default: &str,
-) -> Result<usize, String> {
+) -> Result<usize, OptionError> {
     let constant = text(options, name)?.unwrap_or(default);
     let suffix = constant.strip_prefix("LOG_").filter(|suffix| !suffix.is_empty());
     constants.iter().position(|known| Some(*known) == suffix).ok_or_else(|| {
-        format!(
+        OptionError::Invalid(format!(
             "invalid syslog {name} {constant:.80}; use a name from syslog(3), such as {default}"
-        )
+        ))
     })
 }
 
-fn check_names(options: &Map, known: &[&str]) -> Result<(), String> {
+fn check_names(options: &Map, known: &[&str]) -> Result<(), OptionError> {
     match options.keys().find(|name| !known.contains(&name.as_str())) {
-        Some(name) => Err(format!("the option {name:?} is unknown; use {}", known.join(", "))),
+        Some(name) => Err(OptionError::Unknown { name: name.clone(), known: known.join(", ") }),
         None => Ok(()),
     }
 }
@@ -227,7 +241,7 @@ fn check_names(options: &Map, known: &[&str]) -> Result<(), String> {
 /// Checks that a returner with this `module` and these `options` writes only to the paths that a
 /// master sets aside for returners. Any other path needs `pillar_host_access`, because an admin of
 /// the API must not be able to change a master's files, such as its copy of the audit log.
-pub fn check_paths(module: &str, options: &Map) -> Result<(), String> {
+pub fn check_paths(module: &str, options: &Map) -> Result<(), OptionError> {
     let is_set_aside =
         |path: &&str| path.strip_prefix(FILE_DEFAULT).is_some_and(|suffix| !suffix.contains('/'));
     let (foreign, remedy) = match module {
@@ -243,10 +257,7 @@ pub fn check_paths(module: &str, options: &Map) -> Result<(), String> {
     };
 
     let Some(path) = foreign else { return Ok(()) };
-    Err(format!(
-        "a returner is not allowed to write to {path:.200} on the masters; {remedy}, or set \
-         `pillar_host_access: true` on all masters"
-    ))
+    Err(OptionError::ForbiddenPath { path: path.into(), remedy })
 }
 
 /// Validates the options of `returner` if its module is one of these three, and refuses Salt's
@@ -259,10 +270,10 @@ pub(super) fn check(returner: &Returner) -> Result<(), String> {
             if returner.options.get("url").and_then(secret_name).is_some() {
                 options.insert("url".into(), "https://example.com/".into());
             }
-            HttpOptions::parse(&options).map(drop)
+            HttpOptions::parse(&options).map(drop).map_err(|error| error.to_string())
         }
-        FILE => FileOptions::parse(&options).map(drop),
-        SYSLOG => SyslogOptions::parse(&options).map(drop),
+        FILE => FileOptions::parse(&options).map(drop).map_err(|error| error.to_string()),
+        SYSLOG => SyslogOptions::parse(&options).map(drop).map_err(|error| error.to_string()),
         module if WITHOUT_DESTINATION.contains(&module) => Err(format!(
             "the module {module} would store nothing outside the cluster; name the returners that \
              write to your systems"

@@ -1,5 +1,6 @@
 //! The options of the returners `pgjsonb` and `postgres`, with Salt's names and defaults.
 
+use super::OptionError;
 use saltern_wire::{Map, Value};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -99,12 +100,12 @@ impl Options {
     /// Parses `options`, in which the secrets have been replaced by their values.
     ///
     /// Fails with a message that names the first unknown or invalid option.
-    pub fn parse(columns: Columns, options: &Map) -> Result<Self, String> {
+    pub fn parse(columns: Columns, options: &Map) -> Result<Self, OptionError> {
         let password = columns.password_option();
         let is_known = |name: &str| name == password || OPTIONS.contains(&name);
         if let Some(name) = options.keys().find(|name| !is_known(name)) {
-            let known = OPTIONS.join(", ");
-            return Err(format!("the option {name:?} is unknown; use {known} or {password}"));
+            let known = format!("{} or {password}", OPTIONS.join(", "));
+            return Err(OptionError::Unknown { name: name.clone(), known });
         }
 
         let hosts = text(options, "host")?.unwrap_or("localhost").split(',');
@@ -122,28 +123,32 @@ impl Options {
             client_identity: match (path(options, "sslcert")?, path(options, "sslkey")?) {
                 (Some(certificate), Some(key)) => Some((certificate, key)),
                 (None, None) => None,
-                _ => return Err("sslcert and sslkey belong together; set both, or neither".into()),
+                _ => {
+                    return Err(OptionError::Conflict(
+                        "sslcert and sslkey belong together; set both, or neither",
+                    ));
+                }
             },
         };
         parsed.check_tls()?;
         Ok(parsed)
     }
 
-    fn check_tls(&self) -> Result<(), String> {
+    fn check_tls(&self) -> Result<(), OptionError> {
         let verifies = matches!(self.ssl_mode, SslMode::VerifyCa | SslMode::VerifyFull);
         if (verifies || self.revocation_lists.is_some()) && self.root_certificates.is_none() {
-            return Err(
+            return Err(OptionError::Conflict(
                 "the server's certificate is to be verified, but no authority is trusted; \
-                        set sslrootcert to a PEM file with the authority's certificate"
-                    .into(),
-            );
+                 set sslrootcert to a PEM file with the authority's certificate",
+            ));
         }
 
         let has_files = self.root_certificates.is_some() || self.client_identity.is_some();
         if has_files && self.ssl_mode == SslMode::Disable {
-            return Err("sslmode is disable, so the TLS files would not be used; remove those \
-                        options, or set sslmode to verify-full"
-                .into());
+            return Err(OptionError::Conflict(
+                "sslmode is disable, so the TLS files would not be used; remove those \
+                 options, or set sslmode to verify-full",
+            ));
         }
         Ok(())
     }
@@ -154,39 +159,42 @@ pub(super) fn given<'a>(options: &'a Map, name: &str) -> Option<&'a Value> {
     options.get(name).filter(|value| !value.is_null() && value.as_str() != Some(""))
 }
 
-pub(super) fn text<'a>(options: &'a Map, name: &str) -> Result<Option<&'a str>, String> {
-    let wrong = || format!("the option {name} must be text; put its value in quotes");
+pub(super) fn text<'a>(options: &'a Map, name: &str) -> Result<Option<&'a str>, OptionError> {
+    let wrong =
+        || OptionError::Invalid(format!("the option {name} must be text; put its value in quotes"));
     given(options, name).map(|value| value.as_str().ok_or_else(wrong)).transpose()
 }
 
 /// Returns the option `name`, which is a number from 1 to `max`, or the text of such a number.
-pub(super) fn number(options: &Map, name: &str, max: u16) -> Result<Option<u16>, String> {
+pub(super) fn number(options: &Map, name: &str, max: u16) -> Result<Option<u16>, OptionError> {
     let Some(value) = given(options, name) else { return Ok(None) };
     let digits = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     match digits.parse::<u16>() {
         Ok(number) if (1..=max).contains(&number) => Ok(Some(number)),
-        _ => Err(format!("invalid {name} {digits:.80}; specify a whole number from 1 to {max}")),
+        _ => Err(OptionError::Invalid(format!(
+            "invalid {name} {digits:.80}; specify a whole number from 1 to {max}"
+        ))),
     }
 }
 
-pub(super) fn path(options: &Map, name: &str) -> Result<Option<PathBuf>, String> {
+pub(super) fn path(options: &Map, name: &str) -> Result<Option<PathBuf>, OptionError> {
     match text(options, name)? {
-        Some(path) if !path.starts_with('/') => Err(format!(
+        Some(path) if !path.starts_with('/') => Err(OptionError::Invalid(format!(
             "{name} {path:?} is not an absolute path; specify where the file is on every master"
-        )),
+        ))),
         path => Ok(path.map(PathBuf::from)),
     }
 }
 
-fn ssl_mode(text: Option<&str>) -> Result<SslMode, String> {
+fn ssl_mode(text: Option<&str>) -> Result<SslMode, OptionError> {
     match text {
         Some("disable") => Ok(SslMode::Disable),
         Some("prefer") | None => Ok(SslMode::Prefer),
         Some("require") => Ok(SslMode::Require),
         Some("verify-ca") => Ok(SslMode::VerifyCa),
         Some("verify-full") => Ok(SslMode::VerifyFull),
-        Some(other) => Err(format!(
+        Some(other) => Err(OptionError::Invalid(format!(
             "invalid sslmode {other:?}; use disable, prefer, require, verify-ca or verify-full"
-        )),
+        ))),
     }
 }

@@ -124,6 +124,60 @@ impl RolloutControl {
     }
 }
 
+/// The reason why the options of a rollout are refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RolloutOptionError {
+    /// There are no waves, or too many.
+    #[error(
+        "a rollout cannot have {count} waves; specify 1 to {WAVES_MAX}, as in --waves 1,10%,100%"
+    )]
+    WaveCount {
+        /// The number of waves.
+        count: usize,
+    },
+    /// A wave is not larger than an earlier one.
+    #[error(
+        "the wave {later} cannot follow the wave {earlier}; each wave counts the minions of the \
+         earlier ones too, so specify rising sizes"
+    )]
+    WaveOrder {
+        /// The size of the earlier wave.
+        earlier: BatchSize,
+        /// The size of the later wave.
+        later: BatchSize,
+    },
+    /// A duration is too short or too long.
+    #[error(
+        "{} is out of range for a rollout's {option}; specify {} to 1 day",
+        human_millis(*.millis), human_millis(*.least)
+    )]
+    Duration {
+        /// The flag that sets the duration.
+        option: &'static str,
+        /// The duration in milliseconds.
+        millis: u64,
+        /// The shortest valid duration in milliseconds.
+        least: u64,
+    },
+    /// The URL of the check is invalid.
+    #[error(
+        "invalid URL for a rollout's --check; specify at most {URL_BYTES_MAX} ASCII characters \
+         that begin with https:// or http://, without spaces or #"
+    )]
+    CheckUrl,
+    /// The waves do not include all minions of the plan.
+    #[error(
+        "the waves include only {included} of the plan's {minion_count} minions; end --waves with \
+         100%, or make a plan for fewer minions"
+    )]
+    MinionsLeftOut {
+        /// The number of minions in the waves.
+        included: u64,
+        /// The number of minions in the plan.
+        minion_count: u64,
+    },
+}
+
 impl RolloutRequest {
     /// Creates a request for `plan` with the default options.
     pub fn new(plan: PlanId) -> Self {
@@ -144,13 +198,9 @@ impl RolloutRequest {
     /// Checks the options that do not depend on the cluster.
     ///
     /// Fails with a message for the operator if one of them is out of range.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), RolloutOptionError> {
         if !(1..=WAVES_MAX).contains(&self.waves.len()) {
-            return Err(format!(
-                "a rollout cannot have {} waves; specify 1 to {WAVES_MAX}, as in --waves \
-                 1,10%,100%",
-                self.waves.len()
-            ));
+            return Err(RolloutOptionError::WaveCount { count: self.waves.len() });
         }
 
         // A number and a percentage can be in either order, depending on the size of the plan.
@@ -163,10 +213,7 @@ impl RolloutRequest {
                 _ => false,
             };
             if let Some(earlier) = self.waves[..position].iter().find(is_not_below) {
-                return Err(format!(
-                    "the wave {later} cannot follow the wave {earlier}; each wave counts the \
-                     minions of the earlier ones too, so specify rising sizes"
-                ));
+                return Err(RolloutOptionError::WaveOrder { earlier: *earlier, later: *later });
             }
         }
 
@@ -176,21 +223,14 @@ impl RolloutRequest {
             ("--timeout", self.timeout_ms, 1000),
         ] {
             if !(least..=DURATION_MS_MAX).contains(&millis) {
-                return Err(format!(
-                    "{} is out of range for a rollout's {option}; specify {} to 1 day",
-                    human_millis(millis),
-                    human_millis(least)
-                ));
+                return Err(RolloutOptionError::Duration { option, millis, least });
             }
         }
 
         // The message does not quote the URL, which may contain a password.
         let is_valid_url = |url: &String| is_http_url(url) && url.len() <= URL_BYTES_MAX;
         if !self.check_url.iter().all(is_valid_url) {
-            return Err(format!(
-                "invalid URL for a rollout's --check; specify at most {URL_BYTES_MAX} ASCII \
-                 characters that begin with https:// or http://, without spaces or #"
-            ));
+            return Err(RolloutOptionError::CheckUrl);
         }
         Ok(())
     }
@@ -199,7 +239,7 @@ impl RolloutRequest {
     /// that would add no minion is left out.
     ///
     /// Fails with a message for the operator if the waves do not include all minions.
-    pub fn wave_sizes(&self, minion_count: u64) -> Result<Vec<u64>, String> {
+    pub fn wave_sizes(&self, minion_count: u64) -> Result<Vec<u64>, RolloutOptionError> {
         let mut sizes = Vec::new();
         let mut included = 0;
         for wave in &self.waves {
@@ -211,10 +251,7 @@ impl RolloutRequest {
         }
 
         if included < minion_count {
-            return Err(format!(
-                "the waves include only {included} of the plan's {minion_count} minions; end \
-                 --waves with 100%, or make a plan for fewer minions"
-            ));
+            return Err(RolloutOptionError::MinionsLeftOut { included, minion_count });
         }
         Ok(sizes)
     }
@@ -249,7 +286,8 @@ mod tests {
         assert_eq!(request("1,10%,100%").wave_sizes(8), Ok(vec![1, 7]));
         assert_eq!(request("2,50").wave_sizes(3), Ok(vec![2, 1]));
 
-        let error = request("1,50%").wave_sizes(8).expect_err("half of the minions are left");
+        let error =
+            request("1,50%").wave_sizes(8).expect_err("half of the minions are left").to_string();
         assert!(error.contains("the waves include only 4 of the plan's 8 minions; end"), "{error}");
     }
 
@@ -274,7 +312,7 @@ mod tests {
                 "invalid URL for a rollout's --check; specify at most",
             ),
         ] {
-            let error = request.check().expect_err(message);
+            let error = request.check().expect_err(message).to_string();
             assert!(error.contains(message), "{error}");
         }
     }
