@@ -7,8 +7,8 @@
 use axum::http::Uri;
 use saltern_api::routes::extract::FreshnessQuery;
 use saltern_api::routes::key::{Decision, select};
-use saltern_api::routes::{job, mine};
 use saltern_api_types::moves::MoveRequest;
+use saltern_api_types::query::{JobListQuery, MineQuery};
 use saltern_api_types::{
     JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, Joiner, KeyDecision, KeySelection,
     SubmitJobRequest, TokenRequest,
@@ -269,10 +269,10 @@ fn fuzz_api_query() {
         }
         let has_valid_freshness = read::<FreshnessQuery>(&uri).is_some();
         match uri.path() {
-            "/v1/jobs" => has_valid_freshness && read::<job::JobListQuery>(&uri).is_some(),
+            "/v1/jobs" => has_valid_freshness && read::<JobListQuery>(&uri).is_some(),
             "/v1/mine" => {
                 has_valid_freshness
-                    && read::<mine::MineQuery>(&uri).is_some_and(|wanted| {
+                    && read::<MineQuery>(&uri).is_some_and(|wanted| {
                         wanted.target().matcher(&Default::default(), &mut Budget::full()).is_ok()
                     })
             }

@@ -7,6 +7,7 @@ use saltern_wire::stock::MinionKind;
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A condition of a host. A host is either `healthy`, or has one or more of the other conditions.
 #[derive(
@@ -177,4 +178,14 @@ impl HostOrder {
             Self::LastRun => "last_run",
         }
     }
+}
+
+/// One host, as a target group of Prometheus's HTTP service discovery.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct TargetGroup {
+    /// The address under which the client has reached this master.
+    pub targets: Vec<String>,
+    /// The minion's id as `instance`, its path as `__metrics_path__`, and each of its labels as
+    /// `__meta_saltern_label_NAME`.
+    pub labels: BTreeMap<String, String>,
 }

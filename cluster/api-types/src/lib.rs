@@ -1,8 +1,8 @@
 //! The types of the operator API. The API serves the same JSON over HTTPS (port 4511) and over a
 //! Unix socket.
 //!
-//! The routes are defined in `cluster/api/src/routes/table.rs`, and a master describes them at
-//! `/v1/openapi.json`.
+//! [`endpoints`] declares each endpoint, and a master describes them at `/v1/openapi.json`. The
+//! master's router and all clients use these declarations.
 //!
 //! Every query accepts `revision=N`, which requests a state at least as new as Raft log index N.
 //! Every response includes the index that it reflects. Errors have the form `{"error": ApiError}`,
@@ -69,6 +69,7 @@ pub mod clock;
 mod device_login;
 pub mod drill;
 pub mod drill_reports;
+pub mod endpoints;
 pub mod event;
 pub mod files;
 pub mod freeze;
@@ -86,8 +87,10 @@ pub mod moves;
 pub mod orchestration;
 pub mod pillar;
 pub mod preview;
+pub mod query;
 pub mod reactor;
 mod region;
+pub mod rollout;
 pub mod sse;
 pub mod statistics;
 mod token;

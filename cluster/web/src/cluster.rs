@@ -10,6 +10,7 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, cluster, forecast};
+use saltern_api_types::query::ForecastQuery;
 use saltern_api_types::{ClusterStatus, Forecast, MemberStatus, Presence};
 use saltern_model::access::{ReadScope, Role};
 use saltern_wire::master::MasterState;
@@ -59,7 +60,7 @@ async fn forecast_region_losses(api: &Arc<Api>, status: &ClusterStatus) -> Vec<(
 
     let mut forecasts = Vec::new();
     for name in names.into_iter().take(FORECASTS_MAX) {
-        let query = Query(forecast::ForecastQuery { lose: format!("region:{name}") });
+        let query = Query(ForecastQuery { lose: format!("region:{name}") });
         let answer =
             forecast::predict(State(Arc::clone(api)), Fresh::already_checked(), query).await;
 

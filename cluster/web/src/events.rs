@@ -13,9 +13,10 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::Api;
-use saltern_api::routes::event_history::{self, HistoryQuery};
+use saltern_api::routes::event_history;
 use saltern_api::routes::extract::Fresh;
 use saltern_api_types::event::EventHistory;
+use saltern_api_types::query::EventHistoryQuery;
 use saltern_wire::event::Cursor;
 use saltern_wire::text::truncate;
 use serde::Deserialize;
@@ -47,7 +48,8 @@ pub async fn show(
 ) -> Result<Response, HttpError> {
     let tag = Some(tags.clone()).filter(|glob| !glob.is_empty());
     let is_search = tag.is_some() || before.is_some();
-    let query = HistoryQuery { tag, before, limit: Some(ROWS_MAX), ..HistoryQuery::default() };
+    let query =
+        EventHistoryQuery { tag, before, limit: Some(ROWS_MAX), ..EventHistoryQuery::default() };
     let answer =
         event_history::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
     let (freshness, history) = Freshness::split(answer);

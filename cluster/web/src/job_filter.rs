@@ -4,7 +4,7 @@ use crate::components::{glob_field, hidden_field, select_field};
 use crate::html::Path;
 use maud::{Markup, html};
 use saltern_api::http::HttpError;
-use saltern_api::routes::job::JobListQuery;
+use saltern_api_types::query::JobListQuery;
 use saltern_api_types::{ApiErrorCode, JobOutcome};
 use saltern_wire::{JobId, LogicalTime};
 use serde::Deserialize;

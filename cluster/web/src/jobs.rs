@@ -18,6 +18,7 @@ use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, changes, history, job, job_control};
 use saltern_api_types::changes::JobChanges;
+use saltern_api_types::query::JobHistoryQuery;
 use saltern_api_types::wording::millis_text;
 use saltern_api_types::{
     ApiErrorCode, HistoryStepKind, JobHistory, JobOutcome, JobPage, JobState, JobSummary, JobView,
@@ -492,7 +493,7 @@ pub async fn show_result(
         State(Arc::clone(&api)),
         operator,
         PathPart(jid.to_string()),
-        Query(history::HistoryQuery { minion: minion.clone() }),
+        Query(JobHistoryQuery { minion: minion.clone() }),
         Fresh::already_checked(),
     )
     .await?;

@@ -11,6 +11,7 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, mine};
+use saltern_api_types::query::MineQuery;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::TargetKind;
 use saltern_wire::text::plural;
@@ -43,7 +44,7 @@ pub async fn show(
         None
     } else {
         let target = if parameters.target.is_empty() { "*" } else { &parameters.target };
-        let query = mine::MineQuery {
+        let query = MineQuery {
             kind: TargetKind::Glob,
             delimiter: None,
             target: target.to_owned(),

@@ -15,10 +15,10 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
-use saltern_api::routes::orchestration::{OrchestrationListQuery, OrchestrationQuery};
 use saltern_api::routes::{Api, orchestration};
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_api_types::query::{OrchestrationListQuery, OrchestrationQuery};
 use saltern_model::access::Role;
 use saltern_model::automation::orchestration::{
     OrchestrationStatus, OrchestrationStep, OrchestrationSummary, OrchestrationView, StepStatus,

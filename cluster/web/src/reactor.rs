@@ -14,11 +14,11 @@ use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, PathPart, Query};
-use saltern_api::routes::automation::HistoryQuery;
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, automation};
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::automation::{Explanation, PhaseStatus, Verdict};
+use saltern_api_types::query::ReactionsQuery;
 use saltern_api_types::reactor::{
     AutomationView, EventReport, RetryReactionRequest, kind_word, outcome_text, skip_text,
     source_text,
@@ -107,7 +107,8 @@ pub async fn show(
     let answer = automation::show(state(), operator.clone(), PathPart(id.clone()), fresh).await?;
     let (freshness, view) = Freshness::split(answer);
 
-    let query = Query(HistoryQuery { before: parameters.before, limit: Some(REACTIONS_PER_PAGE) });
+    let query =
+        Query(ReactionsQuery { before: parameters.before, limit: Some(REACTIONS_PER_PAGE) });
     let checked = Fresh::already_checked();
     let answer = automation::history(state(), operator, PathPart(id), query, checked).await?;
     let (_, records) = Freshness::split(answer);

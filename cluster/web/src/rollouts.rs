@@ -15,8 +15,9 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, Operator, PathPart, Query};
 use saltern_api::routes::Api;
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
-use saltern_api::routes::rollout::{self, MayRollOut, RolloutListQuery, RolloutQuery};
+use saltern_api::routes::rollout::{self, MayRollOut};
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::query::{RolloutListQuery, RolloutQuery};
 use saltern_model::access::Role;
 use saltern_model::automation::rollout::{
     MinionState, RolloutControl, RolloutMinion, RolloutStatus, RolloutSummary, RolloutView,

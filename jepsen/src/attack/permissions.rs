@@ -4,9 +4,10 @@
 //! A secret is planted on the second minion, in a job, a grain and a mine value. The attackers know
 //! that minion's id, the jid and all names, but must never see the secret.
 //!
-//! Routes are parsed from the routers' source code and functions come from the catalog, so a new
-//! one is attacked automatically. Only the allowed exceptions are listed here. A new route or
-//! function must therefore deny access until it is added to a list.
+//! Routes come from the declarations of the endpoints and from the routers' source code, and
+//! functions come from the catalog, so a new one is attacked automatically. Only the allowed
+//! exceptions are listed here. A new route or function must therefore deny access until it is added
+//! to a list.
 
 use super::operators::RawTlsClient;
 use super::rogues::Rogues;
@@ -14,6 +15,11 @@ use super::testbed::{AttackRng, Testbed};
 use crate::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use anyhow::{Context, ensure};
 use saltern_api_types::SubmitJobRequest;
+use saltern_api_types::endpoints::{
+    ALL, BeginDeviceLogin, CallRunner, DownloadSnapshot, Endpoint, JoinCluster, ListAudit,
+    ListLoginMethods, ListSecrets, ListTokens, MONITORING, Method, PollDeviceLogin, ShowAccess,
+    ShowOpenApi, StartMachineOperation, SubmitJob,
+};
 use saltern_lab::fleet::jobs;
 use saltern_wire::catalog;
 use saltern_wire::function::{KILL_JOB, MINE_SEND};
@@ -34,9 +40,7 @@ const OWN_MINION: &str = "minion-1";
 /// The minion that holds the secret.
 const VICTIM: &str = "minion-2";
 
-/// The source code of the API's route table.
-const TABLE: &str = include_str!("../../../cluster/api/src/routes/table.rs");
-/// The source code of the routers that add routes outside the route table.
+/// The source code of the routers that add routes which are not declared as endpoints.
 const ROUTERS: [&str; 2] = [
     include_str!("../../../cluster/api/src/routes/mod.rs"),
     include_str!("../../../cluster/web/src/lib.rs"),
@@ -44,9 +48,9 @@ const ROUTERS: [&str; 2] = [
 
 /// The routes that need no token.
 const PUBLIC_ROUTES: [&str; 13] = [
-    "/v1/login",
-    "/v1/login/device",
-    "/v1/login/device/poll",
+    ListLoginMethods::PATH,
+    BeginDeviceLogin::PATH,
+    PollDeviceLogin::PATH,
     "/",
     "/ui",
     "/ui/login",
@@ -56,16 +60,16 @@ const PUBLIC_ROUTES: [&str; 13] = [
     "/ui/asset/{name}",
     "/livez",
     "/readyz",
-    "/v1/openapi.json",
+    ShowOpenApi::PATH,
 ];
 
 /// The route through which a new master joins. It is skipped here, because it authenticates with a
 /// join token and a signature. `tests/real/security/join_port.rs` attacks it.
-const JOIN_ROUTE: &str = "/v1/cluster/join";
+const JOIN_ROUTE: &str = JoinCluster::PATH;
 
 /// The route that calls runners. A request is a read or a write, depending on the runner that its
 /// body names.
-const RUNNERS_ROUTE: &str = "/v1/runners";
+const RUNNERS_ROUTE: &str = CallRunner::PATH;
 
 /// The route that Prometheus scrapes. Until the victim's first sample arrives, it responds with the
 /// status of a busy master.
@@ -77,16 +81,16 @@ const MINION_ROUTES: [&str; 2] = ["/minions/{id}", "/hosts/{id}"];
 
 /// The routes that the restricted operator may not read. Most are only for admins.
 const PRIVILEGED_ROUTES: [&str; 11] = [
-    "/v1/access",
-    "/v1/secrets",
+    ShowAccess::PATH,
+    ListSecrets::PATH,
     "/ui/audit",
     "/ui/tokens",
     "/ui/tokens/{id}/revoke",
     "/ui/secrets",
     "/ui/commands/{name}/delete",
-    "/v1/snapshot",
-    "/v1/tokens",
-    "/v1/audit",
+    DownloadSnapshot::PATH,
+    ListTokens::PATH,
+    ListAudit::PATH,
     "/ui/keys/decide",
 ];
 
@@ -278,12 +282,12 @@ impl PermissionAttack<'_> {
         let destroy_fields = format!("operation=destroy&names={VICTIM}");
         let mut revealing_requests = 0;
 
-        let (_, response) = self.request_as(viewer, "GET /v1/openapi.json", "").await?;
+        let (_, response) = self.request_as(viewer, ShowOpenApi::ROUTE, "").await?;
         let (_, document) = response.split_once("\r\n\r\n").unwrap_or_default();
         let document: Value = serde_json::from_str(document)?;
 
         // Fill the placeholders of each route so that the request refers to the victim.
-        for (route, handlers) in routes().filter(|(route, _)| *route != JOIN_ROUTE) {
+        for (served, route) in routes().filter(|(_, route)| *route != JOIN_ROUTE) {
             let path =
                 route.replace("{jid}", &self.jid.to_string()).replace("{name}", "auto_accept");
             let path = path.replace("{id}", VICTIM).replace("{minion}", VICTIM);
@@ -295,7 +299,7 @@ impl PermissionAttack<'_> {
             let form = format!("form_key={}&{fields}&request={request}", restricted.form_key);
             let body = if route.starts_with("/ui") { &form } else { &submit };
             let body = if route == RUNNERS_ROUTE { &delete_key } else { body };
-            let body = if route == "/v1/machines/operations" { &destroy } else { body };
+            let body = if route == StartMachineOperation::PATH { &destroy } else { body };
             let query = accepted_query(&document["paths"][route]["get"], &query);
             for (method, query, body) in [
                 ("GET", "", ""),
@@ -304,8 +308,7 @@ impl PermissionAttack<'_> {
                 ("PUT", "", "true"),
                 ("DELETE", "", ""),
             ] {
-                // `handlers` is the source text of the route's handlers, such as `get(…).post(…)`.
-                if !handlers.contains(&format!("{}(", method.to_lowercase())) {
+                if method != served.as_str() {
                     continue;
                 }
 
@@ -443,7 +446,7 @@ impl PermissionAttack<'_> {
         // Submit each job and compare the response with the expectation.
         for (job, granted) in jobs {
             let body = serde_json::to_string(&job)?;
-            let (status, response) = self.request_as(restricted, "POST /v1/jobs", &body).await?;
+            let (status, response) = self.request_as(restricted, SubmitJob::ROUTE, &body).await?;
             let as_expected =
                 if granted { status == 200 && !response.contains(VICTIM) } else { status == 403 };
             self.record(as_expected, format!("operator: {body}: {status}"));
@@ -515,23 +518,28 @@ impl PermissionAttack<'_> {
     }
 }
 
-/// Returns the path of every API and web UI route, with the source text that names its handlers,
-/// such as `get(…).post(…)`.
-pub(super) fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let rows = TABLE
-        .split("Route::")
-        .skip(1)
-        .filter_map(|row| Some((row.split('"').nth(1)?, row.split('"').next()?)));
-    rows.chain(ROUTERS.into_iter().flat_map(routes_in))
+/// Returns the method and the path of every route of the API and the web UI.
+pub(super) fn routes() -> impl Iterator<Item = (Method, &'static str)> {
+    let declared = ALL.iter().chain(MONITORING).copied();
+    declared.chain(ROUTERS.into_iter().flat_map(routes_in))
 }
 
-/// Returns the path and the handlers' source text of each `.route(…)` call in a router's `source`.
-pub(super) fn routes_in(
-    source: &'static str,
-) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let calls = source.split(".route(").skip(1);
-    calls
-        .filter_map(|call| call.split("))").next()?.trim_start().strip_prefix('"')?.split_once('"'))
+/// Returns the method and the path of each route that a `.route("…", …)` call in a router's
+/// `source` adds.
+pub(super) fn routes_in(source: &'static str) -> impl Iterator<Item = (Method, &'static str)> {
+    let calls = source.split(".route(").skip(1).filter_map(|call| {
+        call.split("))").next()?.trim_start().strip_prefix('"')?.split_once('"')
+    });
+
+    // `handlers` is the source text of the route's handlers, such as `get(…).post(…)`.
+    calls.flat_map(|(path, handlers)| {
+        [Method::Get, Method::Post, Method::Put, Method::Delete]
+            .into_iter()
+            .filter(move |method| {
+                handlers.contains(&format!("{}(", method.as_str().to_lowercase()))
+            })
+            .map(move |method| (method, path))
+    })
 }
 
 /// Builds a job submission whose arguments are unparsed command-line strings.

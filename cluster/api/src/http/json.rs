@@ -5,9 +5,12 @@
 
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::response::sse::Event;
+use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
+use futures::{Stream, TryStreamExt};
+use saltern_api_types::{JobEvent, StreamedJobEvent};
 use serde::Serialize;
+use std::marker::PhantomData;
 
 /// A response whose body is the value as JSON.
 #[derive(Debug, Clone, Copy)]
@@ -25,10 +28,49 @@ impl<T: Serialize> IntoResponse for Json<T> {
     }
 }
 
+/// A response that streams server-sent events, each with a `T` as its JSON data.
+pub struct EventStream<T>(Response, PhantomData<fn() -> T>);
+
+impl<T: 'static> EventStream<T> {
+    /// Returns the response that sends `messages`, and `keep_alive` while there are none.
+    pub(crate) fn new(
+        messages: impl Stream<Item = Result<Message<T>, axum::Error>> + Send + 'static,
+        keep_alive: KeepAlive,
+    ) -> Self {
+        let events = messages.map_ok(|message| message.0);
+        Self(Sse::new(events).keep_alive(keep_alive).into_response(), PhantomData)
+    }
+}
+
+impl<T> IntoResponse for EventStream<T> {
+    fn into_response(self) -> Response {
+        self.0
+    }
+}
+
+/// One server-sent event of an [`EventStream<T>`].
+pub(crate) struct Message<T>(Event, PhantomData<fn() -> T>);
+
+impl<T> Message<T> {
+    /// Returns a message that has only an id.
+    pub(crate) fn id(id: &str) -> Self {
+        Self(Event::default().id(id), PhantomData)
+    }
+}
+
+/// A value whose JSON is that of a `T`.
+pub(crate) trait SerializesAs<T>: Serialize {}
+
+impl<T: Serialize> SerializesAs<T> for T {}
+impl SerializesAs<JobEvent> for StreamedJobEvent {}
+
 /// Returns `event` with `data` as its JSON data.
 ///
 /// Fails if `data` cannot be represented in JSON.
-pub(crate) fn with_json_data(event: Event, data: &impl Serialize) -> Result<Event, axum::Error> {
+pub(crate) fn with_json_data<T>(
+    event: Event,
+    data: &impl SerializesAs<T>,
+) -> Result<Message<T>, axum::Error> {
     let text = serde_json::to_string(data).map_err(axum::Error::new)?;
-    Ok(event.data(text))
+    Ok(Message(event.data(text), PhantomData))
 }

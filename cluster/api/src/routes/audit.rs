@@ -6,14 +6,13 @@ use crate::http::{HttpError, Operator, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::query::AuditQuery;
 use saltern_api_types::{ApiErrorCode, AuditPage};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_model::audit::{AuditEntry, DONE};
 use saltern_store::command::{AuditCommand, Command};
 use saltern_wire::RequestId;
 use saltern_wire::target::Glob;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,28 +35,6 @@ const ACTION_BYTES: usize = 64;
 
 /// The longest time that a request waits for its audit entry to be committed.
 const AUDIT_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Filters and paging for the audit log.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct AuditQuery {
-    /// The maximum number of entries to return, from 1 to 1000. The default is 100.
-    pub limit: Option<usize>,
-    /// Only entries with a lower sequence number. This cannot be combined with `after`.
-    pub before: Option<u64>,
-    /// Only entries with a higher sequence number. This cannot be combined with `before`.
-    pub after: Option<u64>,
-    /// Only actions of the user or token with this name.
-    pub actor: Option<String>,
-    /// Only actions whose name matches this glob.
-    pub action: Option<String>,
-    /// Only actions that were received by the master with this numeric id.
-    pub via: Option<u64>,
-    /// Only actions that are at most this old, in milliseconds.
-    pub within_ms: Option<u64>,
-    /// Whether to return only actions that were not carried out.
-    #[serde(default)]
-    pub refused: bool,
-}
 
 /// Handles `GET /v1/audit`: returns one page of the audit entries that match the query.
 ///

@@ -11,6 +11,7 @@ use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::automation::{AutomationStatus, TRIAL_EVENTS_MAX, Trial};
+use saltern_api_types::query::ReactionsQuery;
 use saltern_api_types::reactor::{
     AutomationChange, AutomationChanges, AutomationList, AutomationView, EventReport,
     PushAutomationsRequest, REACTIONS_PAGE_MAX, RetryReactionRequest, TryRuleRequest, is_rule,
@@ -27,7 +28,6 @@ use saltern_wire::Value;
 use saltern_wire::event::Cursor;
 use saltern_wire::sensitive::{self, Sensitive, SensitiveError};
 use saltern_wire::value::MASK;
-use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -217,23 +217,13 @@ pub async fn reset_schedule(
     Ok(api.answer(current_view(&api, &operator, &id)?))
 }
 
-/// The query parameters of a rule's history.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct HistoryQuery {
-    /// Return only reactions to events before the one with this id. To get the next page, pass the
-    /// event of the last reaction.
-    pub before: Option<Cursor>,
-    /// The maximum number of reactions, from 1 to 1000. The default is 20.
-    pub limit: Option<usize>,
-}
-
 /// Handles `GET /v1/automations/{id}/reactions`: returns a rule's reactions, newest first. The
 /// reactions of a deleted rule are returned until they expire.
 pub async fn history(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
-    Query(query): Query<HistoryQuery>,
+    Query(query): Query<ReactionsQuery>,
     _: Fresh,
 ) -> ApiResult<Vec<ReactionRecord>> {
     operator.require_read_all(SUBJECT)?;

@@ -9,21 +9,12 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::query::BinaryQuery;
 use saltern_model::binary::{BinaryRecord, BinaryView};
 use saltern_sources::binaries;
 use saltern_wire::binary::BinaryId;
 use saltern_wire::files::TreeKind;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::sync::Arc;
-
-/// The description of a minion binary that is being uploaded.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct UploadQuery {
-    /// A line that tells operators which build this is, such as its version.
-    #[serde(default)]
-    description: String,
-}
 
 /// Handles `GET /v1/binaries`: returns the minion binaries, newest first, each with the masters
 /// that have it. Their number is limited, so the list has no pages.
@@ -53,7 +44,7 @@ pub async fn upload(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(sha256): PathPart,
-    Query(UploadQuery { description }): Query<UploadQuery>,
+    Query(BinaryQuery { description }): Query<BinaryQuery>,
     body: Body,
 ) -> ApiResult<BinaryRecord> {
     let id = parse_id(&sha256)?;

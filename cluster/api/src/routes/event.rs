@@ -2,28 +2,27 @@
 //! that sends all streams of this API.
 
 use super::{Api, ApiResult};
-use crate::http::json::with_json_data;
+use crate::http::json::{EventStream, Message, with_json_data};
 use crate::http::{HttpError, JsonBody, Operator, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
-use axum::response::sse::{Event as SentEvent, KeepAlive, Sse};
-use axum::response::{IntoResponse, Response};
+use axum::response::sse::{Event as SentEvent, KeepAlive};
 use futures::{Stream, StreamExt};
 use saltern_api_types::event::{EventReceipt, SendEventRequest};
+use saltern_api_types::query::EventStreamQuery;
 use saltern_api_types::{ApiErrorCode, EVENTS_KEEPALIVE_MS};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::Reservation;
 use saltern_delivery::watch::{Cursor, event_id};
 use saltern_model::access::Role;
+use saltern_model::event::Event;
 use saltern_model::event_types::is_documented;
 use saltern_store::command::{Command, CommandError, EventCommand, Reply};
 use saltern_wire::event::{check_custom_tag, check_event};
 use saltern_wire::{LogIndex, Value};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,14 +32,6 @@ const LAST_EVENT_HEADER: &str = "last-event-id";
 /// The longest time that a new stream waits for this master to apply the log entries that the
 /// client has already seen on another master.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The id of the event after which the stream resumes, for clients that cannot send the
-/// `Last-Event-ID` header.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct Begin {
-    /// The id of the event after which the stream starts. The header `last-event-id` overrides it.
-    from: Option<String>,
-}
 
 /// An extractor for a caller that may send at least some events. Other callers are rejected before
 /// their request body is read. The state machine checks the tag.
@@ -79,10 +70,10 @@ pub async fn events(
     State(api): State<Arc<Api>>,
     Extension(client): Extension<Client>,
     Extension(operator): Extension<Operator>,
-    Query(Begin { from }): Query<Begin>,
+    Query(EventStreamQuery { from }): Query<EventStreamQuery>,
     headers: HeaderMap,
     _: Fresh,
-) -> Result<Response, HttpError> {
+) -> Result<EventStream<Event>, HttpError> {
     let from = resume_cursor(&headers, from)?;
     let slot = api.reserve_stream_slot(&client)?;
 
@@ -99,7 +90,7 @@ pub async fn events(
     }
 
     let start = from.unwrap_or_else(|| Cursor::after_entry(api.consensus.tables().applied_index()));
-    let opening = Ok::<_, axum::Error>(SentEvent::default().id(start.to_string()));
+    let opening = Ok::<_, axum::Error>(Message::id(&start.to_string()));
 
     // Reduce each event to the part that the operator may read.
     let watcher = operator.clone();
@@ -120,7 +111,7 @@ pub async fn events(
     });
 
     let sse = futures::stream::iter([opening]).chain(sse);
-    Ok(sse_response(&api, slot, operator, sse).into_response())
+    Ok(sse_response(&api, slot, operator, sse))
 }
 
 /// Handles `POST /v1/events`: sends an event in the operator's name, and returns its id.
@@ -173,15 +164,12 @@ fn resume_cursor(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cur
 /// Turns `events` into an SSE response with keep-alive messages. The response ends when `events`
 /// ends, the client disconnects, the operator's access ends or changes, or the master stops.
 /// Until then it holds `slot`, its reservation under the limit on open streams.
-pub(super) fn sse_response<S>(
+pub(super) fn sse_response<T: 'static>(
     api: &Api,
     slot: Reservation<Client>,
     operator: Operator,
-    events: S,
-) -> Sse<impl Stream<Item = Result<SentEvent, axum::Error>> + use<S>>
-where
-    S: Stream<Item = Result<SentEvent, axum::Error>> + Send + 'static,
-{
+    events: impl Stream<Item = Result<Message<T>, axum::Error>> + Send + 'static,
+) -> EventStream<T> {
     let stop = api.stop.clone();
     let authenticator = api.authenticator.clone();
     let should_end = async move {
@@ -196,6 +184,6 @@ where
         let _ = &slot;
         event
     });
-    Sse::new(events)
-        .keep_alive(KeepAlive::new().interval(Duration::from_millis(EVENTS_KEEPALIVE_MS)))
+    let keep_alive = KeepAlive::new().interval(Duration::from_millis(EVENTS_KEEPALIVE_MS));
+    EventStream::new(events, keep_alive)
 }

@@ -8,13 +8,12 @@ use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::event::{EventHistory, HISTORY_EVENTS_MAX};
+use saltern_api_types::query::EventHistoryQuery;
 use saltern_model::event::Event;
 use saltern_store::Tables;
 use saltern_wire::decoder::counted_bytes;
 use saltern_wire::event::Cursor;
 use saltern_wire::{LogicalTime, cast};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,55 +32,39 @@ const READS_MAX: usize = 16;
 /// can add a whole return.
 const RESPONSE_BYTES: usize = 1024 * 1024;
 
-/// The selection of past events.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct HistoryQuery {
-    /// List only events whose tag matches this glob.
-    pub tag: Option<String>,
-    /// List the events before the one with this id, newest first.
-    pub before: Option<Cursor>,
-    /// List the events after the one with this id, oldest first.
-    pub after: Option<Cursor>,
-    /// List the events of the last so many milliseconds, oldest first.
-    pub since_ms: Option<u64>,
-    /// The maximum number of events, from 1 to 1000. The default is 100.
-    pub limit: Option<usize>,
-}
-
 /// Handles `GET /v1/event-history`: returns one page of the past events that the operator may read.
 ///
 /// Fails with `Invalid` if the query is contradictory, or if its limit or its glob is too large.
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(query): Query<HistoryQuery>,
+    Query(query): Query<EventHistoryQuery>,
     _: Fresh,
 ) -> ApiResult<EventHistory> {
-    query.check()?;
+    check_query(&query)?;
     let now = api.consensus.now();
     api.read_unpinned(move |_, tables| read(tables, &operator, &query, now)).await
 }
 
-impl HistoryQuery {
-    fn check(&self) -> Result<(), HttpError> {
-        let starts = [self.before.is_some(), self.after.is_some(), self.since_ms.is_some()];
-        if starts.into_iter().filter(|is_given| *is_given).count() > 1 {
-            return Err(invalid("specify only one of `before`, `after` and `since_ms`".into()));
-        }
-        if let Some(limit) = self.limit.filter(|limit| !(1..=HISTORY_EVENTS_MAX).contains(limit)) {
-            return Err(invalid(format!(
-                "invalid limit of {limit} events; specify 1 to {HISTORY_EVENTS_MAX}"
-            )));
-        }
-        Ok(())
+/// Fails with `Invalid` if `query` has several starting points or an invalid limit.
+fn check_query(query: &EventHistoryQuery) -> Result<(), HttpError> {
+    let starts = [query.before.is_some(), query.after.is_some(), query.since_ms.is_some()];
+    if starts.into_iter().filter(|is_given| *is_given).count() > 1 {
+        return Err(invalid("specify only one of `before`, `after` and `since_ms`".into()));
     }
+    if let Some(limit) = query.limit.filter(|limit| !(1..=HISTORY_EVENTS_MAX).contains(limit)) {
+        return Err(invalid(format!(
+            "invalid limit of {limit} events; specify 1 to {HISTORY_EVENTS_MAX}"
+        )));
+    }
+    Ok(())
 }
 
 /// Reads the page of events that `query` selects at the cluster time `now`.
 fn read(
     tables: &Tables,
     operator: &Operator,
-    query: &HistoryQuery,
+    query: &EventHistoryQuery,
     now: LogicalTime,
 ) -> Result<EventHistory, HttpError> {
     let limit = query.limit.unwrap_or(EVENTS_DEFAULT);
@@ -161,7 +144,8 @@ mod tests {
 
         for (after, expected) in [(Some(Cursor::default()), "13579"), (None, "97531")] {
             let tag = Some("shop/1/*".to_owned());
-            let mut query = HistoryQuery { tag, after, limit: Some(2), ..HistoryQuery::default() };
+            let mut query =
+                EventHistoryQuery { tag, after, limit: Some(2), ..EventHistoryQuery::default() };
             let mut seen = String::new();
             loop {
                 let admin = Operator::local_admin("ops");
@@ -189,7 +173,8 @@ mod tests {
             );
         };
         let list = |glob: &str| {
-            let query = HistoryQuery { tag: Some(glob.into()), ..HistoryQuery::default() };
+            let query =
+                EventHistoryQuery { tag: Some(glob.into()), ..EventHistoryQuery::default() };
             let admin = Operator::local_admin("ops");
             read(consensus.replica().tables(), &admin, &query, LogicalTime::ZERO)
         };
@@ -220,7 +205,8 @@ mod tests {
         for _ in 0..3 * ENTRIES_PER_READ {
             send(json!({ "lists": vec![nested.clone(); 5] }));
         }
-        let query = HistoryQuery { limit: Some(HISTORY_EVENTS_MAX), ..HistoryQuery::default() };
+        let query =
+            EventHistoryQuery { limit: Some(HISTORY_EVENTS_MAX), ..EventHistoryQuery::default() };
         let admin = Operator::local_admin("ops");
         let page = read(consensus.replica().tables(), &admin, &query, LogicalTime::ZERO);
 
@@ -241,7 +227,7 @@ mod tests {
         let first = tables.events_before(None, 9, &|tag| tag == "new/1").expect("readable");
 
         let now = LogicalTime::from_unix_micros(first.events[0].time.unix_micros() + 5000);
-        let query = HistoryQuery { since_ms: Some(5), ..HistoryQuery::default() };
+        let query = EventHistoryQuery { since_ms: Some(5), ..EventHistoryQuery::default() };
         let page = read(tables, &Operator::local_admin("ops"), &query, now).expect("readable");
 
         let tags: Vec<&str> = page.events.iter().map(|event| event.tag.as_str()).collect();
@@ -253,15 +239,15 @@ mod tests {
         let start = Some(Cursor::default());
         for (query, expected) in [
             (
-                HistoryQuery { before: start, after: start, ..HistoryQuery::default() },
+                EventHistoryQuery { before: start, after: start, ..EventHistoryQuery::default() },
                 "specify only one of `before`, `after` and `since_ms`",
             ),
             (
-                HistoryQuery { limit: Some(0), ..HistoryQuery::default() },
+                EventHistoryQuery { limit: Some(0), ..EventHistoryQuery::default() },
                 "invalid limit of 0 events; specify 1 to 1000",
             ),
         ] {
-            assert_eq!(query.check().expect_err(expected).0.message, expected);
+            assert_eq!(check_query(&query).expect_err(expected).0.message, expected);
         }
     }
 }

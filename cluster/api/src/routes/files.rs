@@ -16,73 +16,17 @@ use saltern_api_types::files::{
     EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, PushResult, RemoveSources,
     ResumeRequest, RollbackRequest,
 };
+use saltern_api_types::query::{DiffQuery, EnvironmentQuery, FileListQuery, FileQuery, PushQuery};
 use saltern_model::access::{Grant, Role};
 use saltern_model::environment::{EnvironmentRecord, FileRevision};
 use saltern_sources::browse::Browser;
 use saltern_sources::upload::{self, Upload};
 use saltern_sources::{Pusher, Sources};
 use saltern_system::panic;
-use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
-use schemars::JsonSchema;
-use serde::Deserialize;
+use saltern_wire::files::{Environment, Root, TreeKind};
 use std::sync::Arc;
 use tokio::io::AsyncRead;
 use tokio_util::io::{ReaderStream, StreamReader};
-
-/// Selects an environment of the file tree or the pillar tree.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct EnvironmentQuery {
-    /// The tree that the environment belongs to: files, pillar or reactor.
-    tree: TreeKind,
-    /// The name of the environment.
-    environment: Environment,
-}
-
-/// Selects a path in a revision.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct PathQuery {
-    /// A prefix of the revision's commit id. Defaults to the current revision.
-    at: Option<String>,
-    /// The path within the environment, as it is written after `salt://`.
-    path: String,
-}
-
-/// Selects the two revisions to compare.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct DiffQuery {
-    /// A prefix of the older revision's commit id. Defaults to the revision before `to`.
-    from: Option<String>,
-    /// A prefix of the newer revision's commit id. Defaults to the current revision.
-    to: Option<String>,
-}
-
-/// Selects a page of a list that is sorted by path.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct PageQuery {
-    /// The last path of the previous page. A page with fewer than 1,000 entries is the last page.
-    after: String,
-}
-
-/// The description of a directory that is being pushed.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct PushQuery {
-    /// The git tree id of the directory.
-    files: ObjectId,
-    /// The id of the blob that lists file modes other than 644 and 755, in lines such as
-    /// `600 ssh/key`.
-    modes: Option<ObjectId>,
-    /// The number of git objects in the body. Each object consists of its kind, a space, its size,
-    /// a zero byte and its content.
-    count: u32,
-    /// The id of the content that this push replaces, as returned by `/v1/files/offer`.
-    replaces: Option<ObjectId>,
-    /// A one-line description of the change.
-    #[serde(default)]
-    subject: String,
-}
 
 /// Handles `GET /v1/files/environments`: returns each environment with its current revision and the
 /// masters that have that revision.
@@ -120,10 +64,10 @@ pub async fn environments(
 pub async fn log(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(environment_query): Query<EnvironmentQuery>,
+    Query(EnvironmentQuery { tree, environment }): Query<EnvironmentQuery>,
     _: Fresh,
 ) -> ApiResult<Vec<FileRevision>> {
-    Ok(api.answer(api.browser(&operator, environment_query).log()?))
+    Ok(api.answer(api.browser(&operator, tree, environment).log()?))
 }
 
 /// Handles `GET /v1/files/list`: returns one page of the files under a path in a revision.
@@ -132,16 +76,11 @@ pub async fn log(
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(environment_query): Query<EnvironmentQuery>,
-    Query(query): Query<PathQuery>,
-    Query(page): Query<PageQuery>,
+    Query(FileListQuery { tree, environment, at, path, after }): Query<FileListQuery>,
     _: Fresh,
 ) -> ApiResult<Vec<FileView>> {
-    Ok(api.answer(
-        api.browser(&operator, environment_query)
-            .list(query.at.as_deref(), &query.path, page.after)
-            .await?,
-    ))
+    Ok(api
+        .answer(api.browser(&operator, tree, environment).list(at.as_deref(), &path, after).await?))
 }
 
 /// Handles `GET /v1/files/content`: streams the content of one file in a revision.
@@ -150,12 +89,11 @@ pub async fn list(
 pub async fn content(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(environment_query): Query<EnvironmentQuery>,
-    Query(query): Query<PathQuery>,
+    Query(FileQuery { tree, environment, at, path }): Query<FileQuery>,
     _: Fresh,
 ) -> Result<Response, HttpError> {
     let (size, content, copy) =
-        api.browser(&operator, environment_query).content(query.at.as_deref(), &query.path).await?;
+        api.browser(&operator, tree, environment).content(at.as_deref(), &path).await?;
 
     // `copy` feeds the file into `content` while the response is being sent.
     api.tasks.spawn(panic::inherit(copy));
@@ -170,14 +108,12 @@ pub async fn content(
 pub async fn diff(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(environment_query): Query<EnvironmentQuery>,
-    Query(query): Query<DiffQuery>,
-    Query(page): Query<PageQuery>,
+    Query(DiffQuery { tree, environment, from, to, after }): Query<DiffQuery>,
     _: Fresh,
 ) -> ApiResult<Vec<FileChange>> {
     Ok(api.answer(
-        api.browser(&operator, environment_query)
-            .diff(query.from.as_deref(), query.to.as_deref(), page.after)
+        api.browser(&operator, tree, environment)
+            .diff(from.as_deref(), to.as_deref(), after)
             .await?,
     ))
 }
@@ -219,10 +155,10 @@ pub async fn offer(
 pub async fn push(
     State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
-    Query(EnvironmentQuery { tree, environment }): Query<EnvironmentQuery>,
-    Query(PushQuery { files, modes, count, replaces, subject }): Query<PushQuery>,
+    Query(query): Query<PushQuery>,
     body: Body,
 ) -> ApiResult<PushResult> {
+    let PushQuery { tree, environment, files, modes, count, replaces, subject } = query;
     let upload =
         Upload { tree, environment, root: Root { files, modes }, count, replaces, subject };
     let sources = Arc::clone(api.sources());
@@ -335,7 +271,8 @@ impl Api {
     fn browser(
         &self,
         operator: &Operator,
-        EnvironmentQuery { tree, environment }: EnvironmentQuery,
+        tree: TreeKind,
+        environment: Environment,
     ) -> Browser<'_> {
         Browser { sources: self.sources(), reader: self.pusher(operator), tree, environment }
     }

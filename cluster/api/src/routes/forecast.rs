@@ -4,20 +4,11 @@ use super::{Api, ApiResult};
 use crate::http::{HttpError, Query};
 use crate::routes::extract::Fresh;
 use axum::extract::State;
+use saltern_api_types::query::ForecastQuery;
 use saltern_api_types::{ApiErrorCode, Forecast};
 use saltern_members::regions::forecast::{ForecastInput, Loss, forecast, note_on_files};
 use saltern_members::regions::tasks;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::sync::Arc;
-
-/// Selects the masters whose loss is simulated.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct ForecastQuery {
-    /// A comma-separated list of `region:NAME`, `zone:NAME` or names of masters.
-    #[serde(default)]
-    pub lose: String,
-}
 
 /// Handles `GET /v1/cluster/forecast?lose=region:eu`: predicts how the cluster would fare if the
 /// given masters were lost.

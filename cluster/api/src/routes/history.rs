@@ -6,19 +6,11 @@ use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::query::JobHistoryQuery;
 use saltern_api_types::{ApiErrorCode, JobHistory};
 use saltern_delivery::watch::history::{gather_facts, history};
-use saltern_wire::{JobId, MinionId};
-use schemars::JsonSchema;
-use serde::Deserialize;
+use saltern_wire::JobId;
 use std::sync::Arc;
-
-/// Selects the minion whose history of the job is returned.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct HistoryQuery {
-    /// The id of the minion.
-    pub minion: MinionId,
-}
 
 /// Handles `GET /v1/jobs/{jid}/history?minion=`: returns the steps that a job went through on one
 /// minion.
@@ -29,7 +21,7 @@ pub async fn show(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    Query(query): Query<HistoryQuery>,
+    Query(query): Query<JobHistoryQuery>,
     _: Fresh,
 ) -> ApiResult<JobHistory> {
     let jid: JobId = jid.parse()?;

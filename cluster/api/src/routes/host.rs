@@ -11,6 +11,7 @@ use axum::Extension;
 use axum::extract::State;
 use roaring::RoaringBitmap;
 use saltern_api_types::host::{Condition, HostCounts, HostOrder, HostPage, HostView};
+use saltern_api_types::query::HostQuery;
 use saltern_api_types::{ApiErrorCode, Presence};
 use saltern_model::host::{GrainChange, StateRun};
 use saltern_store::{StoreError, Tables};
@@ -18,8 +19,6 @@ use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::pillar::Labels;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, MinionId, Ordinal, Value, cast};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::sync::Arc;
 
 /// The number of hosts in a page if the query gives no limit.
@@ -38,36 +37,6 @@ const GRAINS_MAX: usize = 32;
 /// the response is held in memory twice.
 const GRAIN_BYTES_MAX: usize = 32 << 20;
 
-/// Filters, order and paging for the list of hosts.
-#[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
-pub struct HostQuery {
-    /// Only hosts that match this target expression, such as `web-*` or `G@os:Debian and not db-*`.
-    pub target: Option<String>,
-    /// The type of `target`. The default is a compound expression.
-    pub kind: Option<TargetKind>,
-    /// The delimiter of a grain or pillar target. The default is a colon.
-    pub delimiter: Option<String>,
-    /// Only hosts that have each of these words in their id, operating system, address or labels.
-    /// Case is ignored, and a label is written as `NAME=VALUE`.
-    pub search: Option<String>,
-    /// Only hosts that are connected, or were last connected, to the master with this name.
-    pub master: Option<String>,
-    /// Only hosts with this connection status.
-    pub presence: Option<Presence>,
-    /// Only hosts with this condition.
-    pub condition: Option<Condition>,
-    /// The order of the hosts. The default is by id.
-    pub sort: Option<HostOrder>,
-    /// The number of matching hosts to skip.
-    pub offset: Option<u32>,
-    /// The maximum number of hosts to return. A page has 0 to 1000 hosts, and 100 by default. An
-    /// inventory has no limit by default.
-    pub limit: Option<u32>,
-    /// The grains to include for each host, separated by commas. A colon selects a nested value, as
-    /// in `ip4_interfaces:eth0`.
-    pub grains: Option<String>,
-}
-
 /// The data that the views of all hosts in one response share.
 pub(super) struct HostReader<'a> {
     api: &'a Api,
@@ -76,51 +45,49 @@ pub(super) struct HostReader<'a> {
     frozen: RoaringBitmap,
 }
 
-impl HostQuery {
-    /// Returns the distinct names in `grains`.
-    ///
-    /// Fails with `Invalid` if there are too many.
-    pub(super) fn grain_names(&self) -> Result<Vec<String>, HttpError> {
-        let listed = self.grains.as_deref().unwrap_or_default().split(',').map(str::trim);
-        let mut names: Vec<String> = Vec::new();
-        for name in listed.filter(|name| !name.is_empty()) {
-            if !names.iter().any(|known| known == name) {
-                names.push(name.to_owned());
-            }
-            if names.len() > GRAINS_MAX {
-                return Err(invalid(format!("too many grains; name at most {GRAINS_MAX}")));
-            }
+/// Returns the distinct names in `grains`.
+///
+/// Fails with `Invalid` if there are too many.
+pub(super) fn grain_names(query: &HostQuery) -> Result<Vec<String>, HttpError> {
+    let listed = query.grains.as_deref().unwrap_or_default().split(',').map(str::trim);
+    let mut names: Vec<String> = Vec::new();
+    for name in listed.filter(|name| !name.is_empty()) {
+        if !names.iter().any(|known| known == name) {
+            names.push(name.to_owned());
         }
-        Ok(names)
-    }
-
-    /// Returns the target, or `None` if the query has none.
-    ///
-    /// Fails with `Invalid` if the query has a `kind` or a `delimiter`, but no `target`.
-    fn parse_target(&self) -> Result<Option<Target>, HttpError> {
-        let Some(expression) = &self.target else {
-            if self.kind.is_some() || self.delimiter.is_some() {
-                return Err(invalid("kind and delimiter describe a target; also pass target"));
-            }
-            return Ok(None);
-        };
-        let target = Target::new(self.kind.unwrap_or(TargetKind::Compound), expression);
-        Ok(Some(Target { delimiter: self.delimiter.clone(), ..target }))
-    }
-
-    /// Returns the words of the search, in lower case.
-    ///
-    /// Fails with `Invalid` if the search is too long.
-    fn search_words(&self) -> Result<Vec<String>, HttpError> {
-        let search = self.search.as_deref().unwrap_or_default();
-        if search.len() > SEARCH_BYTES_MAX {
-            let length = search.len();
-            return Err(invalid(format!(
-                "the search has {length} bytes; shorten it to at most {SEARCH_BYTES_MAX}"
-            )));
+        if names.len() > GRAINS_MAX {
+            return Err(invalid(format!("too many grains; name at most {GRAINS_MAX}")));
         }
-        Ok(search.split_whitespace().map(str::to_lowercase).collect())
     }
+    Ok(names)
+}
+
+/// Returns the target, or `None` if the query has none.
+///
+/// Fails with `Invalid` if the query has a `kind` or a `delimiter`, but no `target`.
+fn parse_target(query: &HostQuery) -> Result<Option<Target>, HttpError> {
+    let Some(expression) = &query.target else {
+        if query.kind.is_some() || query.delimiter.is_some() {
+            return Err(invalid("kind and delimiter describe a target; also pass target"));
+        }
+        return Ok(None);
+    };
+    let target = Target::new(query.kind.unwrap_or(TargetKind::Compound), expression);
+    Ok(Some(Target { delimiter: query.delimiter.clone(), ..target }))
+}
+
+/// Returns the words of the search, in lower case.
+///
+/// Fails with `Invalid` if the search is too long.
+fn search_words(query: &HostQuery) -> Result<Vec<String>, HttpError> {
+    let search = query.search.as_deref().unwrap_or_default();
+    if search.len() > SEARCH_BYTES_MAX {
+        let length = search.len();
+        return Err(invalid(format!(
+            "the search has {length} bytes; shorten it to at most {SEARCH_BYTES_MAX}"
+        )));
+    }
+    Ok(search.split_whitespace().map(str::to_lowercase).collect())
 }
 
 impl<'a> HostReader<'a> {
@@ -221,9 +188,9 @@ pub(super) async fn find(
     query: HostQuery,
     limit: u32,
 ) -> ApiResult<HostPage> {
-    let words = query.search_words()?;
-    let grain_names = query.grain_names()?;
-    let targeted = match query.parse_target()? {
+    let words = search_words(&query)?;
+    let grain_names = grain_names(&query)?;
+    let targeted = match parse_target(&query)? {
         Some(target) => {
             let actor = operator.actor();
             Some(api.jobs.resolve(Some(&actor), &target).await?.0)
@@ -420,6 +387,6 @@ mod tests {
     #[test]
     fn a_target_kind_without_a_target_is_refused() {
         let query = HostQuery { kind: Some(TargetKind::Grain), ..HostQuery::default() };
-        assert!(query.parse_target().is_err());
+        assert!(parse_target(&query).is_err());
     }
 }

@@ -5,7 +5,7 @@
 
 use super::Api;
 use super::extract::Fresh;
-use super::host::{self, HostQuery};
+use super::host;
 use crate::http::{HttpError, Operator, Query};
 use axum::Extension;
 use axum::extract::State;
@@ -13,6 +13,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::host::HostView;
+use saltern_api_types::query::HostQuery;
 use saltern_model::host::StateRun;
 use saltern_wire::Value;
 use serde::Deserialize;
@@ -75,7 +76,7 @@ pub async fn download(
     query: HostQuery,
     format: InventoryFormat,
 ) -> Result<Response, HttpError> {
-    let grain_names = query.grain_names()?;
+    let grain_names = host::grain_names(&query)?;
     let limit = query.limit.unwrap_or(u32::MAX);
     let hosts = host::find(api, operator, query, limit).await?.0.value.hosts;
 

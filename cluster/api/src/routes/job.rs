@@ -3,16 +3,16 @@
 use super::event::sse_response;
 use super::filter::GlobFilter;
 use super::{Api, ApiResult};
-use crate::http::json::with_json_data;
+use crate::http::json::{EventStream, with_json_data};
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::sse::Event as SentEvent;
-use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use roaring::RoaringBitmap;
+use saltern_api_types::query::{JobListQuery, ReturnsQuery};
 use saltern_api_types::{
     ApiErrorCode, JobEvent, JobOutcome, JobPage, JobSummary, JobView, SubmitJobRequest,
     SubmittedJob,
@@ -27,9 +27,7 @@ use saltern_store::view::{JobSearch, JobSummary as Held};
 use saltern_wire::cast;
 use saltern_wire::decoder::counted_bytes;
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
-use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
-use schemars::JsonSchema;
-use serde::Deserialize;
+use saltern_wire::{JobId, LogicalTime, RequestId};
 use std::sync::Arc;
 
 /// The number of jobs in a page if the query gives no limit.
@@ -61,50 +59,6 @@ const PROGRESS_ROWS_MAX: u64 = 250_000;
 /// An upper bound on the time between generating a jid and opening its job. It is far longer than
 /// the lifetime of a proposal.
 const JID_TO_OPEN_MAX: std::time::Duration = std::time::Duration::from_secs(600);
-
-/// Filters and paging for the list of jobs.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct JobListQuery {
-    /// The maximum number of jobs to return, from 1 to 1000. The default is 100.
-    pub limit: Option<usize>,
-    /// Only jobs that are older than the job with this id. Use it to get the next page.
-    pub before: Option<JobId>,
-    /// Whether to return only jobs that have not ended.
-    #[serde(default)]
-    pub active: bool,
-    /// Whether to return only jobs that failed on at least one minion. With `minion`, the job must
-    /// have failed on a matching minion.
-    #[serde(default)]
-    pub failed: bool,
-    /// Only jobs with this outcome. With `minion`, a failed job must have failed on a matching
-    /// minion.
-    pub outcome: Option<JobOutcome>,
-    /// Only jobs that target a minion whose id matches this glob.
-    pub minion: Option<String>,
-    /// Only jobs whose function matches this glob.
-    pub function: Option<String>,
-    /// Only jobs that the user or token with this name submitted.
-    pub user: Option<String>,
-    /// With `true`, only the runs of minions' own schedules. With `false`, all other jobs.
-    pub scheduled: Option<bool>,
-    /// Only jobs that were submitted at or after this time.
-    pub since: Option<LogicalTime>,
-    /// Only jobs that were submitted at or before this time.
-    pub until: Option<LogicalTime>,
-    /// Only jobs that were submitted at most this many milliseconds ago, by the cluster's time. It
-    /// takes the place of `since`.
-    pub since_ms: Option<u64>,
-    /// Only jobs that were submitted at least this many milliseconds ago, by the cluster's time. It
-    /// takes the place of `until`.
-    pub until_ms: Option<u64>,
-}
-
-/// Selects a page of a job's returns.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct ReturnsQuery {
-    /// Where the page of returns starts. Pass the `next` value of the previous response.
-    after: Option<Ordinal>,
-}
 
 /// Handles `POST /v1/jobs`: submits a job and returns its jid and the targeted minions. A retry
 /// with the same request id returns the original job.
@@ -425,7 +379,7 @@ pub async fn events(
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     _: Fresh,
-) -> Result<Response, HttpError> {
+) -> Result<EventStream<JobEvent>, HttpError> {
     let jid: JobId = jid.parse()?;
     let slot = api.reserve_stream_slot(&client)?;
     let events = api.watch.job(jid)?.ok_or_else(|| not_a_job(api.consensus.tables(), jid))?;
@@ -454,7 +408,7 @@ pub async fn events(
         with_json_data(SentEvent::default().event(event_name), &event)
     });
 
-    Ok(sse_response(&api, slot, operator, sse_events).into_response())
+    Ok(sse_response(&api, slot, operator, sse_events))
 }
 
 /// Builds the `NotFound` error for a job that was never opened or has been purged.

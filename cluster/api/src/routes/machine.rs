@@ -9,20 +9,11 @@ use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::query::OperationQuery;
 use saltern_model::access::ReadScope;
 use saltern_model::cloud::{MachineList, MachineRequest, Operation};
 use saltern_wire::JobId;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::sync::Arc;
-
-/// The options for reading one operation on machines.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct OperationQuery {
-    /// Wait for up to a second until the operation has ended. Repeat the request to follow it.
-    #[serde(default)]
-    pub wait: bool,
-}
 
 /// Handles `GET /v1/machines`: returns the machines and orphans that the operator may see, as of
 /// the last listings. The number of machines is limited, so the list has no pages.

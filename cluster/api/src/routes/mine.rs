@@ -5,40 +5,17 @@ use crate::http::{HttpError, Operator, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::query::MineQuery;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_delivery::target::selection_api_error;
 use saltern_wire::limits::FUNCTION_NAME_BYTES_MAX;
 use saltern_wire::mine::MineEntry;
-use saltern_wire::target::{Budget, Target, TargetKind};
-use schemars::JsonSchema;
-use serde::Deserialize;
+use saltern_wire::target::Budget;
 use std::sync::Arc;
 
 /// The maximum total size of the mine values in one response, in bytes. The response is held in
 /// memory twice.
 const MINE_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// Selects mine data by target and function.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct MineQuery {
-    /// The type of the target expression.
-    #[serde(default)]
-    pub kind: TargetKind,
-    /// The target expression that selects the minions.
-    pub target: String,
-    /// The delimiter of a grain target. The default is a colon.
-    #[serde(default)]
-    pub delimiter: Option<String>,
-    /// The name of the mine function.
-    pub function: String,
-}
-
-impl MineQuery {
-    /// Returns the target that selects the minions whose mine data is requested.
-    pub fn target(&self) -> Target {
-        Target { delimiter: self.delimiter.clone(), ..Target::new(self.kind, &self.target) }
-    }
-}
 
 /// Handles `GET /v1/mine`: returns the mine values of one function, for the targeted minions that
 /// the operator may read.

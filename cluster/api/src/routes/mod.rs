@@ -1,6 +1,6 @@
 //! The HTTP API that a master offers to operators, with one module for each kind of resource. The
-//! routes are listed in `table.rs`, and the request and response types are in
-//! [`saltern_api_types`].
+//! endpoints are declared in [`saltern_api_types::endpoints`], and `table.rs` gives each its
+//! handler.
 //!
 //! ```text
 //!   read ──────────────▶ authentication, deadline ─▶ wait until fresh, read the tables ─▶ reply
@@ -76,6 +76,7 @@ pub mod rollout;
 pub mod runner;
 pub mod saved_command;
 mod scrape;
+mod signature;
 pub mod snapshot;
 pub mod statistics;
 mod storage;
@@ -102,6 +103,7 @@ use erased::{get, post};
 use futures::future::BoxFuture;
 use metrics::Metrics;
 use middleware::{Entrance, RouteGuard, enter, guard_route};
+use saltern_api_types::endpoints::{CheckLiveness, CheckReadiness, DownloadMetrics, Endpoint};
 use saltern_api_types::{Answer, ApiErrorCode};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
@@ -585,15 +587,15 @@ pub fn router(api: Arc<Api>, pages: Option<Pages>) -> Router {
     // Monitoring systems and the senders of webhooks may add query parameters of their own.
     let guard = |handler, role| guard(handler, role, /* has_deadline */ true, None);
     router
-        .route("/metrics", guard(get(health::metrics), Some(Role::Viewer)))
+        .route(DownloadMetrics::PATH, guard(get(health::metrics), Some(Role::Viewer)))
         .route("/metrics/hosts/{id}", guard(get(scrape::host), Some(Role::Viewer)))
-        .route("/readyz", guard(get(health::readyz), None))
+        .route(CheckReadiness::PATH, guard(get(health::readyz), None))
         .route("/hook/{name}", guard(post(hook::receive), None))
         .route("/hook/{name}/", guard(post(hook::receive), None))
         .route("/hook/{name}/{*path}", guard(post(hook::receive), None))
         .merge(git::router(&api))
         .merge(pages.map_or_else(Router::new, |pages| (pages.routes)(&api, deadlines)))
-        .route("/livez", get(health::livez))
+        .route(CheckLiveness::PATH, get(health::livez))
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
         .layer(from_fn_with_state(Arc::new(entrance), enter))

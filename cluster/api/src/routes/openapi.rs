@@ -1,6 +1,6 @@
-//! Generates the OpenAPI 3.1 document for the API. Parameters, request bodies and responses are
-//! derived from the signatures of the handlers, and their descriptions from the doc comments of the
-//! types.
+//! Generates the OpenAPI 3.1 document for the API, from the declarations of the endpoints and the
+//! doc comments of their types. The signature of a handler, which has the same types, adds the
+//! parameters that many endpoints share and gives the order.
 
 use super::Api;
 use super::erased::{ErasedHandler, HandlerFuture};
@@ -8,10 +8,11 @@ use super::event::MaySendEvents;
 use super::extract::{ClientRequestId, Fresh, FreshnessQuery};
 use super::files::MayPush;
 use super::freeze::MayFreeze;
-use super::preview::{MayPreview, PreviewBody, PreviewStream};
+use super::preview::{MayPreview, PreviewBody};
 use super::rollout::MayRollOut;
+use super::signature::Serves;
 use crate::http::extract::SmallJsonBody;
-use crate::http::json::Json;
+use crate::http::json::{EventStream, Json};
 use crate::http::origin::SameSite;
 use crate::http::{HttpError, JsonBody, PathPart, Query};
 use axum::Extension;
@@ -21,8 +22,11 @@ use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use axum::routing::MethodRouter;
 use saltern_api_types::branch::{PreviewEvent, PreviewRequest};
-use saltern_api_types::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, REQUEST_HEADER};
+use saltern_api_types::endpoints::{Endpoint, Method, ResponseForm};
+use saltern_api_types::live::OutputEvent;
+use saltern_api_types::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, JobEvent, REQUEST_HEADER};
 use saltern_model::access::Role;
+use saltern_model::event::Event;
 use saltern_wire::text::truncate;
 use saltern_wire::{JobId, RequestId, Value};
 use schemars::generate::SchemaSettings;
@@ -56,7 +60,7 @@ pub(super) struct Route {
     pub(super) role: Option<Role>,
     /// The media type of the response if the route streams it. A streaming route has no deadline.
     pub(super) stream: Option<&'static str>,
-    method: &'static str,
+    pub(super) method: Method,
     summary: &'static str,
     /// The name and description of a request header that the handler reads without an extractor.
     header: Option<(&'static str, &'static str)>,
@@ -64,33 +68,49 @@ pub(super) struct Route {
     describe: fn(&mut Operation<'_>),
 }
 
-/// Defines a `Route` constructor for each HTTP method. A new route requires the admin role.
-macro_rules! methods {
-    ($($method:ident),*) => {$(
-        pub(super) fn $method<H, T: 'static, A>(
-            path: &'static str,
-            handler: H,
-            summary: &'static str,
-        ) -> Self
-        where
-            H: Handler<T, Arc<Api>, Future = HandlerFuture> + Signature<A>,
-        {
-            Self {
-                path,
-                handler: axum::routing::$method(ErasedHandler::new(handler)),
-                role: Some(Role::Admin),
-                stream: None,
-                method: stringify!($method),
-                summary,
-                header: None,
-                describe: H::describe,
-            }
-        }
-    )*};
+/// An endpoint that can be given its handler.
+pub(super) trait ServedBy: Endpoint {
+    /// Returns the route on which `handler` serves this endpoint. It requires the admin role.
+    fn served_by<H, T: 'static, A, L>(handler: H) -> Route
+    where
+        H: Handler<T, Arc<Api>, Future = HandlerFuture> + Signature<A> + Serves<Self, L>,
+    {
+        let handler = ErasedHandler::new(handler);
+        let stream = Self::Response::STREAM;
+        Route::new(Self::METHOD, Self::PATH, Self::COMMENT, stream, handler, H::describe)
+    }
 }
 
+impl<E: Endpoint> ServedBy for E {}
+
 impl Route {
-    methods!(get, post, put, delete);
+    /// Builds the route. This function is not generic, so that it is compiled only once.
+    fn new(
+        method: Method,
+        path: &'static str,
+        comment: &'static str,
+        stream: Option<&'static str>,
+        handler: ErasedHandler,
+        describe: fn(&mut Operation<'_>),
+    ) -> Self {
+        let handler = match method {
+            Method::Get => axum::routing::get(handler),
+            Method::Post => axum::routing::post(handler),
+            Method::Put => axum::routing::put(handler),
+            Method::Delete => axum::routing::delete(handler),
+        };
+        let summary = comment.trim_start().trim_end_matches('.');
+        Self {
+            path,
+            handler,
+            role: Some(Role::Admin),
+            stream,
+            method,
+            summary,
+            header: None,
+            describe,
+        }
+    }
 
     /// Sets the lowest role that may call the route.
     pub(super) fn role(self, role: Role) -> Self {
@@ -102,11 +122,6 @@ impl Route {
         Self { role: None, ..self }
     }
 
-    /// Marks the route as streaming a response of `media_type`, which removes its deadline.
-    pub(super) fn streams(self, media_type: &'static str) -> Self {
-        Self { stream: Some(media_type), ..self }
-    }
-
     /// Documents a request header that the handler reads without an extractor.
     pub(super) fn header(self, name: &'static str, description: &'static str) -> Self {
         Self { header: Some((name, description)), ..self }
@@ -115,6 +130,11 @@ impl Route {
     /// Returns the query parameters that the route's handler reads.
     pub(super) fn query_parameters(&self) -> QueryParameters {
         QueryParameters { describe: self.describe, names: OnceLock::new() }
+    }
+
+    /// Returns the method in lower case, as OpenAPI writes it.
+    fn method_name(&self) -> String {
+        self.method.as_str().to_lowercase()
     }
 
     /// Builds the OpenAPI operation object for this route, and adds the schemas that it uses to
@@ -128,7 +148,7 @@ impl Route {
             .replace(['/', '-', '.'], "_");
         let error_response = json!({ "description": "The request failed", "content": json_content::<ApiErrorBody>(schemas) });
         let fields = json!({
-            "operationId": format!("{}{path_id}", self.method),
+            "operationId": format!("{}{path_id}", self.method_name()),
             "summary": self.summary,
             "responses": { "200": { "description": self.summary }, "default": error_response },
         });
@@ -248,7 +268,7 @@ pub(super) fn document(routes: &[Route]) -> Value {
     let mut schemas = settings.into_generator();
     let mut paths = json!({});
     for route in routes {
-        paths[route.path][route.method] = route.operation(&mut schemas);
+        paths[route.path][route.method_name()] = route.operation(&mut schemas);
     }
 
     json!({
@@ -303,6 +323,9 @@ impl<T> Describe for Extension<T> {}
 impl Describe for HeaderMap {}
 impl Describe for PathPart {}
 impl Describe for Response {}
+impl Describe for EventStream<Event> {}
+impl Describe for EventStream<JobEvent> {}
+impl Describe for EventStream<OutputEvent> {}
 impl Describe for SameSite {}
 
 impl Describe for axum::body::Body {
@@ -323,7 +346,7 @@ impl Describe for PreviewBody {
     }
 }
 
-impl Describe for PreviewStream {
+impl Describe for EventStream<PreviewEvent> {
     fn describe(operation: &mut Operation<'_>) {
         // OpenAPI 3.1 has no field for the schema of a stream's messages.
         let schema = operation.schemas.subschema_for::<PreviewEvent>();

@@ -10,13 +10,12 @@ use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_api_types::query::{OrchestrationListQuery, OrchestrationQuery};
 use saltern_model::automation::orchestration::{OrchestrationSummary, OrchestrationView};
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_store::Tables;
 use saltern_store::command::{Command, JobCommand};
 use saltern_wire::JobId;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::sync::Arc;
 
 /// The number of orchestrations in a page if the query gives no limit.
@@ -28,27 +27,6 @@ const PAGE_MAX: usize = 1000;
 /// The maximum number of orchestrations that are examined for one page. If the operator may read
 /// few of them, the page is short and says where to continue.
 const SCANNED_MAX: usize = 4 * PAGE_MAX;
-
-/// Filters and paging for the list of orchestrations.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct OrchestrationListQuery {
-    /// The maximum number of orchestrations to return, from 1 to 1000. The default is 100.
-    pub limit: Option<usize>,
-    /// Only orchestrations that are older than the one with this id. Use it to get the next page.
-    pub before: Option<JobId>,
-    /// Whether to return only orchestrations that have not ended.
-    #[serde(default)]
-    pub active: bool,
-}
-
-/// The options for reading one orchestration.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct OrchestrationQuery {
-    /// Whether to wait up to a second for the orchestration to end. To follow an orchestration,
-    /// repeat such a request at any master.
-    #[serde(default)]
-    wait: bool,
-}
 
 /// Handles `GET /v1/orchestrations`: returns one page of the orchestrations that the operator may
 /// read, newest first.

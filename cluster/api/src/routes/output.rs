@@ -11,13 +11,12 @@
 use super::Api;
 use super::event::sse_response;
 use super::job::no_such_job;
-use crate::http::json::with_json_data;
+use crate::http::json::{EventStream, with_json_data};
 use crate::http::{HttpError, Operator, PathPart};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::sse::Event as SentEvent;
-use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -92,7 +91,7 @@ pub async fn stream(
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     _: Fresh,
-) -> Result<Response, HttpError> {
+) -> Result<EventStream<OutputEvent>, HttpError> {
     let jid: JobId = jid.parse()?;
     let slot = api.reserve_stream_slot(&client)?;
     let tables = api.consensus.tables();
@@ -132,7 +131,7 @@ pub async fn stream(
         with_json_data(SentEvent::default().event(event_name), &event)
     });
 
-    Ok(sse_response(&api, slot, operator, sse_events).into_response())
+    Ok(sse_response(&api, slot, operator, sse_events))
 }
 
 /// The position of a stream in the output of one minion.

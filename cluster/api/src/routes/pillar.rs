@@ -8,27 +8,16 @@ use axum::Extension;
 use axum::extract::State;
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::pillar::{PillarReport, PillarView, SecretName, SetSecret};
+use saltern_api_types::query::PillarQuery;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_model::label::{LabelChange, check_labels};
 use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_store::command::Command;
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_wire::MinionId;
-use saltern_wire::files::Environment;
 use saltern_wire::pillar::{Labels, check_secret};
 use saltern_wire::word::{WordKind, check_word};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::sync::Arc;
-
-/// Selects a part of a minion's pillar.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct PillarQuery {
-    /// Return only this key, such as `a:b`, together with the sources that produced its value.
-    key: Option<String>,
-    /// Use only this pillar environment instead of all of them.
-    pillarenv: Option<Environment>,
-}
 
 /// Handles `GET /v1/minions/{id}/pillar`: returns a minion's rendered pillar.
 ///

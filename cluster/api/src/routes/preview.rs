@@ -7,13 +7,12 @@ use super::Api;
 use super::event::sse_response;
 use super::extract::Fresh;
 use crate::http::extract::parse_json;
-use crate::http::json::with_json_data;
+use crate::http::json::{EventStream, with_json_data};
 use crate::http::{HttpError, Operator};
 use axum::Extension;
 use axum::extract::{FromRequest, FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::response::sse::Event as SentEvent;
-use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::branch::{BRANCH_BYTES_MAX, PreviewEvent, PreviewReport, PreviewRequest};
@@ -53,9 +52,6 @@ pub struct MayPreview(BranchSlot);
 /// An extractor like `JsonBody`, with a limit that allows for a branch.
 pub struct PreviewBody(PreviewRequest);
 
-/// A response that streams [`PreviewEvent`]s.
-pub struct PreviewStream(Response);
-
 impl FromRequestParts<Arc<Api>> for MayPreview {
     type Rejection = HttpError;
 
@@ -78,12 +74,6 @@ impl FromRequest<Arc<Api>> for PreviewBody {
     }
 }
 
-impl IntoResponse for PreviewStream {
-    fn into_response(self) -> Response {
-        self.0
-    }
-}
-
 /// Handles `POST /v1/preview`: streams the progress and then the result of comparing a branch with
 /// the current revisions, for the targeted minions that the operator may read.
 ///
@@ -96,7 +86,7 @@ pub async fn create(
     _: Fresh,
     MayPreview(slot): MayPreview,
     PreviewBody(request): PreviewBody,
-) -> Result<PreviewStream, HttpError> {
+) -> Result<EventStream<PreviewEvent>, HttpError> {
     let PreviewRequest { environment, target, states, pillar } = request;
     if states.is_none() && pillar.is_none() {
         let message = "the request has no branch; set `states`, `pillar` or both";
@@ -133,7 +123,7 @@ pub async fn create(
     tracing::info!(by = %operator.name, minions, "previewing a branch");
     let events = compare(Arc::clone(&api), slot, comparison, report);
     let events = events.map(|event| with_json_data(SentEvent::default(), &event));
-    Ok(PreviewStream(sse_response(&api, stream_slot, operator, events).into_response()))
+    Ok(sse_response(&api, stream_slot, operator, events))
 }
 
 /// Returns the ids of the minions that match `target` and that `operator` may read.

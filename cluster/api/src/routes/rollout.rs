@@ -10,6 +10,8 @@ use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::query::{RolloutListQuery, RolloutQuery};
+use saltern_api_types::rollout::RolloutApproval;
 use saltern_model::access::Denied;
 use saltern_model::automation::rollout::{
     RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutSummary, RolloutView,
@@ -20,8 +22,6 @@ use saltern_wire::JobId;
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::APPLY_PLAN;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::sync::Arc;
 
 /// An extractor for a caller that may apply at least some plans. Other callers are rejected before
@@ -51,22 +51,6 @@ impl FromRequestParts<Arc<Api>> for MayRollOut {
         api.consensus.audit_denied_request(operator.actor(), action, path, message.into()).await;
         Err(forbidden())
     }
-}
-
-/// The filter of the list of rollouts.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct RolloutListQuery {
-    /// List only the rollouts that are in progress or still hold minions.
-    #[serde(default)]
-    pub active: bool,
-}
-
-/// The options for reading one rollout.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct RolloutQuery {
-    /// Wait for up to a second until the rollout has ended. Repeat the request to follow it.
-    #[serde(default)]
-    pub wait: bool,
 }
 
 /// Handles `GET /v1/rollouts`: returns the rollouts whose minions the operator may read, newest
@@ -134,14 +118,6 @@ pub async fn start(
     let request_id = request_id.bind(&api, &operator, "rollout.start", &request)?;
     let (id, _) = api.automations.start_rollout(operator.actor(), request, request_id).await?;
     view(&api, operator, id).await
-}
-
-/// The approval of one wave of a rollout.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RolloutApproval {
-    /// The number of the wave that needs an approval. The first wave is 1.
-    pub wave: u32,
 }
 
 /// Handles `POST /v1/rollouts/{jid}/approve`.

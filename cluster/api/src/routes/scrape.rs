@@ -11,27 +11,16 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::host::TargetGroup;
 use saltern_statistics::export::exposition;
 use saltern_statistics::summary::STALE_INTERVALS;
 use saltern_statistics::{Newest, StatisticsError};
 use saltern_wire::MinionId;
 use saltern_wire::pillar::Labels;
 use saltern_wire::time::human;
-use schemars::JsonSchema;
-use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// One host, as a target group of Prometheus's HTTP service discovery.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct TargetGroup {
-    /// The address under which the client has reached this master.
-    targets: Vec<String>,
-    /// The minion's id as `instance`, its path as `__metrics_path__`, and each of its labels as
-    /// `__meta_saltern_label_NAME`.
-    labels: BTreeMap<String, String>,
-}
 
 /// Handles `GET /v1/discovery`: lists the minions that have statistics and that the operator may
 /// read. A host that is down stays listed, so that its series `up` becomes 0.

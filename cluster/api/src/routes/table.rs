@@ -1,6 +1,7 @@
-//! The table of all API routes. Both the router and the OpenAPI document are generated from it.
+//! The table that gives each endpoint its handler and its role. Both the router and the OpenAPI
+//! document are generated from it.
 
-use super::openapi::Route;
+use super::openapi::{Route, ServedBy};
 use super::{
     access, adoption, audit, automation, binaries, changes, clock, cluster, config, drill,
     drill_reports, enrolment, event, event_history, files, forecast, freeze, gateway, history,
@@ -9,6 +10,7 @@ use super::{
     webhook,
 };
 use crate::http::json::Json;
+use saltern_api_types::endpoints::*;
 use saltern_model::access::Role::{Operator, Viewer};
 use saltern_wire::Value;
 use saltern_wire::trace::TRACE_HEADER;
@@ -20,413 +22,152 @@ use std::sync::LazyLock;
 /// start a particular job is decided separately by the state machine.
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::get("/v1/openapi.json", openapi, "Get this OpenAPI document").unauthenticated(),
-        Route::get("/v1/whoami", token::whoami, "Get the caller's identity and permissions")
-            .role(Viewer),
-        Route::get("/v1/login", login::show_methods, "List the ways of signing in")
-            .unauthenticated(),
-        Route::post("/v1/login", login::create, "Sign in with a user name and a password")
-            .unauthenticated(),
-        Route::post("/v1/login/device", oidc::begin_device_flow, "Begin a single sign-on")
-            .unauthenticated(),
-        Route::post("/v1/login/device/poll", oidc::poll_device_flow, "Finish a single sign-on")
-            .unauthenticated(),
-        Route::post("/v1/logout", login::delete, "End the caller's login").role(Viewer),
-        Route::get("/v1/access", access::export, "Get the access rules"),
-        Route::post("/v1/access", access::push, "Replace the access rules"),
-        Route::get("/v1/audit", audit::list, "List audit log entries").role(Viewer),
-        Route::get("/v1/keys", key::list, "List minion keys").role(Viewer),
-        Route::post("/v1/keys/accept", key::accept, "Accept minion keys"),
-        Route::post("/v1/keys/reject", key::reject, "Reject minion keys"),
-        Route::post("/v1/keys/delete", key::delete, "Delete minion keys"),
-        Route::get(
-            "/v1/enrolments",
-            enrolment::list,
-            "List enrolment tokens and autosign_grains values",
-        ),
-        Route::post(
-            "/v1/enrolments",
-            enrolment::allow,
-            "Add enrolment tokens or grain values that accept new minions automatically",
-        ),
-        Route::delete(
-            "/v1/enrolments/{id}",
-            enrolment::revoke,
-            "Revoke an enrolment token or a grain value",
-        ),
-        Route::get(
-            "/v1/gateway",
-            gateway::status,
-            "Get the status of the gateway for stock minions",
-        )
-        .role(Viewer),
-        Route::post("/v1/gateway/init", gateway::init, "Generate the gateway's RSA key"),
-        Route::post("/v1/gateway/rotate", gateway::rotate, "Renew the gateway's symmetric keys"),
-        Route::post("/v1/gateway/key", gateway::import_key, "Import a Salt master's RSA key"),
-        Route::post(
-            "/v1/gateway/minion-keys",
-            gateway::import_minion_keys,
-            "Import the keys of a Salt master's minions",
-        ),
-        Route::get("/v1/jobs", job::list, "List jobs, newest first").role(Viewer),
-        Route::post("/v1/jobs", job::submit, "Start a job")
+        ShowOpenApi::served_by(openapi).unauthenticated(),
+        ShowCaller::served_by(token::whoami).role(Viewer),
+        ListLoginMethods::served_by(login::show_methods).unauthenticated(),
+        LogIn::served_by(login::create).unauthenticated(),
+        BeginDeviceLogin::served_by(oidc::begin_device_flow).unauthenticated(),
+        PollDeviceLogin::served_by(oidc::poll_device_flow).unauthenticated(),
+        LogOut::served_by(login::delete).role(Viewer),
+        ShowAccess::served_by(access::export),
+        ReplaceAccess::served_by(access::push),
+        ListAudit::served_by(audit::list).role(Viewer),
+        ListKeys::served_by(key::list).role(Viewer),
+        AcceptKeys::served_by(key::accept),
+        RejectKeys::served_by(key::reject),
+        DeleteKeys::served_by(key::delete),
+        ListEnrolments::served_by(enrolment::list),
+        AddEnrolments::served_by(enrolment::allow),
+        RevokeEnrolment::served_by(enrolment::revoke),
+        ShowGateway::served_by(gateway::status).role(Viewer),
+        GenerateGatewayKey::served_by(gateway::init),
+        RotateGatewayKeys::served_by(gateway::rotate),
+        ImportMasterKey::served_by(gateway::import_key),
+        ImportStockKeys::served_by(gateway::import_minion_keys),
+        ListJobs::served_by(job::list).role(Viewer),
+        SubmitJob::served_by(job::submit)
             .role(Operator)
             .header(TRACE_HEADER, "A W3C trace context to associate with the job."),
-        Route::get("/v1/jobs/{jid}", job::show, "Get a job with its returns").role(Viewer),
-        Route::get("/v1/jobs/{jid}/events", job::events, "Stream a job's returns as they arrive")
-            .role(Viewer)
-            .streams("text/event-stream"),
-        Route::get("/v1/jobs/{jid}/output", output::stream, "Stream a job's output while it runs")
-            .role(Viewer)
-            .streams("text/event-stream"),
-        Route::get(
-            "/v1/jobs/{jid}/history",
-            history::show,
-            "Get the history of a job on one minion",
-        )
-        .role(Viewer),
-        Route::post("/v1/jobs/{jid}/pause", job_control::pause, "Pause a batch job").role(Operator),
-        Route::post("/v1/jobs/{jid}/resume", job_control::resume, "Resume a batch job")
-            .role(Operator),
-        Route::post("/v1/jobs/{jid}/kill", job_control::kill, "Kill a job").role(Operator),
-        Route::get(
-            "/v1/jobs/{jid}/changes",
-            changes::show,
-            "Get the changes of a plan or state run, grouped across minions",
-        )
-        .role(Viewer),
-        Route::get(
-            "/v1/drift",
-            changes::drift,
-            "List each minion's drift according to its latest plan",
-        )
-        .role(Viewer),
-        Route::get(
-            "/v1/mine",
-            mine::list,
-            "List the values that minions have published to the mine",
-        )
-        .role(Viewer),
-        Route::get(
-            "/v1/minions",
-            minion::list,
-            "List accepted minions and their connection status",
-        )
-        .role(Viewer),
-        Route::get("/v1/minions/{id}", minion::show, "Get a minion with its grains").role(Viewer),
-        Route::get("/v1/hosts", host::list, "List hosts with their conditions, and count them")
-            .role(Viewer),
-        Route::get("/v1/hosts/{id}", host::show, "Get the health of a host").role(Viewer),
-        Route::get(
-            "/v1/hosts/{id}/state-runs",
-            host::state_runs,
-            "List a host's recent state runs",
-        )
-        .role(Viewer),
-        Route::get(
-            "/v1/hosts/{id}/grain-changes",
-            host::grain_changes,
-            "List the recent changes to a host's grains",
-        )
-        .role(Viewer),
-        Route::get("/v1/inventory.csv", inventory::as_csv, "Download the list of hosts as CSV")
-            .role(Viewer)
-            .streams("text/csv"),
-        Route::get("/v1/inventory.json", inventory::as_json, "Download the list of hosts as JSON")
-            .role(Viewer)
-            .streams("application/json"),
-        Route::get("/v1/discovery", scrape::discovery, "List the hosts for Prometheus to scrape")
-            .role(Viewer),
-        Route::get(
-            "/v1/minions/{id}/statistics",
-            super::statistics::host,
-            "Get the graphs, main figures and disk forecast of a host",
-        )
-        .role(Viewer),
-        Route::get(
-            "/v1/statistics",
-            super::statistics::group,
-            "Get graphs of the average and the maximum across a group of hosts",
-        )
-        .role(Viewer),
-        Route::get(
-            "/v1/statistics/top",
-            super::statistics::top,
-            "List the hosts with the highest usage, or those that are running out of disk",
-        )
-        .role(Viewer),
-        Route::post("/v1/runners", super::runner::call, "Call a runner or wheel function")
-            .role(Viewer),
-        Route::get("/v1/orchestrations", orchestration::list, "List orchestrations, newest first")
-            .role(Viewer),
-        Route::get(
-            "/v1/orchestrations/{jid}",
-            orchestration::show,
-            "Get an orchestration with its steps",
-        )
-        .role(Viewer),
-        Route::get(
-            "/v1/orchestrations/{jid}/result",
-            orchestration::result,
-            "Get the return value of an orchestration",
-        )
-        .role(Viewer),
-        Route::post(
-            "/v1/orchestrations/{jid}/pause",
-            orchestration::pause,
-            "Pause an orchestration",
-        )
-        .role(Operator),
-        Route::post(
-            "/v1/orchestrations/{jid}/resume",
-            orchestration::resume,
-            "Resume an orchestration",
-        )
-        .role(Operator),
-        Route::post("/v1/orchestrations/{jid}/kill", orchestration::kill, "Kill an orchestration")
-            .role(Operator),
-        Route::get("/v1/binaries", binaries::list, "List the minion binaries for upgrades")
-            .role(Viewer),
-        Route::post("/v1/binaries/{sha256}", binaries::upload, "Upload a minion binary")
-            .streams("application/json"),
-        Route::delete("/v1/binaries/{sha256}", binaries::remove, "Remove a minion binary"),
-        Route::get("/v1/commands", saved_command::list, "List the saved commands").role(Viewer),
-        Route::post("/v1/commands", saved_command::save, "Save a command"),
-        Route::get("/v1/commands/{name}", saved_command::show, "Get a saved command").role(Viewer),
-        Route::delete("/v1/commands/{name}", saved_command::delete, "Delete a saved command"),
-        Route::get("/v1/freezes", freeze::list, "List the frozen minions").role(Viewer),
-        Route::post("/v1/freezes", freeze::freeze, "Stop state runs on minions").role(Operator),
-        Route::post("/v1/freezes/lift", freeze::unfreeze, "Allow state runs on minions again")
-            .role(Operator),
-        Route::get("/v1/holds", freeze::holds, "List the minions that rollouts hold").role(Viewer),
-        Route::get("/v1/windows", automation::windows, "List the maintenance windows").role(Viewer),
-        Route::get("/v1/machines", machine::list, "List machines, providers and orphans")
-            .role(Viewer),
-        Route::post(
-            "/v1/machines/operations",
-            machine::start,
-            "Start an operation that creates, changes or lists machines",
-        )
-        .role(Operator),
-        Route::get(
-            "/v1/machines/operations/{jid}",
-            machine::operation,
-            "Get the progress or the result of an operation on machines",
-        )
-        .role(Viewer),
-        Route::get("/v1/rollouts", rollout::list, "List rollouts, newest first").role(Viewer),
-        Route::post("/v1/rollouts", rollout::start, "Apply a plan in waves").role(Operator),
-        Route::post("/v1/rollouts/preview", rollout::preview, "Preview the waves of a rollout")
-            .role(Operator),
-        Route::get("/v1/rollouts/{jid}", rollout::show, "Get a rollout with its waves and minions")
-            .role(Viewer),
-        Route::post(
-            "/v1/rollouts/{jid}/approve",
-            rollout::approve,
-            "Let a rollout's next wave begin",
-        )
-        .role(Operator),
-        Route::post("/v1/rollouts/{jid}/pause", rollout::pause, "Pause a rollout").role(Operator),
-        Route::post("/v1/rollouts/{jid}/resume", rollout::resume, "Resume a rollout")
-            .role(Operator),
-        Route::post("/v1/rollouts/{jid}/kill", rollout::kill, "End a rollout without rolling back")
-            .role(Operator),
-        Route::post(
-            "/v1/rollouts/{jid}/dismiss",
-            rollout::dismiss,
-            "Release the minions of a rollout that has ended",
-        )
-        .role(Operator),
-        Route::post("/v1/minions/{id}/park", adoption::park, "Add a native key to a stock minion"),
-        Route::post("/v1/minions/{id}/switch", adoption::switch, "Switch an adopted host's minion"),
-        Route::post("/v1/minions/{id}/labels", pillar::label, "Set or remove a minion's labels"),
-        Route::get(
-            "/v1/minions/{id}/pillar",
-            pillar::show,
-            "Get a minion's pillar, with secrets masked",
-        ),
-        Route::get("/v1/pillar", pillar::report, "List problems with pillar and secrets"),
-        Route::get("/v1/secrets", pillar::secrets, "List secrets, without their values"),
-        Route::post("/v1/secrets", pillar::set_secret, "Set a secret's value or its readers"),
-        Route::post("/v1/secrets/delete", pillar::delete_secret, "Delete a secret"),
-        Route::get(
-            "/v1/files/environments",
-            files::environments,
-            "List file and pillar environments",
-        )
-        .role(Viewer),
-        Route::get("/v1/files/log", files::log, "List the usable revisions of an environment")
-            .role(Viewer),
-        Route::get("/v1/files/list", files::list, "List the files in a revision").role(Viewer),
-        Route::get("/v1/files/content", files::content, "Download a file")
-            .role(Viewer)
-            .streams("application/octet-stream"),
-        Route::get("/v1/files/diff", files::diff, "Compare two revisions").role(Viewer),
-        Route::post("/v1/preview", preview::create, "Show what a branch would change on minions")
-            .role(Viewer)
-            .streams("text/event-stream"),
-        Route::post("/v1/files/offer", files::offer, "Find out which objects a push must upload")
-            .role(Operator),
-        Route::post("/v1/files/push", files::push, "Push a directory")
-            .role(Operator)
-            .streams("application/json"),
-        Route::post(
-            "/v1/files/remove",
-            files::remove,
-            "Remove an environment or some of its sources",
-        )
-        .role(Operator),
-        Route::post("/v1/files/rollback", files::roll_back, "Restore an earlier revision")
-            .role(Operator),
-        Route::post("/v1/files/resume", files::resume, "Take changes again after a rollback")
-            .role(Operator),
-        Route::post(
-            "/v1/files/update",
-            files::update,
-            "Reread watched directories, fetch git remotes and report any problems",
-        )
-        .role(Operator)
-        .streams("application/json"),
-        Route::get(
-            "/v1/automations",
-            automation::list,
-            "List rules, schedules, returners and other automations",
-        )
-        .role(Viewer),
-        Route::post("/v1/automations", automation::push, "Replace the definitions of automations"),
-        Route::get("/v1/automations/{id}", automation::show, "Get an automation and its progress")
-            .role(Viewer),
-        Route::post("/v1/automations/{id}/pause", automation::pause, "Pause an automation"),
-        Route::post("/v1/automations/{id}/resume", automation::resume, "Resume an automation"),
-        Route::get(
-            "/v1/automations/{id}/reactions",
-            automation::history,
-            "List the reactions of a rule or the runs of a schedule, newest first",
-        )
-        .role(Viewer),
-        Route::post(
-            "/v1/automations/{id}/retry",
-            automation::retry,
-            "Repeat the failed actions of a reaction",
-        ),
-        Route::post("/v1/automations/{id}/run", automation::run_schedule, "Run a schedule now"),
-        Route::post(
-            "/v1/automations/{id}/reset",
-            automation::reset_schedule,
-            "Make a schedule continue from the current time",
-        ),
-        Route::get("/v1/reactor/config", automation::export, "Get the definitions of automations"),
-        Route::get(
-            "/v1/reactor/warnings",
-            automation::warnings,
-            "List the rules that have to name their senders",
-        ),
-        Route::post(
-            "/v1/reactor/try",
-            automation::try_rule,
-            "Try a rule against past events without running anything",
-        ),
-        Route::get(
-            "/v1/events/{id}",
-            automation::explain,
-            "Get an event, and why each rule did or did not react to it",
-        )
-        .role(Viewer),
-        Route::post("/v1/moves", moves::move_minions, "Move minions to another master"),
-        Route::get(
-            "/v1/cluster/status",
-            cluster::status,
-            "Get the cluster status as this master sees it",
-        )
-        .role(Viewer),
-        Route::get(
-            "/v1/cluster/forecast",
-            forecast::predict,
-            "Predict the effect of losing some masters",
-        )
-        .role(Viewer),
-        Route::get(
-            "/v1/cluster/secrets",
-            member::secrets,
-            "Get the rotation status of the cluster encryption key",
-        )
-        .role(Viewer),
-        Route::post(
-            "/v1/cluster/join-token",
-            cluster::join_token,
-            "Create a join token for new masters",
-        ),
-        Route::post(
-            "/v1/cluster/join",
-            cluster::join,
-            "Join the cluster as a new master, using a join token",
-        )
-        .unauthenticated(),
-        Route::post(
-            "/v1/cluster/members",
-            member::change,
-            "Promote, demote, drain, undrain or remove a master",
-        ),
-        Route::post(
-            "/v1/cluster/transfer-leader",
-            member::transfer,
-            "Transfer leadership to another master",
-        ),
-        Route::post(
-            "/v1/cluster/activate-level",
-            member::activate_level,
-            "Activate a feature level after an upgrade of all masters",
-        ),
-        Route::post(
-            "/v1/cluster/discard-row",
-            super::bad_rows::discard,
-            "Delete a stored row that cannot be used",
-        ),
-        Route::post(
-            "/v1/cluster/confirm-clock",
-            clock::confirm,
-            "Confirm that the masters' clocks are right after a jump",
-        ),
-        Route::post(
-            "/v1/cluster/rotate-secrets",
-            member::rotate,
-            "Rotate the cluster encryption key",
-        ),
-        Route::post("/v1/master/stop", member::stop, "Shut down this master gracefully"),
-        Route::get("/v1/config", config::list, "List cluster settings").role(Viewer),
-        Route::put("/v1/config/{name}", config::set, "Change a cluster setting"),
-        Route::get("/v1/drill", drill::show, "Get this master's drill status").role(Viewer),
-        Route::post("/v1/drill", drill::perform_step, "Perform a drill step on this master"),
-        Route::get("/v1/drills", drill_reports::list, "List the drill reports on this master")
-            .role(Viewer),
-        Route::get("/v1/drills/{name}", drill_reports::show, "Get a drill report").role(Viewer),
-        Route::post(
-            "/v1/drills/{name}",
-            drill_reports::store,
-            "Store a drill report on this master",
-        ),
-        Route::get("/v1/tokens", token::list, "List API tokens, without their secrets"),
-        Route::post("/v1/tokens", token::create, "Create an API token"),
-        Route::delete("/v1/tokens/{id}", token::revoke, "Revoke an API token by its id or name"),
-        Route::get(
-            "/v1/events",
-            event::events,
-            "Stream cluster events, in the same order on every master",
-        )
-        .role(Viewer)
-        .streams("text/event-stream")
-        .header(
+        ShowJob::served_by(job::show).role(Viewer),
+        StreamJobEvents::served_by(job::events).role(Viewer),
+        StreamJobOutput::served_by(output::stream).role(Viewer),
+        ShowJobHistory::served_by(history::show).role(Viewer),
+        PauseJob::served_by(job_control::pause).role(Operator),
+        ResumeJob::served_by(job_control::resume).role(Operator),
+        KillJob::served_by(job_control::kill).role(Operator),
+        ShowJobChanges::served_by(changes::show).role(Viewer),
+        ListDrift::served_by(changes::drift).role(Viewer),
+        ListMine::served_by(mine::list).role(Viewer),
+        ListMinions::served_by(minion::list).role(Viewer),
+        ShowMinion::served_by(minion::show).role(Viewer),
+        ListHosts::served_by(host::list).role(Viewer),
+        ShowHost::served_by(host::show).role(Viewer),
+        ListStateRuns::served_by(host::state_runs).role(Viewer),
+        ListGrainChanges::served_by(host::grain_changes).role(Viewer),
+        DownloadInventoryCsv::served_by(inventory::as_csv).role(Viewer),
+        DownloadInventoryJson::served_by(inventory::as_json).role(Viewer),
+        ListScrapeTargets::served_by(scrape::discovery).role(Viewer),
+        ShowHostStatistics::served_by(super::statistics::host).role(Viewer),
+        ShowGroupStatistics::served_by(super::statistics::group).role(Viewer),
+        RankHosts::served_by(super::statistics::top).role(Viewer),
+        CallRunner::served_by(super::runner::call).role(Viewer),
+        ListOrchestrations::served_by(orchestration::list).role(Viewer),
+        ShowOrchestration::served_by(orchestration::show).role(Viewer),
+        ShowOrchestrationResult::served_by(orchestration::result).role(Viewer),
+        PauseOrchestration::served_by(orchestration::pause).role(Operator),
+        ResumeOrchestration::served_by(orchestration::resume).role(Operator),
+        KillOrchestration::served_by(orchestration::kill).role(Operator),
+        ListBinaries::served_by(binaries::list).role(Viewer),
+        UploadBinary::served_by(binaries::upload),
+        RemoveBinary::served_by(binaries::remove),
+        ListCommands::served_by(saved_command::list).role(Viewer),
+        SaveCommand::served_by(saved_command::save),
+        ShowCommand::served_by(saved_command::show).role(Viewer),
+        DeleteCommand::served_by(saved_command::delete),
+        ListFreezes::served_by(freeze::list).role(Viewer),
+        FreezeMinions::served_by(freeze::freeze).role(Operator),
+        UnfreezeMinions::served_by(freeze::unfreeze).role(Operator),
+        ListHolds::served_by(freeze::holds).role(Viewer),
+        ListWindows::served_by(automation::windows).role(Viewer),
+        ListMachines::served_by(machine::list).role(Viewer),
+        StartMachineOperation::served_by(machine::start).role(Operator),
+        ShowMachineOperation::served_by(machine::operation).role(Viewer),
+        ListRollouts::served_by(rollout::list).role(Viewer),
+        StartRollout::served_by(rollout::start).role(Operator),
+        PreviewRollout::served_by(rollout::preview).role(Operator),
+        ShowRollout::served_by(rollout::show).role(Viewer),
+        ApproveRollout::served_by(rollout::approve).role(Operator),
+        PauseRollout::served_by(rollout::pause).role(Operator),
+        ResumeRollout::served_by(rollout::resume).role(Operator),
+        KillRollout::served_by(rollout::kill).role(Operator),
+        DismissRollout::served_by(rollout::dismiss).role(Operator),
+        ParkMinionKey::served_by(adoption::park),
+        SwitchMinionKind::served_by(adoption::switch),
+        ChangeLabels::served_by(pillar::label),
+        ShowPillar::served_by(pillar::show),
+        ShowPillarReport::served_by(pillar::report),
+        ListSecrets::served_by(pillar::secrets),
+        StoreSecret::served_by(pillar::set_secret),
+        DeleteSecret::served_by(pillar::delete_secret),
+        ListEnvironments::served_by(files::environments).role(Viewer),
+        ListRevisions::served_by(files::log).role(Viewer),
+        ListFiles::served_by(files::list).role(Viewer),
+        DownloadFile::served_by(files::content).role(Viewer),
+        DiffRevisions::served_by(files::diff).role(Viewer),
+        PreviewBranch::served_by(preview::create).role(Viewer),
+        OfferFiles::served_by(files::offer).role(Operator),
+        PushFiles::served_by(files::push).role(Operator),
+        RemoveFiles::served_by(files::remove).role(Operator),
+        RollBackFiles::served_by(files::roll_back).role(Operator),
+        ResumeFiles::served_by(files::resume).role(Operator),
+        UpdateFiles::served_by(files::update).role(Operator),
+        ListAutomations::served_by(automation::list).role(Viewer),
+        PushAutomations::served_by(automation::push),
+        ShowAutomation::served_by(automation::show).role(Viewer),
+        PauseAutomation::served_by(automation::pause),
+        ResumeAutomation::served_by(automation::resume),
+        ListReactions::served_by(automation::history).role(Viewer),
+        RetryReaction::served_by(automation::retry),
+        RunSchedule::served_by(automation::run_schedule),
+        ResetSchedule::served_by(automation::reset_schedule),
+        ExportAutomations::served_by(automation::export),
+        ListRuleWarnings::served_by(automation::warnings),
+        TryRule::served_by(automation::try_rule),
+        ExplainEvent::served_by(automation::explain).role(Viewer),
+        MoveMinions::served_by(moves::move_minions),
+        ShowClusterStatus::served_by(cluster::status).role(Viewer),
+        ShowForecast::served_by(forecast::predict).role(Viewer),
+        ShowClusterSecrets::served_by(member::secrets).role(Viewer),
+        CreateJoinToken::served_by(cluster::join_token),
+        JoinCluster::served_by(cluster::join).unauthenticated(),
+        ChangeMember::served_by(member::change),
+        TransferLeader::served_by(member::transfer),
+        ActivateLevel::served_by(member::activate_level),
+        DiscardBadRow::served_by(super::bad_rows::discard),
+        ConfirmClock::served_by(clock::confirm),
+        RotateClusterSecrets::served_by(member::rotate),
+        StopMaster::served_by(member::stop),
+        ListSettings::served_by(config::list).role(Viewer),
+        ChangeSetting::served_by(config::set),
+        ShowDrill::served_by(drill::show).role(Viewer),
+        PerformDrillStep::served_by(drill::perform_step),
+        ListDrillReports::served_by(drill_reports::list).role(Viewer),
+        ShowDrillReport::served_by(drill_reports::show).role(Viewer),
+        StoreDrillReport::served_by(drill_reports::store),
+        ListTokens::served_by(token::list),
+        CreateToken::served_by(token::create),
+        RevokeToken::served_by(token::revoke),
+        StreamEvents::served_by(event::events).role(Viewer).header(
             "last-event-id",
             "The id of the last event that the client received. The stream resumes after that \
              event.",
         ),
-        Route::post("/v1/events", event::send, "Send an event").role(Operator),
-        Route::get("/v1/event-history", event_history::list, "List past events").role(Viewer),
-        Route::get("/v1/webhooks", webhook::list, "List webhooks, without their secrets"),
-        Route::post("/v1/webhooks", webhook::create, "Create or replace a webhook"),
-        Route::delete("/v1/webhooks/{name}", webhook::delete, "Delete a webhook"),
-        Route::get("/v1/snapshot", snapshot::save, "Download a backup of the cluster")
-            .streams("application/octet-stream"),
+        SendEvent::served_by(event::send).role(Operator),
+        ListEvents::served_by(event_history::list).role(Viewer),
+        ListWebhooks::served_by(webhook::list),
+        CreateWebhook::served_by(webhook::create),
+        DeleteWebhook::served_by(webhook::delete),
+        DownloadSnapshot::served_by(snapshot::save),
     ]
 }
 
@@ -460,7 +201,7 @@ mod tests {
             )
         };
 
-        let history = &document["paths"]["/v1/jobs/{jid}/history"]["get"];
+        let history = &document["paths"][ShowJobHistory::PATH]["get"];
         assert_eq!(
             parameter_names(history),
             json!(["jid", "saltern-deadline-ms", "minion", "revision", "consistent"])
@@ -470,8 +211,8 @@ mod tests {
             (&json!("get_jobs_jid_history"), &json!("viewer"))
         );
 
-        let body =
-            &document["paths"]["/v1/jobs"]["post"]["requestBody"]["content"]["application/json"];
+        let submit = &document["paths"][SubmitJob::PATH]["post"];
+        let body = &submit["requestBody"]["content"]["application/json"];
         assert_eq!(body["schema"]["$ref"], "#/components/schemas/Submit");
     }
 
@@ -486,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_route_accepts_the_query_parameters_of_all_its_extractors_and_no_others() {
-        let list = routes().into_iter().find(|route| route.path == "/v1/files/list");
+        let list = routes().into_iter().find(|route| route.path == ListFiles::PATH);
         let parameters = list.expect("the route exists").query_parameters();
         for (uri, is_accepted) in [
             ("/", true),
@@ -501,17 +242,24 @@ mod tests {
     }
 
     #[test]
+    fn every_endpoint_has_exactly_one_route() {
+        let served: Vec<_> = routes().iter().map(|route| (route.method, route.path)).collect();
+        assert_eq!(served, ALL, "list the routes in the order of their declarations");
+        assert_eq!(BTreeSet::from_iter(&served).len(), served.len());
+    }
+
+    #[test]
     fn only_the_openapi_join_and_login_routes_need_no_token() {
         let open: BTreeSet<_> =
             routes().iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
         assert_eq!(
             open,
             [
-                "/v1/cluster/join",
-                "/v1/login",
-                "/v1/login/device",
-                "/v1/login/device/poll",
-                "/v1/openapi.json"
+                JoinCluster::PATH,
+                LogIn::PATH,
+                BeginDeviceLogin::PATH,
+                PollDeviceLogin::PATH,
+                ShowOpenApi::PATH
             ]
             .into()
         );

@@ -17,6 +17,10 @@ use crate::http::HttpError;
 use crate::http::request_context::{CaughtUp, requested_timeout};
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
+use saltern_api_types::endpoints::{
+    BeginDeviceLogin, CallRunner, Endpoint, MoveMinions, PerformDrillStep, StopMaster,
+    StoreDrillReport, TryRule,
+};
 
 /// What a master must know about its tables before it runs a route's handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,20 +40,20 @@ const EXCEPTIONS: [(Method, &str, Requirement); 11] = [
     // The identity provider redirects the browser here, and the handler creates a login.
     (Method::GET, "/ui/login/oidc/callback", Requirement::Confirmed),
     // These act on one master or on connections. They are how operators get out of trouble.
-    (Method::POST, "/v1/master/stop", Requirement::Nothing),
-    (Method::POST, "/v1/moves", Requirement::Nothing),
-    (Method::POST, "/v1/drill", Requirement::Nothing),
-    (Method::POST, "/v1/drills/{name}", Requirement::Nothing),
+    (Method::POST, StopMaster::PATH, Requirement::Nothing),
+    (Method::POST, MoveMinions::PATH, Requirement::Nothing),
+    (Method::POST, PerformDrillStep::PATH, Requirement::Nothing),
+    (Method::POST, StoreDrillReport::PATH, Requirement::Nothing),
     // These write nothing to the log.
-    (Method::POST, "/v1/reactor/try", Requirement::Nothing),
-    (Method::POST, "/v1/login/device", Requirement::Nothing),
+    (Method::POST, TryRule::PATH, Requirement::Nothing),
+    (Method::POST, BeginDeviceLogin::PATH, Requirement::Nothing),
     (Method::POST, "/ui/login", Requirement::Nothing),
     (Method::POST, "/git/update", Requirement::Nothing),
     // The browser must lose its cookie in any case. The handler reads nothing, and fails if the
     // sign-out is not committed.
     (Method::POST, "/ui/logout", Requirement::Nothing),
     // Only the body tells whether the function writes. The handler catches up if it does.
-    (Method::POST, "/v1/runners", Requirement::Nothing),
+    (Method::POST, CallRunner::PATH, Requirement::Nothing),
 ];
 
 /// Brings this master as far up to date as the route of `request` requires.
@@ -83,21 +87,21 @@ fn requirement(method: &Method, path: &str) -> Requirement {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_api_types::endpoints::ALL;
 
     #[test]
     fn a_new_route_catches_up_unless_its_method_only_reads() {
         for method in [Method::POST, Method::PUT, Method::PATCH, Method::DELETE] {
-            assert_eq!(requirement(&method, "/v1/new"), Requirement::Confirmed, "{method}");
+            assert_eq!(requirement(&method, "/new"), Requirement::Confirmed, "{method}");
         }
-        assert_eq!(requirement(&Method::GET, "/v1/new"), Requirement::Nothing);
+        assert_eq!(requirement(&Method::GET, "/new"), Requirement::Nothing);
     }
 
     #[test]
     fn every_exception_for_the_api_names_a_route() {
-        let document = super::super::table::openapi_document();
-        for (method, path, _) in EXCEPTIONS.iter().filter(|entry| entry.1.starts_with("/v1/")) {
-            let operation = &document["paths"][*path][method.as_str().to_lowercase()];
-            assert!(operation.is_object(), "{method} {path} is not a route");
+        for (method, path, _) in EXCEPTIONS.iter().filter(|entry| entry.1.starts_with("/v1")) {
+            let is_declared = ALL.iter().any(|one| one.0.as_str() == method && one.1 == *path);
+            assert!(is_declared, "{method} {path} is not a route");
         }
     }
 }

@@ -17,10 +17,10 @@ use crate::session::Viewer;
 use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, Query};
-use saltern_api::routes::event_history::{self, HistoryQuery};
+use saltern_api::routes::event_history;
 use saltern_api::routes::extract::Fresh;
-use saltern_api::routes::job::JobListQuery;
 use saltern_api_types::JobSummary;
+use saltern_api_types::query::{EventHistoryQuery, JobListQuery};
 use saltern_api_types::wording::{
     field_text, millis_text, minion_schedule_state, minion_schedule_timing,
 };
@@ -71,7 +71,8 @@ pub async fn show(request: HostRequest) -> Result<Response, HttpError> {
     let runs = request.jobs(query).await?.jobs;
 
     let tag = Some(format!("salt/beacon/{}/*", request.host.id()));
-    let query = Query(HistoryQuery { tag, limit: Some(ROWS_MAX), ..HistoryQuery::default() });
+    let query =
+        Query(EventHistoryQuery { tag, limit: Some(ROWS_MAX), ..EventHistoryQuery::default() });
     let fresh = Fresh::already_checked();
     let history = event_history::list(request.state(), request.caller(), query, fresh).await?;
 

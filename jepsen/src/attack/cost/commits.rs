@@ -12,6 +12,7 @@ use anyhow::{Context, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
+use saltern_api_types::endpoints::{Endpoint, OfferFiles, PreviewBranch, PushFiles, UpdateFiles};
 use saltern_repository::TREE_PATHS_BYTES_MAX;
 use saltern_wire::files::{Commit, Object, ObjectId, ObjectKind};
 use saltern_wire::limits::{API_BODY_BYTES_MAX, TREE_FILES_MAX};
@@ -50,10 +51,10 @@ const RETRY_PHRASES: [&str; 6] = [
 // The routes that take a commit. The last two make masters read the remote and the watched
 // directory.
 const GIT_PUSH: &str = "POST /git/{tree}/{service}";
-const OFFER: &str = "POST /v1/files/offer";
-const UPLOAD: &str = "POST /v1/files/push";
-const PREVIEW: &str = "POST /v1/preview";
-const UPDATE: &str = "POST /v1/files/update";
+const OFFER: &str = OfferFiles::ROUTE;
+const UPLOAD: &str = PushFiles::ROUTE;
+const PREVIEW: &str = PreviewBranch::ROUTE;
+const UPDATE: &str = UpdateFiles::ROUTE;
 const WEBHOOK: &str = "POST /git/update";
 
 // The modes of entries in a tree object.
@@ -492,7 +493,7 @@ impl Author {
             "target": {"kind": "glob", "expression": "*"},
             "states": {"content": {"upload": upload}},
         });
-        self.post("/v1/preview", "application/json", request.to_string().as_bytes()).await
+        self.post(PreviewBranch::PATH, "application/json", request.to_string().as_bytes()).await
     }
 
     /// Asks the master which git objects it lacks, listing as many unknown object ids as fit into a
@@ -502,7 +503,7 @@ impl Author {
             (0..API_BODY_BYTES_MAX / 44).map(|number| format!("{number:040x}")).collect();
         let offer = serde_json::json!({ "tree": "files", "environment": self.name, "ids": ids })
             .to_string();
-        self.post("/v1/files/offer", "application/json", offer.as_bytes()).await
+        self.post(OfferFiles::PATH, "application/json", offer.as_bytes()).await
     }
 
     /// Returns the commit of the environment's last upload, which the next upload must replace.
@@ -510,7 +511,7 @@ impl Author {
     async fn last_upload(&self) -> anyhow::Result<Option<ObjectId>> {
         let offer =
             serde_json::json!({ "tree": "files", "environment": self.name, "ids": [] }).to_string();
-        let answer = self.post("/v1/files/offer", "application/json", offer.as_bytes()).await?;
+        let answer = self.post(OfferFiles::PATH, "application/json", offer.as_bytes()).await?;
         let layer = answer.split_once("\"replaces\":\"").and_then(|(_, rest)| rest.get(..40));
         Ok(layer.map(str::parse).transpose()?)
     }

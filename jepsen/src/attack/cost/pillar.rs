@@ -7,6 +7,9 @@ use crate::attack::rogues::ACCEPTED_ROGUES;
 use crate::real::describe_output;
 use anyhow::ensure;
 use futures::future::try_join_all;
+use saltern_api_types::endpoints::{
+    CallRunner, Endpoint, PreviewBranch, ShowPillar, ShowPillarReport, SubmitJob,
+};
 use saltern_lab::fleet::jobs;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{PillarPart, PillarRequest};
@@ -39,12 +42,12 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     };
 
     let job = jobs::job(TargetKind::Compound, "minion-1 or I@first:row:none", "test.ping", &[]);
-    attack.request(attempt("POST /v1/jobs"), "", "", &serde_json::to_string(&job)?).await?;
-    attack.request(attempt("GET /v1/minions/{id}/pillar"), "rogue-0", "", "").await?;
+    attack.request(attempt(SubmitJob::ROUTE), "", "", &serde_json::to_string(&job)?).await?;
+    attack.request(attempt(ShowPillar::ROUTE), "rogue-0", "", "").await?;
     attack.request(attempt("GET /ui/minions/{id}/pillar"), "rogue-0", "", "").await?;
     let runner = r#"{"function": "pillar.show_pillar", "arguments": ["rogue-0"]}"#;
-    attack.request(attempt("POST /v1/runners"), "", "", runner).await?;
-    attack.request(attempt("GET /v1/pillar"), "", "", "").await?;
+    attack.request(attempt(CallRunner::ROUTE), "", "", runner).await?;
+    attack.request(attempt(ShowPillarReport::ROUTE), "", "", "").await?;
 
     // Preview a branch that changes every value of one file.
     let dir = attack.real_cluster.dir.path().join("largest-pillar");
@@ -53,7 +56,7 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     let arguments = ["preview", &dir.to_string_lossy(), "rogue-[01]", "--pillar-dir", "."];
     let printed = describe_output(&attack.real_cluster.saltern(&[0], &arguments)?);
     let verdict = if printed.contains("Minions: ") { Verdict::Accepted } else { Verdict::Failed };
-    attack.record(attempt("POST /v1/preview"), verdict, &printed);
+    attack.record(attempt(PreviewBranch::ROUTE), verdict, &printed);
     Ok(())
 }
 

@@ -9,6 +9,12 @@ use super::entrances::ExpensiveInput;
 use super::{Attempt, CostAttack};
 use anyhow::{Context, ensure};
 use futures::future::join_all;
+use saltern_api_types::endpoints::{
+    AcceptKeys, AddEnrolments, CallRunner, CreateToken, DeleteKeys, DownloadInventoryCsv,
+    DownloadInventoryJson, Endpoint, FreezeMinions, ListAudit, ListEvents, ListHosts, ListJobs,
+    ListMine, PreviewBranch, PushAutomations, RankHosts, RejectKeys, ReplaceAccess,
+    ShowGroupStatistics, StoreSecret, SubmitJob, TryRule, UnfreezeMinions,
+};
 use saltern_lab::fleet::jobs;
 use saltern_model::access::{CallPattern, Grant, PATTERNS_MAX, Role};
 use saltern_wire::crypto::Identity;
@@ -71,7 +77,7 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     // Send the largest acceptable target many times at once.
     let query = format!("kind=compound&function=f&target={}", escaped(&largest.expression));
     let flood = (0..FLOOD_REQUESTS)
-        .map(|_| get(attack, "GET /v1/mine", "a flood of the largest target", Accepted, &query));
+        .map(|_| get(attack, ListMine::ROUTE, "a flood of the largest target", Accepted, &query));
 
     // A master may drop some connections of a flood. If a master exits, the report shows that.
     let answered = join_all(flood).await.iter().filter(|sent| sent.is_ok()).count();
@@ -104,7 +110,7 @@ async fn send_target(
 
     // The target of a peer call is compiled only for a minion that may make the call.
     let permit = json!({"config": {"peer": {".*": ["test.ping"]}}}).to_string();
-    post(attack, "POST /v1/automations", "a permission for peer calls", Accepted, &permit).await?;
+    post(attack, PushAutomations::ROUTE, "a permission for peer calls", Accepted, &permit).await?;
     let publish = PeerRequest::Publish {
         id: PeerCallId(u128::from(attack.requests.load(Ordering::Relaxed)).to_be_bytes()),
         target: target.clone(),
@@ -114,22 +120,22 @@ async fn send_target(
     call(attack, description, expected, Call::Peer(Box::new(publish))).await?;
 
     let job = jobs::job(target.kind, &target.expression, "test.ping", &[]);
-    post(attack, "POST /v1/jobs", description, expected, &serde_json::to_string(&job)?).await?;
+    post(attack, SubmitJob::ROUTE, description, expected, &serde_json::to_string(&job)?).await?;
 
     let runner = json!({
         "function": "mine.get",
         "arguments": [target.expression, "f", target.kind.as_str()],
     });
-    post(attack, "POST /v1/runners", description, expected, &runner.to_string()).await?;
+    post(attack, CallRunner::ROUTE, description, expected, &runner.to_string()).await?;
 
     // A preview resolves its target before it looks for the branch.
     let preview = json!({"target": target, "states": {"content": {"environment": "absent"}}});
-    post(attack, "POST /v1/preview", description, expected, &preview.to_string()).await?;
+    post(attack, PreviewBranch::ROUTE, description, expected, &preview.to_string()).await?;
 
     let freeze = json!({"target": target, "reason": "an expensive target"});
-    post(attack, "POST /v1/freezes", description, expected, &freeze.to_string()).await?;
+    post(attack, FreezeMinions::ROUTE, description, expected, &freeze.to_string()).await?;
     let unfreeze = json!({"target": target}).to_string();
-    post(attack, "POST /v1/freezes/lift", description, expected, &unfreeze).await?;
+    post(attack, UnfreezeMinions::ROUTE, description, expected, &unfreeze).await?;
 
     // Send it through the web UI's form, which needs the anti-CSRF form key and a unique request
     // id.
@@ -140,10 +146,12 @@ async fn send_target(
 
     // GET requests carry the target in the URL, where long ones do not fit.
     if target.expression.len() <= QUERY_BYTES_MAX {
-        get(attack, "GET /v1/mine", description, expected, &query).await?;
-        get(attack, "GET /v1/statistics", description, expected, &selection).await?;
-        get(attack, "GET /v1/statistics/top", description, expected, &selection).await?;
-        for entrance in ["GET /v1/hosts", "GET /v1/inventory.csv", "GET /v1/inventory.json"] {
+        get(attack, ListMine::ROUTE, description, expected, &query).await?;
+        get(attack, ShowGroupStatistics::ROUTE, description, expected, &selection).await?;
+        get(attack, RankHosts::ROUTE, description, expected, &selection).await?;
+        for entrance in
+            [ListHosts::ROUTE, DownloadInventoryCsv::ROUTE, DownloadInventoryJson::ROUTE]
+        {
             get(attack, entrance, description, expected, &selection).await?;
         }
         get(attack, "GET /ui/run", description, expected, &query).await?;
@@ -204,11 +212,11 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
         [("a slow glob", "*?????????#*", Accepted), ("a long glob", too_long.as_str(), Refused)]
     {
         for (entrance, parameter) in [
-            ("GET /v1/jobs", "minion"),
+            (ListJobs::ROUTE, "minion"),
             ("GET /ui/jobs", "minion"),
-            ("GET /v1/jobs", "function"),
-            ("GET /v1/audit", "action"),
-            ("GET /v1/event-history", "tag"),
+            (ListJobs::ROUTE, "function"),
+            (ListAudit::ROUTE, "action"),
+            (ListEvents::ROUTE, "tag"),
             ("GET /ui/audit", "action"),
             ("GET /ui/events", "tags"),
             ("GET /ui/keys", "id"),
@@ -218,7 +226,7 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
                 .await?;
         }
 
-        for entrance in ["POST /v1/keys/accept", "POST /v1/keys/reject", "POST /v1/keys/delete"] {
+        for entrance in [AcceptKeys::ROUTE, RejectKeys::ROUTE, DeleteKeys::ROUTE] {
             post(
                 attack,
                 entrance,
@@ -241,20 +249,20 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
         // A rule's `from` is matched against the sender of each event. Neither request stores it.
         let config = json!({"reactor": [{"attack": {"files": ["salt://a.sls"], "from": glob}}]});
         let push = json!({"config": config, "dry_run": true, "force": true}).to_string();
-        post(attack, "POST /v1/automations", description, expected, &push).await?;
+        post(attack, PushAutomations::ROUTE, description, expected, &push).await?;
         let trial = json!({"config": config}).to_string();
-        post(attack, "POST /v1/reactor/try", description, expected, &trial).await?;
+        post(attack, TryRule::ROUTE, description, expected, &trial).await?;
 
         // An enrolment restricts its keys to the minion ids that match a glob. Any public key will
         // do.
         let enrolment =
             json!({"keys": [Identity::from_seed([7; 32]).public_key()], "minions": glob});
-        post(attack, "POST /v1/enrolments", description, expected, &enrolment.to_string()).await?;
+        post(attack, AddEnrolments::ROUTE, description, expected, &enrolment.to_string()).await?;
     }
 
     // This glob is short enough, but too expensive to match against the audit log.
     let query = format!("action=*{}b*", escaped(&"?".repeat(200)));
-    get(attack, "GET /v1/audit", "a slower glob", Refused, &query).await
+    get(attack, ListAudit::ROUTE, "a slower glob", Refused, &query).await
 }
 
 /// Creates tokens and secrets whose permission patterns are as expensive as allowed, and some that
@@ -275,12 +283,12 @@ async fn send_grants(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             "targets": globs(count),
             "ttl_ms": 60_000,
         });
-        post(attack, "POST /v1/tokens", description, expected, &token.to_string()).await?;
+        post(attack, CreateToken::ROUTE, description, expected, &token.to_string()).await?;
 
         let targets = globs(count);
         let rule = json!({"provider": "pam", "users": ["a"], "role": "viewer", "targets": targets});
         let rules = json!({"token_expire_ms": 60_000, "rules": [rule]});
-        post(attack, "POST /v1/access", description, expected, &rules.to_string()).await?;
+        post(attack, ReplaceAccess::ROUTE, description, expected, &rules.to_string()).await?;
 
         let targets = escaped(&globs(count).join("\n"));
         let fields = format!("name=form-{count}&role=viewer&ttl=1m&targets={targets}");
@@ -291,7 +299,7 @@ async fn send_grants(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             "value": "a secret value",
             "readers": {"minions": globs(count)},
         });
-        post(attack, "POST /v1/secrets", description, expected, &secret.to_string()).await?;
+        post(attack, StoreSecret::ROUTE, description, expected, &secret.to_string()).await?;
     }
 
     // Do the same with the regular expressions that restrict a function's arguments.
@@ -320,7 +328,7 @@ async fn send_grants(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             "calls": calls,
             "ttl_ms": 60_000,
         });
-        post(attack, "POST /v1/tokens", description, expected, &token.to_string()).await?;
+        post(attack, CreateToken::ROUTE, description, expected, &token.to_string()).await?;
     }
 
     Ok(())

@@ -7,13 +7,14 @@
 mod marks;
 mod query;
 
-pub use query::{GraphRequest, GroupQuery, HostGraphQuery, Period, TopQuery};
+pub use query::{GraphRequest, Period};
 
 use super::extract::Fresh;
 use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use axum::Extension;
 use axum::extract::State;
+use saltern_api_types::query::{GroupQuery, HostGraphQuery, TopQuery};
 use saltern_api_types::statistics::{
     GroupStatistics, HostStatistics, HostSummary, RankBy, RankedHost, Ranking, Sparklines,
 };
@@ -37,7 +38,7 @@ pub async fn host(
     Query(query): Query<HostGraphQuery>,
     _: Fresh,
 ) -> ApiResult<HostStatistics> {
-    let request = query.request(api.consensus.now())?;
+    let request = query::host_request(query, api.consensus.now())?;
     host_statistics(&api, &operator, MinionId::new(id)?, request).await
 }
 
@@ -48,8 +49,9 @@ pub async fn group(
     Query(query): Query<GroupQuery>,
     _: Fresh,
 ) -> ApiResult<GroupStatistics> {
-    let target = query.target()?;
-    group_statistics(&api, &operator, target, query.request(api.consensus.now())?).await
+    let target = query::group_target(&query)?;
+    group_statistics(&api, &operator, target, query::group_request(query, api.consensus.now())?)
+        .await
 }
 
 /// Handles `GET /v1/statistics/top`: returns the hosts with the worst value of one figure.
@@ -61,8 +63,8 @@ pub async fn top(
     Query(query): Query<TopQuery>,
     _: Fresh,
 ) -> ApiResult<Ranking> {
-    let limit = query.limit()?;
-    let hosts = select(&api, &operator, query.target()?).await?;
+    let limit = query::top_limit(&query)?;
+    let hosts = select(&api, &operator, query::top_target(&query)?).await?;
     api.read_unpinned(move |api, _| Ok(rank(&summarize(api, hosts), query.by, limit))).await
 }
 

@@ -2,14 +2,13 @@
 
 use crate::http::HttpError;
 use saltern_api_types::ApiErrorCode;
-use saltern_api_types::statistics::{Graph, RankBy};
+use saltern_api_types::query::{GroupQuery, HostGraphQuery, TopQuery};
+use saltern_api_types::statistics::Graph;
 use saltern_statistics::graphs::{self, Span};
 use saltern_statistics::{Resolution, Statistics, StatisticsError};
 use saltern_wire::statistics::Selector;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogicalTime, Ordinal, cast, duration};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -30,66 +29,6 @@ const LIMIT_DEFAULT: u32 = 10;
 
 /// The permitted numbers of hosts in a ranking.
 const LIMITS: RangeInclusive<u32> = 1..=10_000;
-
-/// Selects the period and the graphs of one host.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct HostGraphQuery {
-    /// The length of the period, from `1m` to `35d`. The default is six hours, or less if the
-    /// history is shorter.
-    last: Option<String>,
-    /// The end of the period: an ISO 8601 time, or a duration before now such as `2d`. The default
-    /// is now.
-    until: Option<String>,
-    /// The names of the graphs to return, separated by commas. The default is all graphs.
-    graph: Option<String>,
-    /// A selector such as `node_load1` or `node_disk_read_bytes_total{device="sda"}`. Each metric
-    /// that it matches gets a graph, in place of the usual graphs. Counters are shown as rates.
-    series: Option<String>,
-    /// The maximum number of steps into which the period is divided, up to 1000. The default is
-    /// 240.
-    points: Option<u32>,
-}
-
-/// Selects a group of hosts, and the period and the graphs to show for it.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct GroupQuery {
-    /// The target expression that selects the hosts. The default is all hosts.
-    target: Option<String>,
-    /// The type of the target expression. The default is a glob.
-    kind: Option<TargetKind>,
-    /// The delimiter of a grain or pillar target. The default is a colon.
-    delimiter: Option<String>,
-    /// The length of the period, from `1m` to `35d`. The default is six hours, or less if the
-    /// history is shorter.
-    last: Option<String>,
-    /// The end of the period: an ISO 8601 time, or a duration before now such as `2d`. The default
-    /// is now.
-    until: Option<String>,
-    /// The names of the graphs to return, separated by commas. The default is all graphs.
-    graph: Option<String>,
-    /// A selector such as `node_load1`. Each metric that it matches gets a graph, in place of the
-    /// usual graphs, with the average and the maximum of all matching series of all hosts.
-    series: Option<String>,
-    /// The maximum number of steps into which the period is divided, up to 1000. The default is
-    /// 240.
-    points: Option<u32>,
-}
-
-/// Selects a group of hosts, and the figure by which they are ranked.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct TopQuery {
-    /// The target expression that selects the hosts. The default is all hosts.
-    target: Option<String>,
-    /// The type of the target expression. The default is a glob.
-    kind: Option<TargetKind>,
-    /// The delimiter of a grain or pillar target. The default is a colon.
-    delimiter: Option<String>,
-    /// The figure by which the hosts are ranked. The default is `cpu`.
-    #[serde(default)]
-    pub(super) by: RankBy,
-    /// The maximum number of hosts to return, up to 10000. The default is 10.
-    limit: Option<u32>,
-}
 
 /// The period of time that graphs show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,51 +59,51 @@ enum Choice {
     Series(Selector),
 }
 
-impl HostGraphQuery {
-    /// Parses the parameters. Relative times count back from `now`.
-    ///
-    /// Fails with `Invalid` if a value is malformed or out of range, or if two contradict.
-    pub(super) fn request(self, now: LogicalTime) -> Result<GraphRequest, HttpError> {
-        let choice = match (self.graph, self.series) {
-            (None, None) => Choice::All,
-            (Some(names), None) => Choice::Named(names.split(',').map(str::to_owned).collect()),
-            (None, Some(series)) => Choice::Series(Selector::parse(&series).map_err(invalid)?),
-            (Some(_), Some(_)) => {
-                return Err(invalid("`graph` and `series` both choose the graphs; give only one"));
-            }
-        };
+/// Parses the parameters. Relative times count back from `now`.
+///
+/// Fails with `Invalid` if a value is malformed or out of range, or if two contradict.
+pub(super) fn host_request(
+    query: HostGraphQuery,
+    now: LogicalTime,
+) -> Result<GraphRequest, HttpError> {
+    let choice = match (query.graph, query.series) {
+        (None, None) => Choice::All,
+        (Some(names), None) => Choice::Named(names.split(',').map(str::to_owned).collect()),
+        (None, Some(series)) => Choice::Series(Selector::parse(&series).map_err(invalid)?),
+        (Some(_), Some(_)) => {
+            return Err(invalid("`graph` and `series` both choose the graphs; give only one"));
+        }
+    };
 
-        Ok(GraphRequest {
-            period: Period::parse(self.last.as_deref(), self.until.as_deref(), now)?,
-            choice,
-            points: in_range("points", self.points.unwrap_or(POINTS_DEFAULT), POINTS)?,
-        })
-    }
+    Ok(GraphRequest {
+        period: Period::parse(query.last.as_deref(), query.until.as_deref(), now)?,
+        choice,
+        points: in_range("points", query.points.unwrap_or(POINTS_DEFAULT), POINTS)?,
+    })
 }
 
-impl GroupQuery {
-    /// Returns the target, or `None` for all hosts. Fails if only its options are given.
-    pub(super) fn target(&self) -> Result<Option<Target>, HttpError> {
-        parse_target(self.target.as_deref(), self.kind, self.delimiter.as_deref())
-    }
-
-    /// Parses the parameters that choose the graphs, like [`HostGraphQuery::request`].
-    pub(super) fn request(self, now: LogicalTime) -> Result<GraphRequest, HttpError> {
-        let Self { last, until, graph, series, points, .. } = self;
-        HostGraphQuery { last, until, graph, series, points }.request(now)
-    }
+/// Returns the target, or `None` for all hosts. Fails if only its options are given.
+pub(super) fn group_target(query: &GroupQuery) -> Result<Option<Target>, HttpError> {
+    parse_target(query.target.as_deref(), query.kind, query.delimiter.as_deref())
 }
 
-impl TopQuery {
-    /// Returns the target, or `None` for all hosts. Fails if only its options are given.
-    pub(super) fn target(&self) -> Result<Option<Target>, HttpError> {
-        parse_target(self.target.as_deref(), self.kind, self.delimiter.as_deref())
-    }
+/// Parses the parameters that choose the graphs, like [`host_request`].
+pub(super) fn group_request(
+    query: GroupQuery,
+    now: LogicalTime,
+) -> Result<GraphRequest, HttpError> {
+    let GroupQuery { last, until, graph, series, points, .. } = query;
+    host_request(HostGraphQuery { last, until, graph, series, points }, now)
+}
 
-    /// Returns the number of hosts to return. Fails if it is out of range.
-    pub(super) fn limit(&self) -> Result<usize, HttpError> {
-        Ok(cast::saturating(in_range("limit", self.limit.unwrap_or(LIMIT_DEFAULT), LIMITS)?))
-    }
+/// Returns the target, or `None` for all hosts. Fails if only its options are given.
+pub(super) fn top_target(query: &TopQuery) -> Result<Option<Target>, HttpError> {
+    parse_target(query.target.as_deref(), query.kind, query.delimiter.as_deref())
+}
+
+/// Returns the number of hosts to return. Fails if it is out of range.
+pub(super) fn top_limit(query: &TopQuery) -> Result<usize, HttpError> {
+    Ok(cast::saturating(in_range("limit", query.limit.unwrap_or(LIMIT_DEFAULT), LIMITS)?))
 }
 
 impl Period {
@@ -294,8 +233,8 @@ mod tests {
 
     fn parse(query: Value) -> Result<GraphRequest, HttpError> {
         let query: GroupQuery = serde_json::from_value(query).unwrap();
-        query.target()?;
-        query.request(LogicalTime::ZERO.plus(Duration::from_secs(3 * 86_400)))
+        group_target(&query)?;
+        group_request(query, LogicalTime::ZERO.plus(Duration::from_secs(3 * 86_400)))
     }
 
     #[test]
