@@ -7,6 +7,8 @@
 use axum::http::Uri;
 use saltern_api::routes::extract::FreshnessQuery;
 use saltern_api::routes::key::{Decision, select};
+use saltern_api_types::endpoints::{Endpoint, ListJobs, ListKeys, ListMine};
+
 use saltern_api_types::moves::MoveRequest;
 use saltern_api_types::query::{JobListQuery, MineQuery};
 use saltern_api_types::{
@@ -252,12 +254,13 @@ fn fuzz_api_body() {
 #[test]
 fn fuzz_api_query() {
     for (name, query) in [
-        ("jobs", "/v1/jobs?limit=20&before=20261123000630000007&active=true"),
+        ("jobs", format!("{}?limit=20&before=20261123000630000007&active=true", ListJobs::PATH)),
         (
             "mine",
-            "/v1/mine?kind=compound&target=G%40os%3ADebian%20and%20web-*&function=network.ip_addrs",
+            ListMine.path()
+                + "?kind=compound&target=G%40os%3ADebian%20and%20web-*&function=network.ip_addrs",
         ),
-        ("fresh", "/v1/keys?revision=12&consistent=true"),
+        ("fresh", format!("{}?revision=12&consistent=true", ListKeys::PATH)),
     ] {
         saltern_wire::keep!("api_query", name, query.as_bytes());
     }
@@ -269,8 +272,8 @@ fn fuzz_api_query() {
         }
         let has_valid_freshness = read::<FreshnessQuery>(&uri).is_some();
         match uri.path() {
-            "/v1/jobs" => has_valid_freshness && read::<JobListQuery>(&uri).is_some(),
-            "/v1/mine" => {
+            ListJobs::PATH => has_valid_freshness && read::<JobListQuery>(&uri).is_some(),
+            ListMine::PATH => {
                 has_valid_freshness
                     && read::<MineQuery>(&uri).is_some_and(|wanted| {
                         wanted.target().matcher(&Default::default(), &mut Budget::full()).is_ok()

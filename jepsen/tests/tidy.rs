@@ -7,6 +7,7 @@
 
 mod tidy {
     mod decoding;
+    mod endpoints;
     mod errors;
     pub mod features;
     mod formats;

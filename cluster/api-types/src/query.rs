@@ -102,6 +102,12 @@ pub struct MineQuery {
 }
 
 impl MineQuery {
+    /// Returns the query for the values of `function` that the minions of `target` have published.
+    pub fn new(target: Target, function: impl Into<String>) -> Self {
+        let Target { kind, expression, delimiter } = target;
+        Self { kind, target: expression, delimiter, function: function.into() }
+    }
+
     /// Returns the target that selects the minions whose mine data is requested.
     pub fn target(&self) -> Target {
         Target { delimiter: self.delimiter.clone(), ..Target::new(self.kind, &self.target) }
@@ -136,6 +142,14 @@ pub struct HostQuery {
     /// The grains to include for each host, separated by commas. A colon selects a nested value, as
     /// in `ip4_interfaces:eth0`.
     pub grains: Option<String>,
+}
+
+impl HostQuery {
+    /// Returns the query for the hosts that `target` selects.
+    pub fn of(target: Target) -> Self {
+        let Target { kind, expression, delimiter } = target;
+        Self { target: Some(expression), kind: Some(kind), delimiter, ..Self::default() }
+    }
 }
 
 /// Selects the period and the graphs of one host.

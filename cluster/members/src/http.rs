@@ -8,30 +8,34 @@ use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use saltern_api_types::REQUEST_HEADER;
+use saltern_api_types::endpoints::{Call, EncodedCall};
 use saltern_wire::RequestId;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
-use serde::Serialize;
+
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Posts `body` as JSON over the connected `stream`, and returns the response's status and body.
+/// Sends `call` over the connected `stream`, and returns the response's status and body.
 ///
 /// Fails if the connection breaks, the response is not HTTP, or its body is larger than
 /// [`API_BODY_BYTES_MAX`]. An error status is not a failure. The caller must set a timeout.
-pub async fn post_json(
+pub async fn send_call<R>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     host: &str,
-    path: &str,
+    call: Call<R>,
     request_id: Option<RequestId>,
-    body: &impl Serialize,
 ) -> io::Result<(StatusCode, Bytes)> {
-    let mut builder =
-        Request::post(path).header(HOST, host).header(CONTENT_TYPE, "application/json");
+    let EncodedCall { method, target, body } = call.encode().map_err(io::Error::other)?;
+    let mut builder = Request::builder()
+        .method(method.as_str())
+        .uri(target)
+        .header(HOST, host)
+        .header(CONTENT_TYPE, "application/json");
     if let Some(id) = request_id {
         builder = builder.header(REQUEST_HEADER, id.to_string());
     }
 
-    let json = Bytes::from(serde_json::to_vec(body)?);
+    let json = Bytes::from(body.unwrap_or_default());
     let request = builder.body(Full::new(json)).map_err(io::Error::other)?;
 
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));

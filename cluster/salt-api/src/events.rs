@@ -8,10 +8,11 @@ use axum::extract::Path;
 use axum::http::{Request, Uri, header};
 use axum::response::IntoResponse;
 use futures::{StreamExt, stream};
+use saltern_api_types::endpoints::{Endpoint, SendEvent, StreamEvents};
 use saltern_api_types::event::SendEventRequest;
 use saltern_api_types::web_request::event_data;
 use saltern_model::event::{Event, STAMP_FIELD};
-use saltern_wire::{Decoder, Value};
+use saltern_wire::Value;
 use serde_json::json;
 
 /// Handles `GET /events`. This is the only route that accepts the cookie, because a browser's
@@ -22,8 +23,8 @@ pub(crate) async fn watch(exchange: Exchange) -> Reply {
         (caller, _) => caller?,
     };
 
-    let events = caller.events("/v1/events").await?;
-    let messages = events.map(|data| Decoder::ANSWER.json(&data).map(message));
+    let events = caller.events(StreamEvents).await?;
+    let messages = events.map(|event| event.map(|(event, _)| message(event)));
     let body = Body::from_stream(stream::iter([Ok("retry: 400\n".to_owned())]).chain(messages));
     Ok(([(header::CONTENT_TYPE, "text/event-stream")], body).into_response())
 }
@@ -52,7 +53,7 @@ pub(crate) async fn hook(
     let tag = format!("salt/netapi/hook/{}", path.map(|path| path.0).unwrap_or_default());
 
     let request = SendEventRequest { tag: tag.trim_end_matches('/').into(), data };
-    caller.post::<Value>("/v1/events", &request).await?;
+    caller.post(SendEvent.body(&request)).await?;
     Ok(exchange.reply(&json!({"success": true})))
 }
 

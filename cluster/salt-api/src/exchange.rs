@@ -9,6 +9,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
+use saltern_api_types::endpoints::{LogOut, ShowCaller};
 use saltern_api_types::login::LoginRequest;
 use saltern_api_types::web_request::{FORM, media_type};
 use saltern_config::salt_api::SaltApiConfig;
@@ -101,7 +102,7 @@ impl Exchange {
         if length.is_none_or(|length| length > body::ANONYMOUS_BYTES_MAX as u64)
             && let Ok(caller) = self.caller()
         {
-            caller.get::<Value>("/v1/whoami").await?;
+            caller.get(ShowCaller).await?;
             return body::read(body, API_BODY_BYTES_MAX).await;
         }
 
@@ -219,7 +220,7 @@ impl Exchange {
 
         // A login that stays behind is harmless, because its secret never leaves this function.
         if matches!(command.credentials, Some(Credentials::Password(_)))
-            && let Err(error) = caller.post::<Value>("/v1/logout", &Map::new()).await
+            && let Err(error) = caller.post(LogOut).await
         {
             tracing::debug!(%error, "cannot end the login of a salt-api command");
         }

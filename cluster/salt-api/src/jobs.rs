@@ -4,17 +4,19 @@
 //! the master ask what the minions are doing, and then it waits by the same rule as `salt`.
 
 use crate::command::Mode;
-use crate::native::{Native, QUORUM_TIMEOUT, RETRY_PAUSE, internal};
+use crate::native::{Native, QUORUM_TIMEOUT, RETRY_PAUSE};
 use crate::reply::{Failure, check_result_size};
 use axum::http::StatusCode;
 use futures::StreamExt;
+use saltern_api_types::endpoints::{Endpoint, ShowCaller, ShowJob, StreamJobEvents, SubmitJob};
+use saltern_api_types::query::ReturnsQuery;
 use saltern_api_types::waiting::{POLL_INTERVAL, Wait, missing_text};
 use saltern_api_types::{
     ApiError, ApiErrorCode, JobEvent, JobView, MissingMinion, ReturnView, SubmitJobRequest,
     SubmittedJob,
 };
 use saltern_config::salt_api::SaltClient;
-use saltern_wire::{Decoder, JobId, Map, MinionId, Value, catalog, state_run};
+use saltern_wire::{JobId, Map, MinionId, Ordinal, Value, catalog, state_run};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +39,7 @@ pub(crate) async fn run(
     mode: Mode,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Value>, Failure> {
-    let mut job: SubmittedJob = match native.post("/v1/jobs", request).await {
+    let mut job: SubmittedJob = match native.post(SubmitJob.body(request)).await {
         Err(error) if error.code == ApiErrorCode::NoMatch => {
             warnings.push(error.message);
             return Ok(entries(Map::new(), mode));
@@ -92,12 +94,11 @@ fn full_return(jid: JobId, function: &str, view: ReturnView) -> Value {
 ///
 /// Fails if the caller's access ends, the returns are too large, or the quorum is lost for long.
 async fn follow(native: &Native, job: &SubmittedJob, mut wait: Wait) -> Result<Results, Failure> {
-    let path = format!("/v1/jobs/{}", job.jid);
+    let jid = job.jid;
     let start = native.now();
     let elapsed = || native.now().saturating_sub(start);
 
-    let events_path = format!("{path}/events");
-    let mut events = patiently(native, || native.events(&events_path)).await?;
+    let mut events = patiently(native, || native.events(StreamJobEvents { jid })).await?;
     let mut returns = BTreeMap::new();
     let mut bytes = 0;
     let mut last_return = Duration::ZERO;
@@ -108,7 +109,7 @@ async fn follow(native: &Native, job: &SubmittedJob, mut wait: Wait) -> Result<R
         let Ok(data) = timeout(until_poll, events.next()).await else {
             // No return has a higher ordinal, so the response contains only the missing minions.
             let asked = elapsed();
-            let view = current_view(native, &format!("{path}?after={}", u32::MAX)).await?;
+            let view = current_view(native, jid, Some(Ordinal(u32::MAX))).await?;
 
             // No return can be stored during an election, so that time does not count.
             last_return += elapsed().saturating_sub(asked);
@@ -122,13 +123,14 @@ async fn follow(native: &Native, job: &SubmittedJob, mut wait: Wait) -> Result<R
 
         let Some(data) = data else {
             // This fails with the exact reason if the caller's access has ended.
-            native.get::<Value>("/v1/whoami").await?;
+            native.get(ShowCaller).await?;
             let message = "the stream of returns has ended early; look the job up on any master";
             return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, message));
         };
-        match Decoder::ANSWER.json(&data).map_err(internal)? {
+        let (event, size) = data?;
+        match event {
             JobEvent::Return { minion, view } => {
-                bytes += data.len();
+                bytes += size;
                 check_result_size(bytes)?;
                 returns.insert(minion, view);
                 last_return = elapsed();
@@ -142,14 +144,19 @@ async fn follow(native: &Native, job: &SubmittedJob, mut wait: Wait) -> Result<R
     if returns.len() == job.targeted.len() {
         return Ok(Results { returns, missing: Vec::new() });
     }
-    let JobView { returns, missing, .. } = current_view(native, &path).await?;
+    let JobView { returns, missing, .. } = current_view(native, jid, None).await?;
     Ok(Results { returns, missing })
 }
 
-/// Reads the job at `path`, once this master has contact with a quorum.
-async fn current_view(native: &Native, path: &str) -> Result<JobView, ApiError> {
+/// Reads the job `jid` with the returns that follow the ordinal `after`, once this master has
+/// contact with a quorum.
+async fn current_view(
+    native: &Native,
+    jid: JobId,
+    after: Option<Ordinal>,
+) -> Result<JobView, ApiError> {
     patiently(native, || async {
-        let answer = native.get(path).await?;
+        let answer = native.get(ShowJob { jid }.query(&ReturnsQuery { after })).await?;
         if answer.stale_ms.is_some() {
             let message = "this master has lost its quorum; look the job up on another master";
             return Err(ApiError::new(ApiErrorCode::NoQuorum, message));

@@ -7,8 +7,9 @@ use crate::reply::{Reply, header_text};
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
+use saltern_api_types::endpoints::LogOut;
 use saltern_model::access::{Grant, Role};
-use saltern_wire::{LogicalTime, Map, Value};
+use saltern_wire::{LogicalTime, Value};
 use serde_json::json;
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ pub(crate) async fn token(mut exchange: Exchange, body: Body) -> Reply {
 
 /// Handles `/logout`: ends the login on all masters, and deletes the cookie.
 pub(crate) async fn log_out(exchange: Exchange) -> Reply {
-    exchange.caller()?.post::<Value>("/v1/logout", &Map::new()).await?;
+    exchange.caller()?.post(LogOut).await?;
     let reply = exchange.reply(&json!({"return": "Your token has been cleared"}));
     Ok(([(header::SET_COOKIE, cookie(&exchange, "", Duration::ZERO))], reply).into_response())
 }

@@ -9,11 +9,12 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Extensions, HeaderMap, Request, header, request};
 use axum::response::Response;
 use futures::stream::{self, BoxStream, StreamExt};
+use saltern_api_types::endpoints::{Call, EncodedCall, Endpoint, Events, LogIn, ShowCaller};
 use saltern_api_types::login::{LoginRequest, NewLogin};
 use saltern_api_types::{Answer, ApiError, ApiErrorBody, ApiErrorCode, REQUEST_HEADER, sse};
 use saltern_wire::io::{Clock, Entropy, draw};
 use saltern_wire::{Decoder, RequestId};
-use serde::Serialize;
+
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +77,7 @@ impl Native {
     /// `Busy`, because a command may have other credentials than this token.
     pub async fn count_request(&self) -> Result<(), ApiError> {
         if self.token.is_some() {
-            return match self.send(Request::get("/v1/whoami"), Body::empty()).await {
+            return match self.send(Request::get(ShowCaller.path()), Body::empty()).await {
                 Err(error) if error.code == ApiErrorCode::Busy => Err(error),
                 Ok(_) | Err(_) => Ok(()),
             };
@@ -90,17 +91,19 @@ impl Native {
         Err(ApiError::new(ApiErrorCode::Busy, message))
     }
 
-    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Answer<T>, ApiError> {
-        decode(self.send(Request::get(path), Body::empty()).await?).await
+    pub async fn get<T: DeserializeOwned>(
+        &self,
+        call: impl Into<Call<Answer<T>>>,
+    ) -> Result<Answer<T>, ApiError> {
+        decode(self.send(head_of(&call.into().encode()?), Body::empty()).await?).await
     }
 
     /// Makes a write at most once, and returns its value. It fails like [`Self::post_with_id`].
     pub async fn post<T: DeserializeOwned>(
         &self,
-        path: &str,
-        body: &impl Serialize,
+        call: impl Into<Call<Answer<T>>>,
     ) -> Result<T, ApiError> {
-        Ok(self.post_with_id(path, body, self.new_request_id()).await?.value)
+        Ok(self.post_with_id(call.into(), self.new_request_id()).await?.value)
     }
 
     /// Makes the write with the request id `id`, and repeats it while there is no quorum.
@@ -108,16 +111,16 @@ impl Native {
     /// Fails with `Unknown` if any attempt may have been committed and none has a definite result.
     pub async fn post_with_id<T: DeserializeOwned>(
         &self,
-        path: &str,
-        body: &impl Serialize,
+        call: Call<Answer<T>>,
         id: RequestId,
     ) -> Result<Answer<T>, ApiError> {
-        let body = Bytes::from(serde_json::to_vec(body).map_err(internal)?);
+        let mut call = call.encode()?;
+        let body = Bytes::from(call.body.take().unwrap_or_default());
         let deadline = self.now() + QUORUM_TIMEOUT;
         let mut may_be_committed = false;
 
         loop {
-            let request = Request::post(path)
+            let request = head_of(&call)
                 .header(header::CONTENT_TYPE, JSON)
                 .header(REQUEST_HEADER, id.to_string());
             let error = match self.send(request, body.clone().into()).await {
@@ -145,9 +148,9 @@ impl Native {
         let mut earlier_error = None;
 
         loop {
-            let head = Request::post("/v1/login").header(header::CONTENT_TYPE, JSON);
-            let body = serde_json::to_vec(request).map_err(internal)?;
-            let error = match self.send(head, body.into()).await {
+            let call = LogIn.body(request).encode()?;
+            let head = head_of(&call).header(header::CONTENT_TYPE, JSON);
+            let error = match self.send(head, call.body.unwrap_or_default().into()).await {
                 Ok(response) => return Ok(decode::<Answer<NewLogin>>(response).await?.value),
                 Err(error) => error,
             };
@@ -162,14 +165,20 @@ impl Native {
         }
     }
 
-    /// Opens the stream of server-sent events at `path`, and returns the data of its events. The
-    /// result ends when that stream ends or breaks.
-    pub async fn events(&self, path: &str) -> Result<BoxStream<'static, String>, ApiError> {
-        let body = self.send(Request::get(path), Body::empty()).await?.into_body();
+    /// Opens the stream of server-sent events that answers `call`, and returns each event's
+    /// decoded data with the size of its JSON. The result ends when that stream ends or breaks.
+    pub async fn events<T: DeserializeOwned + 'static>(
+        &self,
+        call: impl Into<Call<Events<T>>>,
+    ) -> Result<BoxStream<'static, Result<(T, usize), ApiError>>, ApiError> {
+        let body = self.send(head_of(&call.into().encode()?), Body::empty()).await?.into_body();
         let batches = body.into_data_stream().scan(sse::Decoder::default(), |decoder, chunk| {
             std::future::ready(chunk.ok().and_then(|chunk| decoder.push(&chunk).ok()))
         });
-        Ok(batches.flat_map(stream::iter).map(|event| event.data).boxed())
+        let decode_event = |sse::Event { data, .. }| {
+            Ok((Decoder::ANSWER.json(&data).map_err(internal)?, data.len()))
+        };
+        Ok(batches.flat_map(stream::iter).map(decode_event).boxed())
     }
 
     /// Sends one request. Fails with the API's error unless the response is a success.
@@ -188,6 +197,11 @@ impl Native {
         }
         Err(decode::<ApiErrorBody>(response).await?.error)
     }
+}
+
+/// Returns the head of the request for `call`.
+fn head_of(call: &EncodedCall) -> request::Builder {
+    Request::builder().method(call.method.as_str()).uri(&call.target)
 }
 
 /// Parses the body of `response`. The API has already limited its size.

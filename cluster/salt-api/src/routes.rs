@@ -11,6 +11,7 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, get_service, post};
+use saltern_api_types::endpoints::ShowCaller;
 use saltern_config::salt_api::SaltApiConfig;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -137,7 +138,7 @@ async fn keys(mut exchange: Exchange, id: Option<Path<String>>) -> Reply {
 
 /// Handles `GET /stats`. Salt reports on CherryPy there, and SaltGUI only checks its login with it.
 async fn stats(exchange: Exchange) -> Reply {
-    exchange.caller()?.get::<Value>("/v1/whoami").await?;
+    exchange.caller()?.get(ShowCaller).await?;
     Ok(exchange.reply(&json!({})))
 }
 

@@ -4,7 +4,8 @@ use crate::command::Mode;
 use crate::native::{Native, RETRY_PAUSE};
 use crate::reply::{Failure, check_result_size};
 use axum::http::StatusCode;
-use saltern_api_types::{ApiError, ApiErrorCode, WhoAmI};
+use saltern_api_types::endpoints::{CallRunner, Endpoint, ShowCaller};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::salt_api::{SaltApiConfig, SaltClient};
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_wire::decoder::counted_bytes;
@@ -13,8 +14,6 @@ use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::{JobId, LogicalTime, RequestId, Value};
 use serde_json::json;
 use std::time::Duration;
-
-const ROUTE: &str = "/v1/runners";
 
 /// The default time to wait for a result, which is that of Salt's `rest_timeout`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
@@ -81,7 +80,7 @@ pub(crate) async fn run(
     }
 
     // The call has been made, so a rate limit on this lookup must not hide its result.
-    let user = native.get::<WhoAmI>("/v1/whoami").await.ok().map(|answer| answer.value.name);
+    let user = native.get(ShowCaller).await.ok().map(|answer| answer.value.name);
     let mut data =
         json!({"fun": call.name(), "jid": jid, "user": user, "return": value, "success": success});
     if call.client == Client::Wheel {
@@ -98,7 +97,7 @@ async fn send(
     call: &RunnerCall,
     id: RequestId,
 ) -> Result<RunnerResponse, ApiError> {
-    let answer = native.post_with_id::<RunnerResponse>(ROUTE, call, id).await?;
+    let answer = native.post_with_id(CallRunner.body(call), id).await?;
     let mut response = answer.value;
     if answer.stale_ms.is_some() {
         let warning =
@@ -132,7 +131,7 @@ async fn wait(
 async fn add_pages(native: &Native, response: &mut RunnerResponse) -> Result<(), Failure> {
     let mut bytes = 0;
     while let Some(next) = response.next.take() {
-        let page: RunnerResponse = native.post(ROUTE, &next).await?;
+        let page: RunnerResponse = native.post(CallRunner.body(&next)).await?;
         bytes += counted_bytes(&page.value);
         check_result_size(bytes)?;
         response.add_page(page);

@@ -9,6 +9,7 @@ use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Extensions, HeaderMap, Request, StatusCode};
 use axum::routing::post;
+use saltern_api_types::endpoints::{Endpoint, SubmitJob};
 use saltern_api_types::web_request::FORM;
 use saltern_api_types::{ApiError, ApiErrorCode, REQUEST_HEADER};
 use saltern_config::salt_api::{SaltApiConfig, SaltClient};
@@ -48,7 +49,7 @@ async fn post_with_faults(
         std::future::ready((status, json_response(&json!({"error": error}))))
     };
     let api = NativeApi {
-        router: Router::new().route("/v1/jobs", post(submit)),
+        router: Router::new().route(SubmitJob::PATH, post(submit)),
         connection_of: |_| Extensions::new(),
         is_cross_site: |_| false,
         admit_anonymous: Box::new(|_| true),

@@ -2,13 +2,14 @@
 //! machine, through its Unix socket.
 
 use super::MasterCliError;
+use saltern_api_types::endpoints::{Call, ChangeMember, Endpoint, StopMaster};
 use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_api_types::{Answer, ApiError, ApiErrorBody};
 use saltern_config::Config;
-use saltern_members::http::post_json;
+use saltern_members::http::send_call;
 use saltern_system::stdio;
 use saltern_wire::Decoder;
-use serde::Serialize;
+
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -115,7 +116,7 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
     }
 
     // Stop the master, and wait until its socket no longer accepts connections.
-    api.post::<_, ()>("/v1/master/stop", &()).await?;
+    api.send(StopMaster.into()).await?;
     let exited = async {
         while UnixStream::connect(&config.socket).await.is_ok() {
             tokio::time::sleep(POLL_INTERVAL / 5).await;
@@ -164,20 +165,16 @@ impl LocalApi<'_> {
     ) -> Result<MemberResponse, DrainError> {
         let request =
             MemberRequest { change, master: config.id.clone(), master_list: None, dry_run };
-        self.post("/v1/cluster/members", &request).await
+        self.send(ChangeMember.body(&request)).await
     }
 
-    /// Posts `body` as JSON to the API route `path`, and returns the value of the response.
-    async fn post<B: Serialize, T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &B,
-    ) -> Result<T, DrainError> {
+    /// Sends `call`, and returns the value of the response.
+    async fn send<T: DeserializeOwned>(&self, call: Call<Answer<T>>) -> Result<T, DrainError> {
         let unreachable =
             |cause: String| DrainError::Unreachable { socket: self.socket.into(), cause };
         let exchange = async {
             let stream = UnixStream::connect(self.socket).await?;
-            post_json(stream, "localhost", path, None, body).await
+            send_call(stream, "localhost", call, None).await
         };
         let (_status, bytes) = tokio::time::timeout(RESPONSE_TIMEOUT, exchange)
             .await

@@ -355,6 +355,7 @@ async fn record_sign_out(api: &Api, session: &Session, operator: &Operator) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_api_types::endpoints::{Endpoint, ListKeys};
 
     #[test]
     fn signing_in_leads_to_a_page_of_this_master() {
@@ -367,7 +368,7 @@ mod tests {
             ("/ui//evil.example", "/ui/"),
             ("/ui/\\evil", "/ui/"),
             ("/ui/x\r\nset-cookie: a=b", "/ui/"),
-            ("/v1/keys", "/ui/"),
+            (ListKeys::PATH, "/ui/"),
         ] {
             assert_eq!(safe_destination(destination), expected, "{destination:?}");
         }

@@ -10,6 +10,7 @@ use crate::master::Master;
 use anyhow::{Context, bail, ensure};
 use axum::body::Body;
 use axum::http::{Request, header};
+use saltern_api_types::endpoints::{Endpoint, ExplainEvent, ListJobs, ShowClusterStatus};
 use saltern_model::archive::{ArchiveSection, Reader};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, VecDeque};
@@ -37,13 +38,14 @@ pub(crate) async fn read_routes(
     touched: &Touched,
 ) -> anyhow::Result<Answer> {
     // Other reads may fail because a step has deleted their subject.
-    if let Answer::Refused(reason) = client.call("GET", "/v1/cluster/status", &json!({})).await? {
+    if let Answer::Refused(reason) = client.call("GET", ShowClusterStatus::PATH, &json!({})).await?
+    {
         bail!("the master no longer reports its status: {reason}");
     }
 
     let mut jobs = touched.jobs.clone();
     let newest = json!({"query": {"limit": NEWEST_JOBS}});
-    if let Answer::Accepted(list) = client.call("GET", "/v1/jobs", &newest).await? {
+    if let Answer::Accepted(list) = client.call("GET", ListJobs::PATH, &newest).await? {
         jobs.extend(fields(&list, "jid").into_iter().map(encode::text));
     }
 
@@ -85,7 +87,7 @@ pub(crate) async fn verify_event(
 ) -> anyhow::Result<()> {
     let sent: Value = serde_json::from_slice(&encode::encode(body, Format::Json))?;
     let request = json!({"path": {"id": fields(receipt, "id").first()}});
-    let Answer::Accepted(event) = client.call("GET", "/v1/events/{id}", &request).await? else {
+    let Answer::Accepted(event) = client.call("GET", ExplainEvent::PATH, &request).await? else {
         bail!("an event that was just accepted cannot be read");
     };
 

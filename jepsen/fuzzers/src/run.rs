@@ -13,6 +13,7 @@ use crate::seeds;
 use crate::stock::{self, StockMinion};
 use anyhow::{Context, anyhow, bail};
 use parking_lot::Mutex;
+use saltern_api_types::endpoints::{Endpoint, SendEvent};
 use saltern_wire::testing::planted::{self, Planted};
 use serde_json::json;
 use std::sync::Once;
@@ -225,7 +226,7 @@ impl Clients<'_> {
             Action::Api { method, route } => {
                 let client = self.http()?;
                 let answer = client.call(method, route, &message).await?;
-                if let ("POST", "/v1/events", Answer::Accepted(receipt)) =
+                if let ("POST", SendEvent::PATH, Answer::Accepted(receipt)) =
                     (method.as_str(), route.as_str(), &answer)
                 {
                     reads::verify_event(client, &message["body"], receipt).await?;

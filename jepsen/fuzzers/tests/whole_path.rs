@@ -8,6 +8,7 @@
 //! | `SALTERN_FUZZ_CASE` | the file that holds the running case, and so outlasts a crash |
 //! | `SALTERN_FUZZ_REPLAY` | a case to run instead of the recorded ones |
 
+use saltern_api_types::endpoints::{Endpoint, ShowDrill};
 use saltern_fuzzers::{Answer, Case, Entrance, Generator, run, shrink, written_scenes};
 use saltern_wire::testing::fuzz::{bolero, run_limits};
 use saltern_wire::testing::planted::{self, Planted};
@@ -134,7 +135,8 @@ fn every_read_finds_its_subject_in_the_prepared_cluster() {
     };
 
     // This master takes no part in drills, and its cluster has no master to lose.
-    let is_exempt = |route: &str| route.starts_with("/v1/drill") || route.ends_with("/forecast");
+    let is_exempt =
+        |route: &str| route.starts_with(ShowDrill::PATH) || route.ends_with("/forecast");
     let routes = routes.as_object().unwrap();
     let is_missed = |route: &&String| routes[*route] == false && !is_exempt(route);
     let missed: Vec<_> = routes.keys().filter(is_missed).collect();

@@ -2,7 +2,8 @@
 //! minions' sessions and the masters' memory use.
 
 use crate::real::RealCluster;
-use saltern_api_types::{JobView, MinionList, Presence, SubmitJobRequest};
+use saltern_api_types::endpoints::ListMinions;
+use saltern_api_types::{JobView, Presence, SubmitJobRequest};
 use saltern_client::{Client, ClientError};
 use saltern_lab::fleet::jobs;
 use saltern_wire::cast;
@@ -134,7 +135,7 @@ pub type MinionSessions = BTreeMap<String, (String, LogicalTime)>;
 ///
 /// Fails if the request to that master fails.
 pub async fn sessions(real_cluster: &RealCluster) -> anyhow::Result<MinionSessions> {
-    let list = real_cluster.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
+    let list = real_cluster.cluster.client(0).send(ListMinions).await?.value;
     let minions = list.minions.into_iter().filter(|view| view.id.as_str().starts_with("minion-"));
     let connected = minions.filter(|view| view.presence == Presence::Connected);
     Ok(connected

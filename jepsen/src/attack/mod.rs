@@ -42,6 +42,7 @@ use operators::{RawTlsClient, TLS_ATTACKS};
 use report::Report;
 use rogues::{ROGUE_ATTACKS, RogueAttack, Rogues};
 use saltern_api_types::KeyView;
+use saltern_api_types::endpoints::ListKeys;
 use saltern_model::key::KeyState;
 use std::sync::Arc;
 use std::time::Duration;
@@ -203,7 +204,7 @@ pub async fn enrol_rogues(
 
     real_cluster
         .cluster
-        .wait(0, "the rogues' keys", "/v1/keys", |keys: &Vec<KeyView>| {
+        .wait(0, "the rogues' keys", ListKeys, |keys: &Vec<KeyView>| {
             keys.iter().filter(|key| key.state == KeyState::Pending).count()
                 == rogues::ACCEPTED_ROGUES
         })

@@ -6,7 +6,8 @@
 use super::rogues::Rogues;
 use super::testbed::Testbed;
 use crate::real::RealCluster;
-use saltern_wire::Value;
+use saltern_api_types::endpoints::{Endpoint, PushAutomations};
+use saltern_api_types::reactor::PushAutomationsRequest;
 use saltern_wire::function::Invocation;
 use saltern_wire::peer::{PeerCallId, PeerRequest, PeerResponse};
 use saltern_wire::session::{Call, CallError, CallResponse};
@@ -40,7 +41,14 @@ pub async fn attack(
         "peer_run": {"rogue-0": ["manage.up|key.*|pillar.*"]},
     });
     let mut client = real_cluster.cluster.client(0);
-    client.post::<_, Value>("/v1/automations", &json!({"config": config})).await?;
+    client
+        .send(PushAutomations.body(&PushAutomationsRequest {
+            config,
+            dry_run: false,
+            based_on: None,
+            force: false,
+        }))
+        .await?;
 
     let mut results = Vec::new();
     for (number, request, expected) in attempts()? {
@@ -54,7 +62,14 @@ pub async fn attack(
         results.push((is_expected, format!("{description}: {response:?}")));
     }
 
-    client.post::<_, Value>("/v1/automations", &json!({"config": {}, "force": true})).await?;
+    client
+        .send(PushAutomations.body(&PushAutomationsRequest {
+            config: json!({}),
+            dry_run: false,
+            based_on: None,
+            force: true,
+        }))
+        .await?;
     Ok(results)
 }
 

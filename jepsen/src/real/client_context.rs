@@ -4,6 +4,7 @@
 use super::archive::Archive;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use saltern_api_types::endpoints::Call;
 use saltern_api_types::{Answer, ApiErrorCode};
 use saltern_client::server::Server;
 use saltern_client::{Client, ClientError};
@@ -12,7 +13,6 @@ use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_wire::RequestId;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -52,13 +52,6 @@ pub struct ClientContext {
     /// The lock for pausing all clients. Each operation holds it for reading, and a pause holds it
     /// for writing.
     pause_lock: Arc<RwLock<()>>,
-}
-
-/// The HTTP method of a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum WriteMethod {
-    Post,
-    Put,
 }
 
 /// The outcome of a write that was retried under one request id.
@@ -152,50 +145,19 @@ impl ClientContext {
         }
     }
 
-    /// POSTs `body` to `path`, and retries under the same request id for up to a minute until the
+    /// Sends the write `call`, and retries under the same request id for up to a minute until the
     /// outcome is known. The retries continue even if the clients are told to stop.
-    pub async fn write<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> WriteOutcome<T>
-    where
-        B: Serialize + Sync,
-        T: DeserializeOwned + Send,
-    {
-        self.write_until_known(WriteMethod::Post, rng, path, body).await
-    }
-
-    /// PUTs `body` to `path`, and retries under the same request id for up to a minute until the
-    /// outcome is known.
-    pub async fn put<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> WriteOutcome<T>
-    where
-        B: Serialize + Sync,
-        T: DeserializeOwned + Send,
-    {
-        self.write_until_known(WriteMethod::Put, rng, path, body).await
-    }
-
-    /// Sends a write and retries it under one request id until its outcome is known or
-    /// `RESOLVE_TIMEOUT` has passed.
-    async fn write_until_known<B, T>(
+    pub async fn write<T: DeserializeOwned + Send>(
         &self,
-        method: WriteMethod,
         rng: &mut ChaCha8Rng,
-        path: &str,
-        body: &B,
-    ) -> WriteOutcome<T>
-    where
-        B: Serialize + Sync,
-        T: DeserializeOwned + Send,
-    {
+        call: Call<Answer<T>>,
+    ) -> WriteOutcome<T> {
         let request = RequestId::from_bytes(rng.random());
         let deadline = self.now() + RESOLVE_TIMEOUT;
         let mut may_have_happened = false;
         loop {
             let mut client = self.client(rng, Some(request));
-            let attempt = async {
-                match method {
-                    WriteMethod::Post => client.post::<B, T>(path, body).await,
-                    WriteMethod::Put => client.put::<B, T>(path, body).await,
-                }
-            };
+            let attempt = client.send(call.clone());
 
             match tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await {
                 Ok(Ok(response)) => return WriteOutcome::Done(response),

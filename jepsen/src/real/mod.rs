@@ -28,7 +28,8 @@ pub use saltern_lab::{namespaces, net};
 
 use anyhow::Context;
 use faults::FaultControl;
-use saltern_api_types::{ClusterStatus, MinionList, Presence};
+use saltern_api_types::Presence;
+use saltern_api_types::endpoints::{ListMinions, ShowClusterStatus};
 use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
@@ -136,8 +137,7 @@ impl RealCluster {
     /// Fails if that master reports no leader within [`SETTLE_TIMEOUT`].
     pub async fn leader(&self, via: usize) -> anyhow::Result<usize> {
         let leader = eventually(async || {
-            let status =
-                self.cluster.client(via).get::<ClusterStatus>("/v1/cluster/status", "").await?;
+            let status = self.cluster.client(via).send(ShowClusterStatus).await?;
             status.value.leader.context("no master leads")
         })
         .await?;
@@ -151,7 +151,7 @@ impl RealCluster {
     /// Fails if that does not happen within [`SETTLE_TIMEOUT`].
     pub async fn master_of(&self, via: usize, minion: &str) -> anyhow::Result<usize> {
         let name = eventually(async || {
-            let list = self.cluster.client(via).get::<MinionList>("/v1/minions", "").await?;
+            let list = self.cluster.client(via).send(ListMinions).await?;
             let view = list.value.minions.into_iter().find(|view| view.id.as_str() == minion);
             let view = view.with_context(|| format!("{minion} is not in the list"))?;
             anyhow::ensure!(

@@ -8,12 +8,14 @@ use crate::real::workload::jobs;
 use crate::real::workload::mine::FUNCTION;
 use anyhow::{Context, ensure};
 use futures::{StreamExt, stream};
-use saltern_api_types::{ApiErrorCode, JobPage, JobSummary, JobView, KeyView};
+use saltern_api_types::endpoints::{Endpoint, ListJobs, ListKeys, ListMine, ListSettings, ShowJob};
+use saltern_api_types::query::{JobListQuery, MineQuery};
+use saltern_api_types::{ApiErrorCode, JobSummary, JobView};
 use saltern_client::{Client, ClientError};
 use saltern_history::Op;
+use saltern_wire::JobId;
 use saltern_wire::cast;
-use saltern_wire::mine::MineEntry;
-use saltern_wire::{JobId, Value};
+use saltern_wire::target::Target;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -37,8 +39,9 @@ pub async fn wait_until_settled(context: &ClientContext) {
         for number in 0..context.masters() {
             loop {
                 let mut client = context.client_of(number);
-                let page =
-                    client.get::<JobPage>("/v1/jobs?active=true&limit=1", "consistent=true").await;
+                let query =
+                    JobListQuery { active: true, limit: Some(1), ..JobListQuery::default() };
+                let page = client.send(ListJobs.query(&query).consistent()).await;
                 if page.is_ok_and(|page| page.value.jobs.is_empty()) {
                     break;
                 }
@@ -123,17 +126,16 @@ pub(super) async fn list_stored_jobs(
     number: usize,
 ) -> anyhow::Result<Vec<JobSummary>> {
     let mut jobs = Vec::new();
-    let mut before = String::new();
+    let mut query = JobListQuery { limit: Some(PAGE_SIZE), ..JobListQuery::default() };
     loop {
-        let path = format!("/v1/jobs?limit={PAGE_SIZE}{before}");
         let page = retry(|| async {
-            context.client_of(number).get::<JobPage>(&path, "consistent=true").await
+            context.client_of(number).send(ListJobs.query(&query).consistent()).await
         })
         .await?
         .value;
         jobs.extend(page.jobs);
         match page.next {
-            Some(next) => before = format!("&before={next}"),
+            Some(next) => query.before = Some(next),
             None => return Ok(jobs),
         }
     }
@@ -151,16 +153,12 @@ async fn read_master(
     let context = &workloads.client_context;
     let master = &workloads.endpoints[number].master;
     let client = || -> Client { context.client_of(number) };
-    let keys =
-        retry(|| async { client().get::<Vec<KeyView>>("/v1/keys", "consistent=true").await })
-            .await?
-            .value;
+    let keys = retry(|| async { client().send(ListKeys.consistent()).await }).await?.value;
     let at = context.now();
     context.history.note(master, Op::FinalKeys { keys: keys::states(&keys) }, 0, at);
 
-    let settings = retry(|| async { client().get::<Value>("/v1/config", "consistent=true").await })
-        .await?
-        .value;
+    let settings =
+        retry(|| async { client().send(ListSettings.consistent().undecoded()).await }).await?.value;
     context.history.note(
         master,
         Op::FinalRegisters { values: registers::values(&settings) },
@@ -169,11 +167,8 @@ async fn read_master(
     );
 
     // Only the workers take part in the mine workload, so ignore other minions' values.
-    let path = format!("/v1/mine?kind=glob&target=*&function={FUNCTION}");
-    let entries =
-        retry(|| async { client().get::<Vec<MineEntry>>(&path, "consistent=true").await })
-            .await?
-            .value;
+    let call = ListMine.query(&MineQuery::new(Target::glob("*"), FUNCTION)).consistent();
+    let entries = retry(|| async { client().send(call.clone()).await }).await?.value;
     let mut counters: BTreeMap<String, u64> = mine::numbers(&entries);
     counters.retain(|minion, _| workloads.workers.contains(minion));
     context.history.note(master, Op::FinalMine { counters }, 0, context.now());
@@ -207,10 +202,9 @@ pub async fn read_job(
     number: usize,
     jid: JobId,
 ) -> anyhow::Result<(JobId, Option<JobView>)> {
-    let path = format!("/v1/jobs/{jid}");
     let deadline = context.now() + READ_TIMEOUT;
     loop {
-        match context.client_of(number).get::<JobView>(&path, "").await {
+        match context.client_of(number).send(ShowJob { jid }).await {
             Ok(response) => return Ok((jid, Some(response.value))),
             Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::NotFound => {
                 return Ok((jid, context.archive.job(number, jid)));

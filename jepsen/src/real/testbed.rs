@@ -24,7 +24,8 @@ use anyhow::{Context, ensure};
 use futures::future::join_all;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use saltern_api_types::{ClusterStatus, KeyChanges, KeyDecision, KeySelection};
+use saltern_api_types::endpoints::{AcceptKeys, ChangeSetting, Endpoint, ShowClusterStatus};
+use saltern_api_types::{ClusterStatus, KeyDecision, KeySelection};
 use saltern_client::Client;
 use saltern_history::Op;
 use saltern_lab::fleet::binaries::Binaries;
@@ -280,7 +281,7 @@ impl Testbed {
     async fn set_config(&self, name: &str, value: u64) -> anyhow::Result<()> {
         let mut client = self.cluster.client(0);
         client
-            .put::<_, saltern_wire::Value>(&format!("/v1/config/{name}"), &value)
+            .send(ChangeSetting { name: name.to_string() }.body(&value.into()))
             .await
             .with_context(|| name.to_owned())?;
         Ok(())
@@ -601,7 +602,7 @@ impl Testbed {
     pub async fn accept(&self, minion: &str) -> anyhow::Result<()> {
         let decision =
             KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true };
-        self.client().post::<_, KeyChanges>("/v1/keys/accept", &decision).await?;
+        self.client().send(AcceptKeys.body(&decision)).await?;
         Ok(())
     }
 
@@ -615,7 +616,7 @@ impl Testbed {
 /// times out.
 pub async fn status_of(context: &ClientContext, number: usize) -> Option<ClusterStatus> {
     let mut client = context.client_of(number);
-    let request = client.get::<ClusterStatus>("/v1/cluster/status", "");
+    let request = client.send(ShowClusterStatus);
 
     // A run with slow clients measures no short gaps, so it can wait longer for a busy master.
     let timeout = STATUS_TIMEOUT + context.extra_pause;

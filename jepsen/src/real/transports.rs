@@ -1,6 +1,7 @@
 //! The transports of a run's minions, and the check that the minions really use them.
 
 use super::testbed::Testbed;
+use saltern_api_types::endpoints::ListMinions;
 use saltern_api_types::{MinionList, MinionView};
 use saltern_wire::io::TransportKind;
 
@@ -52,7 +53,7 @@ pub(super) async fn verify(testbed: &mut Testbed, when: &str) -> anyhow::Result<
             && count(&list.minions, TransportKind::Zeromq) >= zeromq_min
     };
     let what = format!("the minions to use their configured transports {when}");
-    let minions = testbed.cluster.wait(0, &what, "/v1/minions", is_expected).await?.minions;
+    let minions = testbed.cluster.wait(0, &what, ListMinions, is_expected).await?.minions;
 
     let [tcp, quic] = TransportKind::ALL.map(|kind| count(&minions, kind));
     tracing::info!(tcp, quic, minions = minions.len(), "transports {when}");

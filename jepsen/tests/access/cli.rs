@@ -3,6 +3,7 @@
 use crate::fixture::Fixture;
 use crate::shell::check_command_output;
 use anyhow::Context;
+use saltern_api_types::endpoints::{Endpoint, ShowCaller};
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_wire::value::from_yaml;
@@ -134,7 +135,7 @@ fn check_permissions(fixture: &Fixture) -> anyhow::Result<()> {
     // A new login ends the one that it replaces.
     let replaced = fixture.shell.run("cat $LAB/state/saltern/logins/*")?;
     as_user(fixture, "echo $PASSWORD | saltern login --user auditor", 0, &["role viewer"])?;
-    fixture.get(0, &replaced, "/v1/whoami")?.expect_status(401)?;
+    fixture.get(0, &replaced, ShowCaller::PATH)?.expect_status(401)?;
     as_user(fixture, "salt-run jobs.list_jobs", 0, &["ldap:operator1"])?;
     as_user(fixture, "salt '*' test.ping", 77, &[])?;
     Ok(())
@@ -145,7 +146,7 @@ fn check_end_of_logins(fixture: &Fixture) -> anyhow::Result<()> {
     let secret = fixture.shell.run("cat $LAB/state/saltern/logins/*")?;
     as_user(fixture, "saltern logout --server /absent", 69, &[])?;
     as_user(fixture, "saltern logout", 0, &["Signed out ldap:auditor"])?;
-    fixture.get(0, &secret, "/v1/whoami")?.expect_status(401)?;
+    fixture.get(0, &secret, ShowCaller::PATH)?.expect_status(401)?;
 
     fixture
         .push_rules("{token_expire: 1s, rules: [{provider: ldap, groups: [web], role: viewer}]}")?;

@@ -2,6 +2,7 @@
 
 use crate::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{Endpoint, LogIn};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, describe_output};
 use saltern_wire::Value;
 use serde_json::json;
@@ -86,7 +87,7 @@ impl Fixture {
         password: &str,
     ) -> anyhow::Result<Response> {
         let body = json!({ "provider": provider, "user": user, "password": password });
-        curl(&self.url(master, "/v1/login"), &["--json", &body.to_string()])
+        curl(&self.url(master, LogIn::PATH), &["--json", &body.to_string()])
     }
 
     /// Signs in on a master, and returns the login's secret.

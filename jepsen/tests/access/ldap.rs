@@ -3,6 +3,7 @@
 use crate::fixture::Fixture;
 use crate::shell::check_command_output;
 use anyhow::{Context, bail, ensure};
+use saltern_api_types::endpoints::{Endpoint, ShowAccess, ShowCaller, SubmitJob};
 use saltern_identity::{Ldap, LoginError};
 use saltern_jepsen::real::eventually;
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
@@ -330,8 +331,8 @@ async fn users_get_the_permissions_of_their_groups_and_an_outage_stops_no_token(
     let web = fixture.log_in(0, "ldap", "operator2", PASSWORD)?;
     assert_eq!(allowed_calls(&fixture, &both)?, ["minion-1 test.ping", "minion-2 test.version"]);
     assert_eq!(allowed_calls(&fixture, &web)?, ["minion-1 test.ping"]);
-    assert_eq!(fixture.get(0, &both, "/v1/whoami")?.value()?["name"], "ldap:operator1");
-    fixture.get(0, &both, "/v1/access")?.expect_status(403)?;
+    assert_eq!(fixture.get(0, &both, ShowCaller::PATH)?.value()?["name"], "ldap:operator1");
+    fixture.get(0, &both, ShowAccess::PATH)?.expect_status(403)?;
     try_log_in("guest", PASSWORD)?.expect_status(403)?;
 
     // The response does not show whether a user exists.
@@ -365,7 +366,7 @@ fn allowed_calls(fixture: &Fixture, token: &str) -> anyhow::Result<Vec<String>> 
     for minion in ["minion-1", "minion-2"] {
         for function in ["test.ping", "test.version"] {
             let job = json!({ "target": { "expression": minion }, "function": function });
-            let response = fixture.post(0, token, "/v1/jobs", &job)?;
+            let response = fixture.post(0, token, SubmitJob::PATH, &job)?;
             if response.status != 403 {
                 response.expect_status(200)?;
                 allowed.push(format!("{minion} {function}"));

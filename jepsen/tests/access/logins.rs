@@ -2,6 +2,9 @@
 
 use crate::fixture::{Fixture, Response, curl, curl_command};
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{
+    Endpoint, ListLoginMethods, ListMinions, LogIn, LogOut, ShowAccess, ShowCaller, StreamEvents,
+};
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_jepsen::real::{SETTLE_TIMEOUT, describe_output, eventually};
 use serde_json::json;
@@ -27,7 +30,7 @@ impl Stream {
     }
 
     fn with_token(fixture: &Fixture, master: usize, token: &str) -> anyhow::Result<Self> {
-        let url = fixture.url(master, "/v1/events");
+        let url = fixture.url(master, StreamEvents::PATH);
         Self::open(&mut curl_command(&url, &["--oauth2-bearer", token]))
     }
 
@@ -47,7 +50,7 @@ fn try_from(
 ) -> anyhow::Result<Response> {
     let body = json!({ "provider": provider, "user": user, "password": password }).to_string();
     let source = format!("127.0.0.{source}");
-    curl(&fixture.url(0, "/v1/login"), &["--interface", &source, "--json", &body])
+    curl(&fixture.url(0, LogIn::PATH), &["--interface", &source, "--json", &body])
 }
 
 /// Sends `count` requests at the same time, and returns their statuses in ascending order.
@@ -77,7 +80,7 @@ async fn a_login_works_on_every_master_until_it_ends() -> anyhow::Result<()> {
     // More sign-ins run in parallel than wrong passwords are allowed. Each is used elsewhere.
     let statuses = in_parallel(16, |number| {
         let login = fixture.log_in(0, "ldap", "operator1", PASSWORD)?;
-        fixture.get(1 + number % 2, &login, "/v1/whoami")
+        fixture.get(1 + number % 2, &login, ShowCaller::PATH)
     })?;
     assert_eq!(statuses, [200; 16]);
 
@@ -90,8 +93,8 @@ async fn a_login_works_on_every_master_until_it_ends() -> anyhow::Result<()> {
     let login = fixture.log_in(0, "ldap", "operator1", PASSWORD)?;
     fixture.real.kill_master(1)?;
     fixture.real.kill_master(2)?;
-    fixture.get(0, &login, "/v1/whoami")?.expect_status(200)?;
-    fixture.get(0, &format!("slt_{:016}_{:064}", 0, 0), "/v1/whoami")?.expect_status(503)?;
+    fixture.get(0, &login, ShowCaller::PATH)?.expect_status(200)?;
+    fixture.get(0, &format!("slt_{:016}_{:064}", 0, 0), ShowCaller::PATH)?.expect_status(503)?;
     fixture.try_log_in(0, "ldap", "operator1", PASSWORD)?.expect_status(503)?;
     Ok(())
 }
@@ -101,10 +104,10 @@ fn check_identity(fixture: &Fixture) -> anyhow::Result<()> {
     let created = fixture.try_log_in(0, "ldap", "operator1", PASSWORD)?.value()?;
     let login = created["token"].as_str().context("no token")?;
 
-    let me = fixture.get(1, login, "/v1/whoami")?.value()?;
+    let me = fixture.get(1, login, ShowCaller::PATH)?.value()?;
     assert_eq!(me["groups"], json!(["web"]));
     assert_eq!(me["expires"], created["expires"]);
-    fixture.get(1, login, "/v1/access")?.expect_status(403)?;
+    fixture.get(1, login, ShowAccess::PATH)?.expect_status(403)?;
 
     let whoami = format!(
         "SALTERN_TOKEN={login} SALTERN_SERVER={} saltern --ca-fingerprint {} token whoami",
@@ -116,7 +119,7 @@ fn check_identity(fixture: &Fixture) -> anyhow::Result<()> {
     // Neither the id of the login nor that of the user is enough.
     for id in [login.split('_').nth(1), me["token"].as_str()] {
         let forged = format!("slt_{}_{:064}", id.context("no id")?, 0);
-        fixture.get(1, &forged, "/v1/whoami")?.expect_status(401)?;
+        fixture.get(1, &forged, ShowCaller::PATH)?.expect_status(401)?;
     }
     Ok(())
 }
@@ -126,7 +129,7 @@ fn check_identity(fixture: &Fixture) -> anyhow::Result<()> {
 fn check_logins_of_a_token(fixture: &Fixture) -> anyhow::Result<()> {
     let token = fixture.create_token("ci --role viewer")?;
     let login = fixture.log_in(1, "token", "ci", &token)?;
-    assert_eq!(fixture.get(2, &login, "/v1/whoami")?.value()?["name"], "ci");
+    assert_eq!(fixture.get(2, &login, ShowCaller::PATH)?.value()?["name"], "ci");
 
     let bootstrap_file = fixture.real.cluster.fleet.masters[1].data().join("api.token");
     let bootstrap = std::fs::read_to_string(bootstrap_file)?;
@@ -136,12 +139,12 @@ fn check_logins_of_a_token(fixture: &Fixture) -> anyhow::Result<()> {
         fixture.try_log_in(1, "token", user, password)?.expect_status(401)?;
     }
     ensure!(!fixture.log(1).contains(&token), "the log contains a token");
-    let refusal = fixture.post(1, &token, "/v1/logout", &json!({}))?.expect_status(400)?;
+    let refusal = fixture.post(1, &token, LogOut::PATH, &json!({}))?.expect_status(400)?;
     ensure!(refusal.body.contains("cannot sign out, because"), "{refusal:?}");
 
     fixture.shell.run("saltern token revoke ci")?;
     fixture.catch_up()?;
-    fixture.get(2, &login, "/v1/whoami")?.expect_status(401)?;
+    fixture.get(2, &login, ShowCaller::PATH)?.expect_status(401)?;
     Ok(())
 }
 
@@ -152,23 +155,23 @@ async fn check_ends_of_a_login(fixture: &Fixture) -> anyhow::Result<()> {
     let first_stream = Stream::with_token(fixture, 1, &first)?;
     let mut second_stream = Stream::with_token(fixture, 1, &second)?;
 
-    fixture.post(2, &first, "/v1/logout", &json!({}))?.expect_status(200)?;
+    fixture.post(2, &first, LogOut::PATH, &json!({}))?.expect_status(200)?;
     first_stream.wait_for_end()?;
-    fixture.get(1, &first, "/v1/whoami")?.expect_status(401)?;
+    fixture.get(1, &first, ShowCaller::PATH)?.expect_status(401)?;
     ensure!(second_stream.0.try_wait()?.is_none(), "the stream of another login has ended");
 
     fixture.push_rules(&RULES.replace("viewer", "viewer, targets: ['web-*']"))?;
     second_stream.wait_for_end()?;
-    assert_eq!(fixture.get(1, &second, "/v1/whoami")?.value()?["targets"], json!(["web-*"]));
+    assert_eq!(fixture.get(1, &second, ShowCaller::PATH)?.value()?["targets"], json!(["web-*"]));
 
     // This login expires long before its user's record does.
     fixture.push_rules(&format!("token_expire: 1s\n{RULES}"))?;
     let brief = eventually(async || fixture.log_in(0, "ldap", "operator1", PASSWORD)).await?;
-    eventually(async || fixture.get(1, &brief, "/v1/whoami")?.expect_status(401)).await?;
-    fixture.get(1, &second, "/v1/whoami")?.expect_status(200)?;
+    eventually(async || fixture.get(1, &brief, ShowCaller::PATH)?.expect_status(401)).await?;
+    fixture.get(1, &second, ShowCaller::PATH)?.expect_status(200)?;
 
     fixture.push_rules(&RULES.replace("web", "db"))?;
-    fixture.get(1, &second, "/v1/whoami")?.expect_status(401)?;
+    fixture.get(1, &second, ShowCaller::PATH)?.expect_status(401)?;
     fixture.try_log_in(1, "ldap", "operator1", PASSWORD)?.expect_status(403)?;
     Ok(())
 }
@@ -178,7 +181,7 @@ async fn guesses_are_limited_and_reported_and_reveal_nothing() -> anyhow::Result
     let slapd = Slapd::start(&[("operator1", &["web"])])?;
     let fixture = Fixture::start(1, 0, &slapd.master_yaml()).await?;
     fixture.push_rules(RULES)?;
-    let url = fixture.url(0, "/v1/login");
+    let url = fixture.url(0, ListLoginMethods::PATH);
     assert_eq!(curl(&url, &[])?.value()?, json!({ "password": ["ldap", "token"], "oidc": false }));
 
     let refusal = try_from(&fixture, 1, ["ldap", "operator1", WRONG])?.expect_status(401)?;
@@ -254,7 +257,7 @@ async fn a_provider_that_hangs_gets_few_connections_and_does_not_affect_tokens()
         let body =
             json!({ "provider": "ldap", "user": format!("user{}", number % 2), "password": WRONG });
         let mut command =
-            curl_command(&fixture.url(0, "/v1/login"), &["--json", &body.to_string()]);
+            curl_command(&fixture.url(0, LogIn::PATH), &["--json", &body.to_string()]);
         clients.push(command.stdout(Stdio::piped()).spawn()?);
     }
     let mut connections = Vec::new();
@@ -263,7 +266,7 @@ async fn a_provider_that_hangs_gets_few_connections_and_does_not_affect_tokens()
         connections.push(connection.into_std()?);
     }
 
-    fixture.get(0, &token, "/v1/minions")?.expect_status(200)?;
+    fixture.get(0, &token, ListMinions::PATH)?.expect_status(200)?;
     fixture.log_in(0, "token", "ci", &token)?;
 
     // The master opens another connection only after it has closed one.

@@ -4,6 +4,7 @@ use crate::fixture::{Fixture, Response, curl, curl_command};
 use crate::oidc_provider::{CLIENT_SECRET, OidcProvider, Visitor};
 use crate::shell::check_command_output;
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{BeginDeviceLogin, Endpoint, PollDeviceLogin, ShowCaller};
 use saltern_jepsen::real::browser::Browser;
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_wire::Value;
@@ -99,16 +100,16 @@ async fn a_browser_returns_signed_in_from_a_provider_on_another_site() -> anyhow
 }
 
 fn tokens_work_without_the_provider(site: &Site, token_name: &str) -> anyhow::Result<()> {
-    let device = curl(&site.url("/v1/login/device"), &["--data", ""])?;
+    let device = curl(&site.url(BeginDeviceLogin::PATH), &["--data", ""])?;
     expect(device, 503, "the provider oidc is unavailable")?;
 
     let token = site.fixture.create_token(&format!("{token_name} --role viewer"))?;
-    site.fixture.get(1, &token, "/v1/whoami")?.expect_status(200)?;
+    site.fixture.get(1, &token, ShowCaller::PATH)?.expect_status(200)?;
 
     let visitor = Visitor::new()?;
     site.submit(&visitor, "/ui/login", &format!("token={token}"))?.expect_status(303)?;
     site.sign_out(&visitor)?;
-    site.fixture.get(0, &token, "/v1/whoami")?.expect_status(200).map(drop)
+    site.fixture.get(0, &token, ShowCaller::PATH)?.expect_status(200).map(drop)
 }
 
 fn the_code_flow_starts_a_session(site: &Site) -> anyhow::Result<()> {
@@ -175,8 +176,8 @@ fn a_callback_works_once_and_only_in_its_own_flow(site: &Site) -> anyhow::Result
 }
 
 fn a_device_code_gives_one_login(site: &Site) -> anyhow::Result<()> {
-    let begin_url = site.url("/v1/login/device");
-    let poll_url = site.fixture.url(1, "/v1/login/device/poll");
+    let begin_url = site.url(BeginDeviceLogin::PATH);
+    let poll_url = site.fixture.url(1, PollDeviceLogin::PATH);
     let begin = || curl(&begin_url, &["--data", ""])?.value();
     let body = |device: &Value| json!({ "device_code": device["device_code"] }).to_string();
     let poll = |device: &Value| curl(&poll_url, &["--json", &body(device)]);
@@ -193,7 +194,7 @@ fn a_device_code_gives_one_login(site: &Site) -> anyhow::Result<()> {
 
     let complete = poll(&device)?.value()?;
     let token = complete["login"]["token"].as_str().context("no login")?;
-    expect(site.fixture.get(2, token, "/v1/whoami")?, 200, "oidc:operator1@example.org")?;
+    expect(site.fixture.get(2, token, ShowCaller::PATH)?, 200, "oidc:operator1@example.org")?;
     poll(&device)?.expect_status(401)?;
 
     for (user, status) in [("unsigned.admins", 401), ("guest", 403)] {
@@ -261,7 +262,7 @@ fn the_password_form_starts_a_session(site: &Site) -> anyhow::Result<()> {
 }
 
 fn requests_without_a_token_are_limited(site: &Site) -> anyhow::Result<()> {
-    let url = site.url("/v1/login/device/poll");
+    let url = site.url(PollDeviceLogin::PATH);
     let mut flood = curl_command(&url, &["--json", r#"{"device_code": ""}"#]);
 
     let output = flood.args([&url; 200]).output()?;

@@ -3,6 +3,7 @@
 
 use crate::fixture::{Fixture, Response, curl, curl_command};
 use anyhow::{Context, Result, ensure};
+use saltern_api_types::endpoints::{CallRunner, CreateWebhook, Endpoint, SubmitJob};
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_wire::catalog::{self, Parameter, ParameterKind};
 use saltern_wire::runner::catalog::RUNNERS;
@@ -193,7 +194,7 @@ fn check_runners(setup: &Setup, jid: &str) -> Result<()> {
         }
     }
 
-    let native = setup.post_all(&setup.fixture.url(0, "/v1/runners"), &calls)?;
+    let native = setup.post_all(&setup.fixture.url(0, CallRunner::PATH), &calls)?;
     let salt = setup.post_all(&setup.url, &commands)?;
     for (status, body) in &salt {
         ensure!(*status != 200 || !body.to_string().contains("minion-2"), "{body}");
@@ -215,7 +216,7 @@ fn check_functions(setup: &Setup) -> Result<()> {
         json!({"target": target, "function": function, "keywords": keywords})
     };
     let calls: Vec<Value> = cases.iter().map(call).collect();
-    let native = setup.post_all(&setup.fixture.url(0, "/v1/jobs"), &calls)?;
+    let native = setup.post_all(&setup.fixture.url(0, SubmitJob::PATH), &calls)?;
 
     // The clients take turns with the refused jobs. An allowed job would wait for its minion.
     let mut commands = Vec::new();
@@ -283,7 +284,7 @@ async fn salt_api_gives_nothing_to_other_sites_or_to_callers_without_a_token() -
 
     // A webhook needs its own secret, and a large body needs a token.
     let webhook = json!({"name": "a", "kind": "bearer", "secret": "the-secret-of-a-test"});
-    setup.fixture.post(0, &password, "/v1/webhooks", &webhook)?.value()?;
+    setup.fixture.post(0, &password, CreateWebhook::PATH, &webhook)?.value()?;
     let arguments = ["--oauth2-bearer", "the-secret-of-a-test", "-d", "a=1"];
     setup.anonymous("/hook/a", &arguments)?.expect_status(200)?;
     let large = format!("{run}&arg={}", "x".repeat(70_000));

@@ -2,6 +2,7 @@
 
 use crate::fleet::StockFleet;
 use anyhow::ensure;
+use saltern_api_types::endpoints::{Endpoint, ImportStockKeys};
 use saltern_api_types::gateway::IMPORT_KEYS_MAX;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_wire::Value;
@@ -196,7 +197,7 @@ async fn unusable_keys_do_not_stop_the_others(fleet: &StockFleet) -> anyhow::Res
 
     let key = json!({"minion": "a", "state": "accepted", "public_key": ""});
     let request = json!({"keys": vec![key; IMPORT_KEYS_MAX + 1]});
-    let response = fleet.client().post::<_, Value>("/v1/gateway/minion-keys", &request).await;
+    let response = fleet.client().send(ImportStockKeys.raw_body(&request)).await;
     ensure!(response.is_err_and(|error| error.to_string().contains("can import at most")));
     Ok(())
 }

@@ -5,6 +5,7 @@ use crate::fleet::{Masters, StockFleet, patiently, wait_for_return};
 use crate::held_job::HeldJob;
 use anyhow::{Context, ensure};
 use saltern_api_types::Presence;
+use saltern_api_types::endpoints::ShowGateway;
 use saltern_api_types::gateway::GatewayView;
 use saltern_jepsen::real::SETTLE_TIMEOUT;
 use saltern_jepsen::real::faults::{FaultControl, count_fired};
@@ -184,9 +185,9 @@ impl Scenario {
 
         let mut client = self.fleet.client();
         client.set_consistent(true);
-        let old: GatewayView = client.get("/v1/gateway", "").await?.value;
+        let old: GatewayView = client.send(ShowGateway).await?.value;
         self.fleet.shell.run("saltern gateway rotate")?;
-        let new: GatewayView = client.get("/v1/gateway", "").await?.value;
+        let new: GatewayView = client.send(ShowGateway).await?.value;
         assert_ne!(new.key, old.key);
 
         let clock = SystemClock::new();

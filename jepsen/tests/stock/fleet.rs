@@ -2,6 +2,7 @@
 
 use crate::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{ListKeys, ShowMinion};
 use saltern_api_types::{KeyView, MinionView, Presence, ReturnView};
 use saltern_client::Client;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS};
@@ -189,7 +190,7 @@ impl StockFleet {
         patiently(async || {
             for master in self.masters() {
                 let mut client = self.real.cluster.client(master);
-                let keys: Vec<KeyView> = client.get("/v1/keys", "").await?.value;
+                let keys: Vec<KeyView> = client.send(ListKeys).await?.value;
                 let is_listed =
                     keys.iter().any(|key| key.minion.as_str() == id && key.state == state);
                 ensure!(is_listed, "no key of {id} is {state:?}: {keys:?}");
@@ -204,7 +205,7 @@ impl StockFleet {
         patiently(async || {
             for master in self.masters() {
                 let mut client = self.real.cluster.client(master);
-                let view: MinionView = client.get(&format!("/v1/minions/{id}"), "").await?.value;
+                let view: MinionView = client.send(ShowMinion { id: id.parse()? }).await?.value;
                 ensure!(view.presence == presence, "{id} is {:?}, not {presence:?}", view.presence);
             }
             Ok(())

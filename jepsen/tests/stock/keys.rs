@@ -4,6 +4,7 @@ use crate::fleet::{Masters, StockFleet};
 use crate::shell::check_command_output;
 use anyhow::{Context, ensure};
 use saltern_api_types::KeyView;
+use saltern_api_types::endpoints::ListKeys;
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
 use saltern_model::key::KeyState;
@@ -60,7 +61,7 @@ pub async fn check_keys(release: Release) -> anyhow::Result<()> {
 
 /// Returns the fingerprint of the first denied key.
 async fn denied_fingerprint(fleet: &StockFleet) -> anyhow::Result<String> {
-    let keys: Vec<KeyView> = fleet.client().get("/v1/keys", "").await?.value;
+    let keys: Vec<KeyView> = fleet.client().send(ListKeys).await?.value;
     let denied = keys.iter().find(|key| key.state == KeyState::Denied);
     Ok(denied.context("no key is denied")?.fingerprint.to_string())
 }

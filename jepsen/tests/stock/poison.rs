@@ -6,7 +6,12 @@
 use crate::fleet::{StockFleet, patiently, salt};
 use crate::shell::check_command_output;
 use anyhow::{Context, bail, ensure};
-use saltern_api_types::JobPage;
+use saltern_api_types::endpoints::{
+    Call as ApiCall, Endpoint, ListEvents, ListJobs, ListMine, Method, PushAutomations,
+    RunSchedule, SaveCommand, ShowAutomation, ShowCommand, ShowJob, ShowMinion, ShowPillar,
+    StoreSecret,
+};
+use saltern_api_types::{Answer, JobPage};
 use saltern_jepsen::attack::poison;
 use saltern_jepsen::real::{RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::stock::Release;
@@ -140,12 +145,12 @@ async fn push_automations(fleet: &StockFleet) -> anyhow::Result<Vec<(Read, Value
         "reactor": [{"poison/api/*": rule}],
         "schedule": schedules,
     });
-    post_json(fleet, "/v1/automations", json!({"config": config})).await?;
+    post_json(fleet, PushAutomations::PATH, json!({"config": config})).await?;
 
     let mut stored = Vec::new();
     for (name, map) in maps {
-        let path = format!("/v1/automations/{name}");
-        post_json(fleet, &format!("{path}/run"), json!({})).await?;
+        let path = ShowAutomation { id: name.to_string() }.path();
+        post_json(fleet, &RunSchedule { id: name.to_string() }.path(), json!({})).await?;
         stored.push(((path, String::new()), map));
     }
     Ok(stored)
@@ -162,7 +167,16 @@ async fn check_masters(
         let mut client = fleet.real.cluster.client(master);
         for ((path, parameters), map) in stored {
             patiently(async || {
-                let text = client.get::<Value>(path, parameters).await?.value.to_string();
+                let target = if parameters.is_empty() {
+                    path.clone()
+                } else {
+                    format!("{path}?{parameters}")
+                };
+                let text = client
+                    .send(ApiCall::<Answer<Value>>::raw(Method::Get, &target, None))
+                    .await?
+                    .value
+                    .to_string();
                 ensure!(text.contains(map.to_string().trim_matches(['{', '}'])), "{text:.500}");
                 Ok(())
             })
@@ -303,16 +317,20 @@ async fn send_as_client(
 
     // A secret is a text, and no route returns it.
     let name = format!("poison-{number}");
-    post_json(fleet, "/v1/secrets", json!({"name": name, "value": format!("{map} as a secret")}))
-        .await?;
+    post_json(
+        fleet,
+        StoreSecret::PATH,
+        json!({"name": name, "value": format!("{map} as a secret")}),
+    )
+    .await?;
 
     let webhook = events(&format!("salt/netapi/hook/ci/{number}"));
     let mut reads = vec![events(&tag), events(&format!("relayed/{tag}")), webhook, job(jid)];
 
     // The largest map exceeds the size of a saved command.
     let saved = json!({"target": {"expression": "*"}, "function": "test.arg", "arguments": [map]});
-    match post_json(fleet, "/v1/commands", json!({"name": name, "job": saved})).await {
-        Ok(()) => reads.push((format!("/v1/commands/{name}"), String::new())),
+    match post_json(fleet, SaveCommand::PATH, json!({"name": name, "job": saved})).await {
+        Ok(()) => reads.push((ShowCommand { name }.path(), String::new())),
         Err(error) if format!("{error:#}").contains("a saved command may have only") => {}
         Err(error) => return Err(error),
     }
@@ -459,14 +477,20 @@ async fn serve_once(body: String) -> anyhow::Result<String> {
 }
 
 async fn post_json(fleet: &StockFleet, path: &str, body: Value) -> anyhow::Result<()> {
-    let answer = fleet.real.cluster.client(0).post::<_, Value>(path, &body).await;
+    let call = ApiCall::<Answer<Value>>::raw(Method::Post, path, Some(&body));
+    let answer = fleet.real.cluster.client(0).send(call).await;
     answer.map(drop).with_context(|| path.to_owned())
 }
 
 /// Waits until `count` jobs match the `filter`, and returns their reads.
 async fn find_jobs(fleet: &StockFleet, filter: &str, count: usize) -> anyhow::Result<Vec<Read>> {
     patiently(async || {
-        let page = fleet.real.cluster.client(0).get::<JobPage>("/v1/jobs", filter).await?.value;
+        let call = ApiCall::<Answer<JobPage>>::raw(
+            Method::Get,
+            &format!("{}?{filter}", ListJobs::PATH),
+            None,
+        );
+        let page = fleet.real.cluster.client(0).send(call).await?.value;
         ensure!(page.jobs.len() == count, "{} jobs match {filter}", page.jobs.len());
         Ok(page.jobs.iter().map(|summary| job(summary.jid)).collect())
     })
@@ -488,18 +512,18 @@ fn api_url(fleet: &StockFleet) -> String {
 /// Returns the reads of the grains, the pillar and the mine of the minion `id`.
 fn reads_of_minion(id: &str) -> Vec<Read> {
     vec![
-        (format!("/v1/minions/{id}"), String::new()),
-        (format!("/v1/minions/{id}/pillar"), String::new()),
-        ("/v1/mine".into(), format!("target={id}&function=a")),
+        (ShowMinion::PATH.replace("{id}", id), String::new()),
+        (ShowPillar::PATH.replace("{id}", id), String::new()),
+        (ListMine::PATH.into(), format!("target={id}&function=a")),
     ]
 }
 
 fn job(jid: impl std::fmt::Display) -> Read {
-    (format!("/v1/jobs/{jid}"), String::new())
+    (ShowJob::PATH.replace("{jid}", &jid.to_string()), String::new())
 }
 
 fn events(tag: &str) -> Read {
-    ("/v1/event-history".into(), format!("tag={tag}"))
+    (ListEvents::PATH.into(), format!("tag={tag}"))
 }
 
 fn named(name: &str, value: &Value) -> Map {

@@ -4,6 +4,7 @@
 use crate::fleet::{StockFleet, patiently, salt_call};
 use crate::shell::check_command_output;
 use anyhow::ensure;
+use saltern_api_types::endpoints::ShowMinion;
 use saltern_api_types::{JobPage, JobSummary, MinionView};
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
@@ -69,7 +70,7 @@ pub async fn check(release: Release) -> anyhow::Result<()> {
 /// Waits until the stock minion `id` is attached to `count` masters.
 pub async fn wait_for_masters(fleet: &StockFleet, id: &str, count: usize) -> anyhow::Result<()> {
     patiently(async || {
-        let view: MinionView = fleet.client().get(&format!("/v1/minions/{id}"), "").await?.value;
+        let view: MinionView = fleet.client().send(ShowMinion { id: id.parse()? }).await?.value;
         ensure!(view.masters.len() == count, "{id} is attached to {:?}", view.masters);
         Ok(())
     })

@@ -2,8 +2,11 @@
 
 use crate::fleet::{Masters, StockFleet, patiently};
 use anyhow::{Context, ensure};
-use saltern_api_types::host::HostPage;
-use saltern_api_types::{ClusterStatus, Forecast, MinionView};
+use saltern_api_types::endpoints::{
+    Endpoint, ListHosts, PerformDrillStep, ShowClusterStatus, ShowForecast, ShowMinion,
+};
+use saltern_api_types::query::{ForecastQuery, HostQuery};
+use saltern_api_types::{ClusterStatus, MinionView};
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::Release;
 use saltern_wire::Value;
@@ -51,17 +54,17 @@ async fn open_the_ports(fleet: &StockFleet) -> anyhow::Result<()> {
 
 async fn check_the_commands(fleet: &StockFleet) -> anyhow::Result<()> {
     let shell = &fleet.shell;
-    let status: ClusterStatus = fleet.client().get("/v1/cluster/status", "").await?.value;
+    let status: ClusterStatus = fleet.client().send(ShowClusterStatus).await?.value;
     ensure!(status.minions_connected == 1, "{status:?}");
     for member in status.members {
         ensure!(member.gateway.context("a master reports no gateway")?.minions == 1);
 
         let mut client = fleet.client();
         let name = member.name;
-        let page: HostPage = client.get("/v1/hosts", &format!("master={name}")).await?.value;
+        let query = HostQuery { master: Some(name.clone()), ..HostQuery::default() };
+        let page = client.send(ListHosts.query(&query)).await?.value;
         ensure!(page.matching == 1, "{page:?}");
-        let loss: Forecast =
-            client.get("/v1/cluster/forecast", &format!("lose={name}")).await?.value;
+        let loss = client.send(ShowForecast.query(&ForecastQuery { lose: name })).await?.value;
         ensure!(loss.minions_moved == 0, "{loss:?}");
     }
 
@@ -88,7 +91,7 @@ async fn cut_a_master_off(fleet: &StockFleet) -> anyhow::Result<()> {
     let mut client = fleet.real.cluster.client(1);
     let mut drill = async |mut request: Value| {
         request["drill"] = "cut".into();
-        client.post::<_, Value>("/v1/drill", &request).await
+        client.send(PerformDrillStep.raw_body(&request)).await
     };
 
     let fault = json!({"kind": "cut", "peers": [], "minions": true});
@@ -105,7 +108,7 @@ async fn wait_for_masters(fleet: &StockFleet, expected: &[&str]) -> anyhow::Resu
     patiently(async || {
         for master in fleet.masters() {
             let mut client = fleet.real.cluster.client(master);
-            let view: MinionView = client.get("/v1/minions/web", "").await?.value;
+            let view: MinionView = client.send(ShowMinion { id: "web".parse()? }).await?.value;
             ensure!(view.masters == expected, "web is connected to {:?}", view.masters);
         }
         Ok(())

@@ -10,10 +10,11 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::{Method, Request, StatusCode};
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::CertificateError;
 use rustls::pki_types::ServerName;
+use saltern_api_types::endpoints::{EncodedCall, Method};
 use saltern_api_types::{CA_HEADER, DEADLINE_HEADER, REQUEST_HEADER};
 use saltern_model::access::proof::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::RequestId;
@@ -51,6 +52,16 @@ pub struct ApiRequest {
     /// The time that the operator is willing to wait for the response, if given. A master does not
     /// begin a request that the client has already abandoned.
     pub deadline: Option<Duration>,
+}
+
+impl ApiRequest {
+    /// Returns the request for `call`, without a request id or a deadline.
+    pub fn new(EncodedCall { method, target, body }: EncodedCall) -> Self {
+        // A proxy may reject a write without a length, so every write has a body.
+        let body = body.or_else(|| (method != Method::Get).then(|| b"null".to_vec()));
+        let body = body.map(Bytes::from);
+        Self { method, target, body, request: None, last_event: None, deadline: None }
+    }
 }
 
 /// An HTTP response whose status has arrived and whose body is still to be read. Dropping it closes
@@ -237,7 +248,7 @@ fn build_http_request(
     authorities: &[Fingerprint],
 ) -> Result<Request<Full<Bytes>>, AttemptError> {
     let mut builder = Request::builder()
-        .method(api_request.method.clone())
+        .method(api_request.method.as_str())
         .uri(&api_request.target)
         .header(HOST, host);
     let accept = if api_request.target.contains("/events") {

@@ -4,6 +4,9 @@
 //!   request ─▶ server 1 is frozen ─▶ server 2 has no quorum ─▶ server 3 responds ─▶ result
 //! ```
 //!
+//! A request is a call of an endpoint that [`saltern_api_types::endpoints`] declares, as in
+//! `client.send(ShowJob { jid })`. The declaration determines the type of the response.
+//!
 //! The client tries its servers in order. If a server is silent for a while, the client also sends
 //! the request to the next one, and uses the first response. An event stream stays with one server
 //! until it breaks, and the caller then opens a new one.
@@ -21,24 +24,23 @@
 //! the error is [`ApiErrorCode::Unknown`] and names the request id with which to find out.
 
 pub mod connect;
-mod escape;
+
 mod login;
 pub mod server;
 pub mod sse;
 pub mod tls;
 mod upload;
 
-pub use escape::{query, segment};
 pub use server::{Server, ServerAddress};
 
 use connect::{ApiRequest, Reply};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use hyper::Method;
+use saltern_api_types::endpoints::{Call, Download, EncodedCall, Events, Method};
 use saltern_api_types::{Answer, ApiError, ApiErrorBody, ApiErrorCode};
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::{Decoder, LogIndex, RequestId};
-use serde::Serialize;
+
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
@@ -277,62 +279,22 @@ impl Client {
         self.current = (self.current + 1) % self.servers.len().max(1);
     }
 
-    /// Sends a GET request for `path` and decodes the JSON response. `parameters` must be encoded
-    /// with [`query`].
+    /// Sends `call` and decodes the answer. Every call but a GET request is a write. Its retries
+    /// share a request id, so it happens at most once.
     ///
     /// Fails if no master responds, if the response is an API error, or if it cannot be decoded.
-    pub async fn get<T: DeserializeOwned>(
+    /// The code [`ApiErrorCode::Unknown`] means that a write may have happened.
+    pub async fn send<T: DeserializeOwned>(
         &mut self,
-        path: &str,
-        parameters: &str,
+        call: impl Into<Call<Answer<T>>>,
     ) -> Result<Answer<T>, ClientError> {
-        let api_request = ApiRequest {
-            method: Method::GET,
-            target: self.read_target(path, parameters),
-            body: None,
-            request: None,
-            last_event: None,
-            deadline: self.deadline,
+        let call = encode(call.into())?;
+        let api_request = if call.method == Method::Get {
+            self.read_request(call)
+        } else {
+            ApiRequest { request: Some(self.next_request_id()), ..ApiRequest::new(call) }
         };
-        self.exchange(&api_request).await
-    }
-
-    /// Sends `body` as JSON to `path` in a POST request. Retries share a request id, so the write
-    /// happens at most once.
-    ///
-    /// Fails if no master responds or the response is an error. The code [`ApiErrorCode::Unknown`]
-    /// means that the write may have happened.
-    pub async fn post<B: Serialize, T: DeserializeOwned>(
-        &mut self,
-        path: &str,
-        body: &B,
-    ) -> Result<Answer<T>, ClientError> {
-        self.write(Method::POST, path, body).await
-    }
-
-    /// Sends `body` as JSON to `path` in a PUT request. Retries share a request id, so the write
-    /// happens at most once.
-    ///
-    /// Fails if no master responds or the response is an error. The code [`ApiErrorCode::Unknown`]
-    /// means that the write may have happened.
-    pub async fn put<B: Serialize, T: DeserializeOwned>(
-        &mut self,
-        path: &str,
-        body: &B,
-    ) -> Result<Answer<T>, ClientError> {
-        self.write(Method::PUT, path, body).await
-    }
-
-    /// Sends a DELETE request for `path`. Retries share a request id, so the write happens at most
-    /// once.
-    ///
-    /// Fails if no master responds or the response is an error. The code [`ApiErrorCode::Unknown`]
-    /// means that the write may have happened.
-    pub async fn delete<T: DeserializeOwned>(
-        &mut self,
-        path: &str,
-    ) -> Result<Answer<T>, ClientError> {
-        self.write(Method::DELETE, path, &()).await
+        self.exchange(&ApiRequest { deadline: self.deadline, ..api_request }).await
     }
 
     /// Returns `N` unpredictable bytes, for secrets that are generated on the operator's machine.
@@ -340,57 +302,28 @@ impl Client {
         draw(self.entropy.as_ref())
     }
 
-    /// Opens a stream of server-sent events at `path`. To resume a stream, pass the id of the last
-    /// received event as `last_event`.
+    /// Opens the stream of server-sent events that answers `call`. To resume a stream, pass the id
+    /// of the last received event as `last_event`.
     ///
     /// Fails if no master responds or the response is an API error.
-    pub async fn events(
+    pub async fn events<T>(
         &mut self,
-        path: &str,
-        parameters: &str,
+        call: impl Into<Call<Events<T>>>,
         last_event: Option<String>,
-    ) -> Result<sse::Events, ClientError> {
-        let target = self.read_target(path, parameters);
-        let api_request = ApiRequest {
-            method: Method::GET,
-            target,
-            body: None,
-            request: None,
-            last_event,
-            deadline: None,
-        };
-
-        self.send_with_failover(&api_request, async |server, api_request| {
-            let reply = connect::send(server, api_request).await?;
-            if reply.is_success() {
-                Ok(sse::Events::new(reply))
-            } else {
-                Err(read_error_response(reply).await)
-            }
-        })
-        .await
+    ) -> Result<sse::EventStream<T>, ClientError> {
+        let api_request = ApiRequest { last_event, ..self.read_request(encode(call.into())?) };
+        self.open(&api_request).await.map(sse::EventStream::new)
     }
 
-    /// Sends a GET request for `path` and returns the response, whose body the caller reads in
-    /// chunks.
+    /// Sends `call` and returns the response, whose body the caller reads in chunks.
     ///
     /// Fails if no master responds or the response is an API error.
-    pub async fn download(&mut self, path: &str) -> Result<Reply, ClientError> {
-        let target = self.read_target(path, "");
-        let api_request = ApiRequest {
-            method: Method::GET,
-            target,
-            body: None,
-            request: None,
-            last_event: None,
-            deadline: None,
-        };
-
-        self.send_with_failover(&api_request, async |server, api_request| {
-            let reply = connect::send(server, api_request).await?;
-            if reply.is_success() { Ok(reply) } else { Err(read_error_response(reply).await) }
-        })
-        .await
+    pub async fn download<F>(
+        &mut self,
+        call: impl Into<Call<Download<F>>>,
+    ) -> Result<Reply, ClientError> {
+        let api_request = self.read_request(encode(call.into())?);
+        self.open(&api_request).await
     }
 
     /// Returns the id for a new write: the operator's for the first write, and then random ones.
@@ -398,49 +331,26 @@ impl Client {
         self.request.take().unwrap_or_else(|| RequestId::from_bytes(draw(self.entropy.as_ref())))
     }
 
-    /// Sends `body` as JSON to a route that may read or write, in a POST request. A write needs
-    /// `request`, and sending it again with the same id asks for its result.
+    /// Sends `call` to an endpoint that may read or write. A write needs `request`, and sending it
+    /// again with the same id asks for its result.
     ///
     /// Fails if no master responds or the response is an error.
-    pub async fn call<B: Serialize, T: DeserializeOwned>(
+    pub async fn send_with_id<T: DeserializeOwned>(
         &mut self,
-        path: &str,
-        body: &B,
+        call: Call<Answer<T>>,
         request: Option<RequestId>,
     ) -> Result<Answer<T>, ClientError> {
-        let target = self.read_target(path, "");
-        self.send_json(Method::POST, &target, body, request).await
+        let api_request = self.read_request(encode(call)?);
+        self.exchange(&ApiRequest { request, deadline: self.deadline, ..api_request }).await
     }
 
-    /// Sends a write with `body` as JSON, using the same request id for all attempts.
-    async fn write<B: Serialize, T: DeserializeOwned>(
-        &mut self,
-        method: Method,
-        path: &str,
-        body: &B,
-    ) -> Result<Answer<T>, ClientError> {
-        let request = self.next_request_id();
-        self.send_json(method, path, body, Some(request)).await
-    }
-
-    /// Sends `body` as JSON, with the id `request` in all attempts.
-    async fn send_json<B: Serialize, T: DeserializeOwned>(
-        &mut self,
-        method: Method,
-        path: &str,
-        body: &B,
-        request: Option<RequestId>,
-    ) -> Result<Answer<T>, ClientError> {
-        let api_request = ApiRequest {
-            method,
-            target: path.to_owned(),
-            body: Some(encode_body(body)?.into()),
-            request,
-            last_event: None,
-            deadline: self.deadline,
-        };
-
-        self.exchange(&api_request).await
+    /// Sends `api_request` with failover, and returns a successful response with its body unread.
+    async fn open(&mut self, api_request: &ApiRequest) -> Result<Reply, ClientError> {
+        self.send_with_failover(api_request, async |server, api_request| {
+            let reply = connect::send(server, api_request).await?;
+            if reply.is_success() { Ok(reply) } else { Err(read_error_response(reply).await) }
+        })
+        .await
     }
 
     /// Sends `api_request` with failover and decodes the JSON response. Records the response's Raft
@@ -458,25 +368,16 @@ impl Client {
         Ok(answer)
     }
 
-    /// Builds the path and query of a read. Appends to `parameters` the newest Raft log index that
-    /// the client has seen, and `consistent=true` if reads must be confirmed by a majority.
-    fn read_target(&self, path: &str, parameters: &str) -> String {
-        let mut target = path.to_owned();
-        let revision = if self.revision > LogIndex(0) {
-            format!("revision={}", self.revision)
-        } else {
-            String::new()
-        };
-
-        let consistent = if self.consistent { "consistent=true" } else { "" };
-        for part in [parameters, &revision, consistent] {
-            if !part.is_empty() {
-                target.push(if target.contains('?') { '&' } else { '?' });
-                target.push_str(part);
-            }
+    /// Builds the request of a read. Adds to `call` the newest Raft log index that the client has
+    /// seen, and `consistent=true` if reads must be confirmed by a majority.
+    fn read_request(&self, mut call: EncodedCall) -> ApiRequest {
+        if self.revision > LogIndex(0) {
+            call = call.with_parameter("revision", &self.revision.to_string());
         }
-
-        target
+        if self.consistent {
+            call = call.with_parameter("consistent", "true");
+        }
+        ApiRequest::new(call)
     }
 
     /// Calls `attempt` on the servers until one succeeds, beginning with the server that responded
@@ -741,14 +642,9 @@ fn no_response_message(
     format!("no master is reachable:{tried}\n{advice}")
 }
 
-/// Encodes the `body` of a request as JSON.
-fn encode_body<B: Serialize>(body: &B) -> Result<Vec<u8>, ClientError> {
-    serde_json::to_vec(body).map_err(|error| ClientError::Refused {
-        failure: ApiError::new(
-            ApiErrorCode::Invalid,
-            format!("cannot encode the request as JSON: {error}; this is a bug, please report it"),
-        ),
-    })
+/// Returns the parts of `call`. Fails if its query or its body cannot be represented in JSON.
+fn encode<R>(call: Call<R>) -> Result<EncodedCall, ClientError> {
+    call.encode().map_err(|failure| ClientError::Refused { failure })
 }
 
 /// Reads the complete body of `reply` and decodes it as JSON. Fails if the HTTP status is an error,

@@ -4,31 +4,24 @@
 //! once. These requests therefore go to one master at a time, and to each at most once.
 
 use crate::connect::{self, ApiRequest};
-use crate::{AttemptError, Client, ClientError, decode_response, encode_body, summarize_errors};
-use hyper::Method;
+use crate::{AttemptError, Client, ClientError, decode_response, encode, summarize_errors};
 use saltern_api_types::Answer;
 use saltern_api_types::ApiErrorCode::{Denied, NoQuorum, Unavailable};
-use serde::Serialize;
+use saltern_api_types::endpoints::Call;
+
 use serde::de::DeserializeOwned;
 
 impl Client {
-    /// Sends `body` as JSON to `path` in a POST request, and decodes the response.
+    /// Sends `call`, which may hold a password, and decodes the response.
     ///
     /// The next server is tried only if the request was not sent, or if a master responds that it
     /// lacks a quorum or cannot reach the identity provider. Any other failure is returned.
-    pub async fn post_credentials<B: Serialize, T: DeserializeOwned>(
+    pub async fn send_credentials<T: DeserializeOwned>(
         &mut self,
-        path: &str,
-        body: &B,
+        call: impl Into<Call<Answer<T>>>,
     ) -> Result<Answer<T>, ClientError> {
-        let api_request = ApiRequest {
-            method: Method::POST,
-            target: path.to_owned(),
-            body: Some(encode_body(body)?.into()),
-            request: None,
-            last_event: None,
-            deadline: self.deadline,
-        };
+        let api_request =
+            ApiRequest { deadline: self.deadline, ..ApiRequest::new(encode(call.into())?) };
 
         let mut tried = Vec::new();
         for _ in 0..self.servers.len() {

@@ -4,24 +4,45 @@ use crate::AttemptError;
 use crate::connect::Reply;
 use saltern_api_types::EVENTS_KEEPALIVE_MS;
 use saltern_api_types::sse::{Decoder, Event, EventsError};
+use saltern_wire::DecodeError;
+use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
+use std::marker::PhantomData;
 use std::time::Duration;
 
 /// The longest silence on an event stream before it counts as broken. It allows two keepalives to
 /// be late. A frozen master sends none, and reconnecting to the next master is cheap.
 pub const SILENCE_MAX: Duration = Duration::from_millis(3 * EVENTS_KEEPALIVE_MS);
 
-/// A stream of server-sent events from one server.
-pub struct Events {
+/// One event of an [`EventStream<T>`].
+pub struct Message<T> {
+    /// The event's data, which is JSON.
+    pub data: String,
+    /// The event's id, if the server sent one.
+    pub id: Option<String>,
+    decodes_to: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> Message<T> {
+    /// Decodes the event's data. This can fail with a newer master, which may have more kinds of
+    /// events. The stream remains usable.
+    pub fn decode(&self) -> Result<T, DecodeError> {
+        saltern_wire::Decoder::ANSWER.json(&self.data)
+    }
+}
+
+/// A stream of server-sent events from one server, each with a `T` as its data.
+pub struct EventStream<T> {
     reply: Reply,
     decoder: Decoder,
     ready: VecDeque<Event>,
+    decodes_to: PhantomData<fn() -> T>,
 }
 
-impl Events {
+impl<T> EventStream<T> {
     /// Creates an event stream that reads the body of `reply`.
-    pub fn new(reply: Reply) -> Self {
-        Self { reply, decoder: Decoder::default(), ready: VecDeque::new() }
+    pub(crate) fn new(reply: Reply) -> Self {
+        Self { reply, decoder: Decoder::default(), ready: VecDeque::new(), decodes_to: PhantomData }
     }
 
     /// Returns the id after which the stream began, once [`Self::next`] has read it. A stream that
@@ -34,10 +55,10 @@ impl Events {
     ///
     /// Fails with `Broken` if the stream ends, breaks or is silent for [`SILENCE_MAX`], and with
     /// `Large` if an event is too large. After an error, the stream cannot be used any more.
-    pub async fn next(&mut self) -> Result<Event, EventsError> {
+    pub async fn next(&mut self) -> Result<Message<T>, EventsError> {
         loop {
-            if let Some(event) = self.ready.pop_front() {
-                return Ok(event);
+            if let Some(Event { data, id }) = self.ready.pop_front() {
+                return Ok(Message { data, id, decodes_to: PhantomData });
             }
 
             let chunk = match tokio::time::timeout(SILENCE_MAX, self.reply.chunk()).await {

@@ -2,15 +2,17 @@
 //! fetching Git remotes.
 
 use crate::connect::{self, ApiRequest};
-use crate::sse::Events;
+use crate::sse::EventStream;
 use crate::{
-    AttemptError, Client, ClientError, Server, decode_response, encode_body, read_error_response,
+    AttemptError, Client, ClientError, Server, decode_response, encode, read_error_response,
     summarize_errors,
 };
 use futures::TryStreamExt;
 use http_body_util::{BodyExt, Full, StreamBody};
-use hyper::Method;
 use hyper::body::Frame;
+use saltern_api_types::endpoints::{
+    Call, CheckLiveness, EncodedCall, Endpoint, Events, SlowAnswer,
+};
 use saltern_api_types::{Answer, ApiError, ApiErrorCode};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -30,14 +32,9 @@ impl Client {
     /// Fails if no master responds, if the response is an API error, or if it cannot be decoded.
     pub async fn query<T: DeserializeOwned>(
         &mut self,
-        path: &str,
-        body: &saltern_wire::Value,
+        call: Call<Answer<T>>,
     ) -> Result<Answer<T>, ClientError> {
-        self.exchange(&ApiRequest {
-            body: Some(body.to_string().into()),
-            ..plain_request(Method::POST, path)
-        })
-        .await
+        self.exchange(&ApiRequest::new(encode(call)?)).await
     }
 
     /// Sends a large read-only query to the server that responded last, and returns the stream of
@@ -45,21 +42,20 @@ impl Client {
     /// probes, and never asks a second master, which would do the same expensive work.
     ///
     /// Fails if the master is unreachable or returns an error.
-    pub async fn query_events(
+    pub async fn query_events<T>(
         &mut self,
-        path: &str,
-        body: &impl serde::Serialize,
-    ) -> Result<Events, ClientError> {
+        call: Call<Events<T>>,
+    ) -> Result<EventStream<T>, ClientError> {
         let server =
             self.servers.get(self.current).ok_or_else(|| summarize_errors(Vec::new(), None))?;
-        let request = plain_request(Method::POST, &self.read_target(path, ""));
-        let body = Full::new(bytes::Bytes::from(encode_body(body)?));
+        let mut request = self.read_request(encode(call)?);
+        let body = Full::new(request.body.take().unwrap_or_default());
         let body = body.map_err(std::io::Error::other).boxed_unsync();
 
         let send = async {
             let reply = connect::send_stream(server, &request, Some(body)).await?;
             if reply.is_success() {
-                Ok(Events::new(reply))
+                Ok(EventStream::new(reply))
             } else {
                 Err(read_error_response(reply).await)
             }
@@ -71,7 +67,7 @@ impl Client {
         result.map_err(|error| summarize_errors(vec![(server.to_string(), error)], None))
     }
 
-    /// Streams `body` in a POST request to the server that responded last, without failover. Waits
+    /// Streams `body` with `call` to the server that responded last, without failover. Waits
     /// for as long as that master responds to liveness probes. Use this only for requests that are
     /// harmless to repeat.
     ///
@@ -79,22 +75,19 @@ impl Client {
     /// but did not confirm it. Also fails if the master is unreachable or returns an error.
     pub async fn upload<T: DeserializeOwned>(
         &mut self,
-        target: &str,
+        call: impl Into<Call<SlowAnswer<T>>>,
         body: impl AsyncRead + Send + 'static,
     ) -> Result<Answer<T>, ClientError> {
         let server =
             self.servers.get(self.current).ok_or_else(|| summarize_errors(Vec::new(), None))?;
+        let request = ApiRequest { body: None, ..ApiRequest::new(encode(call.into())?) };
         let body =
             StreamBody::new(ReaderStream::with_capacity(body, 64 * 1024).map_ok(Frame::data))
                 .boxed_unsync();
 
         // Wait for the response, unless the master stops responding to probes first.
         let send = async {
-            decode_response(
-                connect::send_stream(server, &plain_request(Method::POST, target), Some(body))
-                    .await?,
-            )
-            .await
+            decode_response(connect::send_stream(server, &request, Some(body)).await?).await
         };
         let result: Result<Answer<T>, _> = tokio::select! {
             result = send => result,
@@ -121,30 +114,17 @@ impl Client {
 /// Probes `server` periodically, and returns an error once `MISSES_MAX` probes in a row have
 /// failed.
 async fn until_silent(server: &Server) -> AttemptError {
+    let probe =
+        EncodedCall { method: CheckLiveness::METHOD, target: CheckLiveness.path(), body: None };
+    let probe = ApiRequest::new(probe);
     let mut misses = 0;
     while misses < MISSES_MAX {
         tokio::time::sleep(PROBE_INTERVAL).await;
-        misses = if connect::send(server, &plain_request(Method::GET, "/livez")).await.is_ok() {
-            0
-        } else {
-            misses + 1
-        };
+        misses = if connect::send(server, &probe).await.is_ok() { 0 } else { misses + 1 };
     }
     AttemptError::Unreachable {
         cause: "the master stopped responding during the upload".into(),
         sent: true,
         kind: crate::ConnectionFailure::Other,
-    }
-}
-
-/// Builds a request without a body, a request id or a deadline.
-fn plain_request(method: Method, target: &str) -> ApiRequest {
-    ApiRequest {
-        method,
-        target: target.into(),
-        body: None,
-        request: None,
-        last_event: None,
-        deadline: None,
     }
 }

@@ -15,18 +15,19 @@ use crate::undo::{self, PendingUndos};
 use crate::workload::Workload;
 use parking_lot::Mutex;
 use saltern_api_types::drill::{DrillRequest, Fault, UndoStep};
-use saltern_api_types::member::{
-    MemberChange, MemberRequest, MemberResponse, SecretsView, TransferRequest, TransferResponse,
+use saltern_api_types::endpoints::{
+    ChangeMember, Endpoint, ListKeys, RejectKeys, RotateClusterSecrets, ShowClusterSecrets,
+    ShowMinion, TransferLeader,
 };
+use saltern_api_types::member::{MemberChange, MemberRequest, TransferRequest};
 use saltern_api_types::{
-    ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView, MinionView, Presence,
-    SubmitJobRequest,
+    ApiError, ApiErrorCode, KeyDecision, KeySelection, Presence, SubmitJobRequest,
 };
-use saltern_client::{ClientError, segment};
+use saltern_client::ClientError;
 use saltern_lab::fleet::jobs;
 use saltern_model::key::KeyState;
-use saltern_wire::Value;
 use saltern_wire::target::TargetKind;
+use saltern_wire::{MinionId, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -346,11 +347,9 @@ impl StepExecutor {
         let request = TransferRequest { to: step.masters.first().cloned(), dry_run: false };
         let from_ms = self.context.elapsed_ms();
         let mut client = self.context.clients.any();
-        let response = with_request_timeout(
-            REQUEST_TIMEOUT * 3,
-            client.post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request),
-        )
-        .await?;
+        let response =
+            with_request_timeout(REQUEST_TIMEOUT * 3, client.send(TransferLeader.body(&request)))
+                .await?;
         self.context.remark(format!("{} is now the leader", response.value.to)).await;
         self.record_completed_step(from_ms, step, vec![response.value.to]).await;
         Ok(())
@@ -411,11 +410,8 @@ impl StepExecutor {
             let change = MemberChange::Drain;
             let master = master.clone();
             let request = MemberRequest { change, master, master_list: None, dry_run: false };
-            with_request_timeout(
-                REQUEST_TIMEOUT * 3,
-                client.post::<_, MemberResponse>("/v1/cluster/members", &request),
-            )
-            .await?;
+            with_request_timeout(REQUEST_TIMEOUT * 3, client.send(ChangeMember.body(&request)))
+                .await?;
         }
 
         tokio::time::sleep(duration).await;
@@ -432,8 +428,7 @@ impl StepExecutor {
         let from_ms = self.context.elapsed_ms();
         let mut client = self.context.clients.any();
 
-        let empty_body = serde_json::json!({});
-        let request = client.post::<_, SecretsView>("/v1/cluster/rotate-secrets", &empty_body);
+        let request = client.send(RotateClusterSecrets);
         let target_epoch = with_request_timeout(REQUEST_TIMEOUT * 4, request).await?.value.wanted;
 
         // Each rotation has a number, its epoch. Poll until the new epoch is in force and no master
@@ -441,11 +436,8 @@ impl StepExecutor {
         let distributed = async {
             loop {
                 let mut client = self.context.clients.any();
-                if let Ok(view) = with_request_timeout(
-                    REQUEST_TIMEOUT,
-                    client.get::<SecretsView>("/v1/cluster/secrets", ""),
-                )
-                .await
+                if let Ok(view) =
+                    with_request_timeout(REQUEST_TIMEOUT, client.send(ShowClusterSecrets)).await
                     && view.value.epoch >= target_epoch
                     && view.value.missing.is_empty()
                 {
@@ -492,10 +484,7 @@ impl StepExecutor {
         // Find the minion's accepted key.
         let from_ms = self.context.elapsed_ms();
         let mut client = self.context.clients.any();
-        let keys =
-            with_request_timeout(REQUEST_TIMEOUT * 3, client.get::<Vec<KeyView>>("/v1/keys", ""))
-                .await?
-                .value;
+        let keys = with_request_timeout(REQUEST_TIMEOUT * 3, client.send(ListKeys)).await?.value;
         let accepted = keys
             .into_iter()
             .find(|key| key.minion.as_str() == minion && key.state == KeyState::Accepted);
@@ -507,22 +496,19 @@ impl StepExecutor {
         };
 
         // Register the undo first, so that the key is restored even if this program dies.
+        let revoked = key.minion.clone();
         let undo = UndoStep::Accept { minion: key.minion, fingerprint: key.fingerprint };
         self.register_undo(undo.clone()).await?;
         let select = KeySelection::Fingerprint(key.fingerprint.to_string());
         let decision = KeyDecision { select, include_decided: true };
-        with_request_timeout(
-            REQUEST_TIMEOUT * 3,
-            client.post::<_, KeyChanges>("/v1/keys/reject", &decision),
-        )
-        .await?;
+        with_request_timeout(REQUEST_TIMEOUT * 3, client.send(RejectKeys.body(&decision))).await?;
 
         // For `duration`, watch for sessions of the minion and try to send it jobs. Neither task
         // finishes by itself, so the timeout is expected.
         let at_ms = self.context.elapsed_ms();
         let watch = async {
             tokio::join!(
-                self.watch_revoked_sessions(&minion),
+                self.watch_revoked_sessions(&revoked),
                 self.submit_jobs_for_revoked(&minion)
             );
         };
@@ -540,35 +526,34 @@ impl StepExecutor {
     ///
     /// A master that has applied the rejection lists such a session among its unaccepted minions. A
     /// master that has not applied it yet shows the minion as connected.
-    async fn watch_revoked_sessions(&self, minion: &str) {
-        let path = format!("/v1/minions/{}", segment(minion));
-        let polls = self.masters.iter().map(|master| {
-            let path = &path;
-            async move {
-                loop {
-                    let mut client = self.context.clients.client(master);
-                    let (minion_view, view) = tokio::join!(
-                        with_request_timeout(REQUEST_TIMEOUT, client.get::<MinionView>(path, "")),
-                        self.context.clients.view(master)
-                    );
-                    let is_connected = minion_view.is_ok_and(|response| {
-                        response.value.presence == Presence::Connected
-                            && response.value.master.as_deref() == Some(master.as_str())
-                    });
+    async fn watch_revoked_sessions(&self, minion: &MinionId) {
+        let polls = self.masters.iter().map(|master| async move {
+            loop {
+                let mut client = self.context.clients.client(master);
+                let (minion_view, view) = tokio::join!(
+                    with_request_timeout(
+                        REQUEST_TIMEOUT,
+                        client.send(ShowMinion { id: minion.clone() })
+                    ),
+                    self.context.clients.view(master)
+                );
+                let is_connected = minion_view.is_ok_and(|response| {
+                    response.value.presence == Presence::Connected
+                        && response.value.master.as_deref() == Some(master.as_str())
+                });
 
-                    if is_connected
-                        || view.is_ok_and(|view| {
-                            view.unaccepted_minions.iter().any(|id| id.as_str() == minion)
-                        })
-                    {
-                        let at_ms = self.context.elapsed_ms();
-                        let master = master.clone();
-                        let minion = minion.to_owned();
-                        self.context.record(Note::Served { at_ms, master, minion }).await;
-                    }
-
-                    tokio::time::sleep(POLL_INTERVAL).await;
+                if is_connected
+                    || view.is_ok_and(|view| {
+                        view.unaccepted_minions.iter().any(|id| id.as_str() == minion.as_str())
+                    })
+                {
+                    let at_ms = self.context.elapsed_ms();
+                    let master = master.clone();
+                    let minion = minion.to_string();
+                    self.context.record(Note::Served { at_ms, master, minion }).await;
                 }
+
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
 

@@ -2,6 +2,7 @@
 //! ordinary client fails over to any master that responds.
 
 use saltern_api_types::drill::{DrillRequest, DrillView};
+use saltern_api_types::endpoints::{Endpoint, PerformDrillStep, ShowClusterStatus, ShowDrill};
 use saltern_api_types::{ApiError, ApiErrorCode, ClusterStatus};
 use saltern_client::server::{Server, Token};
 use saltern_client::tls::{self, Trust};
@@ -93,11 +94,8 @@ impl MasterClients {
     /// Returns the name of the master at `server` and its view of the cluster status.
     async fn status_of(&self, server: &Server) -> Result<(String, ClusterStatus), ClientError> {
         let mut client = self.client_of(vec![server.clone()]);
-        let response = with_request_timeout(
-            REQUEST_TIMEOUT,
-            client.get::<ClusterStatus>("/v1/cluster/status", ""),
-        )
-        .await?;
+        let response =
+            with_request_timeout(REQUEST_TIMEOUT, client.send(ShowClusterStatus)).await?;
         Ok((response.master, response.value))
     }
 
@@ -138,7 +136,7 @@ impl MasterClients {
     /// Fails if the master refuses the request or does not respond in time.
     pub async fn send(&self, name: &str, request: &DrillRequest) -> Result<DrillView, ClientError> {
         let mut client = self.client(name);
-        with_request_timeout(REQUEST_TIMEOUT, client.post::<_, DrillView>("/v1/drill", request))
+        with_request_timeout(REQUEST_TIMEOUT, client.send(PerformDrillStep.body(request)))
             .await
             .map(|response| response.value)
     }
@@ -148,7 +146,7 @@ impl MasterClients {
     /// Fails if the master refuses the request or does not respond in time.
     pub async fn view(&self, name: &str) -> Result<DrillView, ClientError> {
         let mut client = self.client(name);
-        with_request_timeout(REQUEST_TIMEOUT, client.get::<DrillView>("/v1/drill", ""))
+        with_request_timeout(REQUEST_TIMEOUT, client.send(ShowDrill))
             .await
             .map(|response| response.value)
     }

@@ -2,7 +2,7 @@
 //! masters respond and reach each other, all name the same leader, and none lags far behind.
 
 use crate::clients::{MasterClients, with_request_timeout};
-use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::ShowClusterStatus;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -24,11 +24,7 @@ pub(crate) async fn check(clients: &MasterClients, minions_min: Option<u64>) -> 
     let mut leaders = BTreeSet::new();
     for name in clients.names() {
         let mut client = clients.client(&name);
-        let response = with_request_timeout(
-            REQUEST_TIMEOUT,
-            client.get::<ClusterStatus>("/v1/cluster/status", ""),
-        )
-        .await;
+        let response = with_request_timeout(REQUEST_TIMEOUT, client.send(ShowClusterStatus)).await;
         let status = response
             .map_err(|error| format!("cannot get the status of master {name}: {error}"))?
             .value;

@@ -10,11 +10,11 @@
 use crate::clients::{MasterClients, with_request_timeout};
 use crate::note::{JobKind, Note, ObservedMember, OperationOutcome};
 use crate::scenario::Probes;
-use saltern_api_types::drill::{DrillRequest, DrillView};
-use saltern_api_types::{
-    ApiErrorCode, ClusterStatus, JobState, JobView, MinionList, Presence, SubmitJobRequest,
-    SubmittedJob,
+use saltern_api_types::drill::DrillRequest;
+use saltern_api_types::endpoints::{
+    Endpoint, ListMinions, PerformDrillStep, ShowClusterStatus, ShowDrill, ShowJob, SubmitJob,
 };
+use saltern_api_types::{ApiErrorCode, ClusterStatus, JobState, Presence, SubmitJobRequest};
 use saltern_client::ClientError;
 use saltern_lab::fleet::jobs;
 use saltern_wire::cast;
@@ -171,11 +171,9 @@ async fn probe_writes(context: ProbeContext, master: String, interval: Duration)
         let value = context.last_value.fetch_add(1, Ordering::Relaxed) + 1;
         let request = DrillRequest::Canary { drill: context.drill.clone(), value };
         let mut client = context.clients.client(&master);
-        let response = with_request_timeout(
-            OPERATION_TIMEOUT,
-            client.post::<_, DrillView>("/v1/drill", &request),
-        )
-        .await;
+        let response =
+            with_request_timeout(OPERATION_TIMEOUT, client.send(PerformDrillStep.body(&request)))
+                .await;
 
         let (end, entry) = match &response {
             Ok(response) => {
@@ -201,11 +199,8 @@ async fn probe_reads(context: ProbeContext, master: String, interval: Duration) 
     loop {
         let began_ms = context.elapsed_ms();
         let mut client = context.clients.client(&master);
-        let response = with_request_timeout(
-            OPERATION_TIMEOUT,
-            client.get::<DrillView>("/v1/drill", "consistent=true"),
-        )
-        .await;
+        let response =
+            with_request_timeout(OPERATION_TIMEOUT, client.send(ShowDrill.consistent())).await;
         let ended_ms = context.elapsed_ms();
         match response {
             Ok(response) => {
@@ -266,11 +261,7 @@ async fn probe_status(context: ProbeContext, master: String) {
     loop {
         let began_ms = context.elapsed_ms();
         let mut client = context.clients.client(&master);
-        let response = with_request_timeout(
-            POLL_TIMEOUT,
-            client.get::<ClusterStatus>("/v1/cluster/status", ""),
-        )
-        .await;
+        let response = with_request_timeout(POLL_TIMEOUT, client.send(ShowClusterStatus)).await;
         let at_ms = context.elapsed_ms();
         let note = match response {
             Ok(response) => status_note(at_ms, &master, &response.value),
@@ -314,8 +305,7 @@ async fn probe_minions(context: ProbeContext, master: String) {
     loop {
         let began_ms = context.elapsed_ms();
         let mut client = context.clients.client(&master);
-        let response =
-            with_request_timeout(POLL_TIMEOUT, client.get::<MinionList>("/v1/minions", "")).await;
+        let response = with_request_timeout(POLL_TIMEOUT, client.send(ListMinions)).await;
         let at_ms = context.elapsed_ms();
 
         let mut minion_count = 0;
@@ -435,8 +425,7 @@ pub async fn submit_and_follow(
     let began_ms = context.elapsed_ms();
     let mut client = context.clients.client(&master);
     let submitted =
-        with_request_timeout(OPERATION_TIMEOUT, client.post::<_, SubmittedJob>("/v1/jobs", &job))
-            .await;
+        with_request_timeout(OPERATION_TIMEOUT, client.send(SubmitJob.body(&job))).await;
     let acked_ms = context.elapsed_ms();
 
     let (jid, end, targeted) = match submitted {
@@ -468,11 +457,7 @@ async fn wait_for_all_returns(context: &ProbeContext, master: &str, jid: JobId) 
             // Use a new client for each poll. A client that has seen a newer revision would make a
             // lagging master wait until it has caught up.
             let mut client = context.clients.client_preferring(master);
-            let view = with_request_timeout(
-                POLL_TIMEOUT,
-                client.get::<JobView>(&format!("/v1/jobs/{jid}"), ""),
-            )
-            .await;
+            let view = with_request_timeout(POLL_TIMEOUT, client.send(ShowJob { jid })).await;
             if let Ok(view) = view
                 && view.value.summary.state == JobState::Done
             {

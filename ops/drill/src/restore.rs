@@ -8,7 +8,11 @@
 use crate::clients::with_request_timeout;
 use crate::note::Note;
 use crate::probe::ProbeContext;
-use saltern_api_types::{ClusterStatus, JobPage, KeyView};
+use saltern_api_types::endpoints::{
+    DownloadSnapshot, Endpoint, ListJobs, ListKeys, ListSettings, ShowClusterStatus,
+};
+use saltern_api_types::query::JobListQuery;
+use saltern_api_types::{ClusterStatus, KeyView};
 use saltern_client::Client;
 use saltern_client::server::Server;
 use saltern_lab::fleet::{Fleet, FleetPlan, process};
@@ -46,20 +50,21 @@ impl ComparedData {
     /// Reads the keys, settings and newest jobs of the cluster behind `client`.
     async fn fetch(client: &mut Client) -> Result<Self, String> {
         let to_message = |error: saltern_client::ClientError| error.to_string();
-        let keys = with_request_timeout(STEP_TIMEOUT, client.get::<Vec<KeyView>>("/v1/keys", ""))
+        let keys = with_request_timeout(STEP_TIMEOUT, client.send(ListKeys))
             .await
             .map_err(to_message)?
             .value;
         let key = |key: &KeyView| format!("{} {:?} {}", key.minion, key.state, key.fingerprint);
 
-        let mut settings = with_request_timeout(STEP_TIMEOUT, client.get::<Map>("/v1/config", ""))
+        let settings = with_request_timeout(STEP_TIMEOUT, client.send(ListSettings.undecoded()))
             .await
             .map_err(to_message)?
             .value;
+        let mut settings = settings.as_object().cloned().unwrap_or_default();
         settings.retain(|name, _| !NOT_COMPARED.contains(&name.as_str()));
 
-        let page = format!("limit={JOBS_MAX}");
-        let page = with_request_timeout(STEP_TIMEOUT, client.get::<JobPage>("/v1/jobs", &page))
+        let query = JobListQuery { limit: Some(JOBS_MAX), ..JobListQuery::default() };
+        let page = with_request_timeout(STEP_TIMEOUT, client.send(ListJobs.query(&query)))
             .await
             .map_err(to_message)?
             .value;
@@ -147,10 +152,7 @@ async fn wait_until_serving(fleet: &Fleet) -> Result<ClusterStatus, String> {
     let mut last_problem = "nothing".to_owned();
     let poll = async {
         loop {
-            match client_of(fleet)
-                .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
-                .await
-            {
+            match client_of(fleet).send(ShowClusterStatus.consistent()).await {
                 Ok(response) if response.value.quorum => return response.value,
                 Ok(_) => last_problem = "no quorum".into(),
                 Err(error) => last_problem = error.to_string(),
@@ -228,7 +230,7 @@ fn compare(
 async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
     let file_error =
         |error: std::io::Error| format!("cannot write the backup to {}: {error}", file.display());
-    let mut reply = with_request_timeout(STEP_TIMEOUT, client.download("/v1/snapshot"))
+    let mut reply = with_request_timeout(STEP_TIMEOUT, client.download(DownloadSnapshot))
         .await
         .map_err(|error| error.to_string())?;
     let mut out = std::fs::File::create(file).map_err(file_error)?;

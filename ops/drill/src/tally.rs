@@ -6,7 +6,8 @@
 use crate::clients::{MasterClients, with_request_timeout};
 use crate::note::Note;
 use crate::probe::execution_log_path;
-use saltern_api_types::{ApiError, ApiErrorCode, JobView};
+use saltern_api_types::endpoints::{Endpoint, ShowJob};
+use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_client::{Client, ClientError};
 use saltern_lab::fleet::jobs;
 use saltern_wire::target::TargetKind;
@@ -65,13 +66,10 @@ pub async fn collect_job_results(
 /// Reads the record of the job `jid` from `master` with a consistent read. An unknown job gives a
 /// note with `known: false`. Returns `None` if all attempts fail.
 async fn read_job_record(clients: &MasterClients, master: &str, jid: &str) -> Option<Note> {
+    let call = ShowJob { jid: jid.parse().ok()? }.consistent();
     for _ in 0..ATTEMPTS {
         let mut client = clients.client(master);
-        let response = with_request_timeout(
-            REQUEST_TIMEOUT,
-            client.get::<JobView>(&format!("/v1/jobs/{jid}"), "consistent=true"),
-        )
-        .await;
+        let response = with_request_timeout(REQUEST_TIMEOUT, client.send(call.clone())).await;
 
         let jid = jid.to_owned();
         let master = master.to_owned();

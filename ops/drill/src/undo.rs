@@ -8,9 +8,12 @@
 
 use crate::clients::{MasterClients, REQUEST_TIMEOUT, with_request_timeout};
 use parking_lot::Mutex;
-use saltern_api_types::drill::{DrillRequest, DrillView, UndoList, UndoStep};
-use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse};
-use saltern_api_types::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_api_types::drill::{DrillRequest, UndoList, UndoStep};
+use saltern_api_types::endpoints::{
+    AcceptKeys, ChangeMember, Endpoint, ListKeys, PerformDrillStep,
+};
+use saltern_api_types::member::{MemberChange, MemberRequest};
+use saltern_api_types::{ApiError, ApiErrorCode, KeyDecision, KeySelection};
 use saltern_client::{Client, ClientError};
 use saltern_model::key::KeyState;
 use saltern_wire::crypto::Fingerprint;
@@ -108,16 +111,13 @@ async fn try_once(undo: &UndoStep, clients: &MasterClients) -> Result<(), Client
                 dry_run: false,
             };
 
-            with_request_timeout(
-                REQUEST_TIMEOUT,
-                client.post::<_, MemberResponse>("/v1/cluster/members", &request),
-            )
-            .await
-            .map(drop)
+            with_request_timeout(REQUEST_TIMEOUT, client.send(ChangeMember.body(&request)))
+                .await
+                .map(drop)
         }
         UndoStep::RemoveWorkload { name } => {
             let request = DrillRequest::RemoveWorkload { name: name.clone() };
-            let removal = client.post::<_, DrillView>("/v1/drill", &request);
+            let removal = client.send(PerformDrillStep.body(&request));
             with_request_timeout(REQUEST_TIMEOUT * 3, removal).await.map(drop)
         }
         UndoStep::Accept { fingerprint, .. } => {
@@ -125,11 +125,8 @@ async fn try_once(undo: &UndoStep, clients: &MasterClients) -> Result<(), Client
 
             // `include_decided` allows accepting a key that was rejected.
             let decision = KeyDecision { select, include_decided: true };
-            match with_request_timeout(
-                REQUEST_TIMEOUT,
-                client.post::<_, KeyChanges>("/v1/keys/accept", &decision),
-            )
-            .await
+            match with_request_timeout(REQUEST_TIMEOUT, client.send(AcceptKeys.body(&decision)))
+                .await
             {
                 Ok(response) if !response.value.changed.is_empty() => Ok(()),
                 // Nothing changed. The key may already be accepted, by an earlier attempt whose
@@ -159,12 +156,8 @@ async fn require_accepted(
     fingerprint: &Fingerprint,
     message: &str,
 ) -> Result<(), ClientError> {
-    let keys = with_request_timeout(
-        REQUEST_TIMEOUT,
-        client.get::<Vec<KeyView>>("/v1/keys", "consistent=true"),
-    )
-    .await?
-    .value;
+    let keys =
+        with_request_timeout(REQUEST_TIMEOUT, client.send(ListKeys.consistent())).await?.value;
     if keys.iter().any(|key| key.fingerprint == *fingerprint && key.state == KeyState::Accepted) {
         return Ok(());
     }

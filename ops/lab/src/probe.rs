@@ -4,11 +4,12 @@
 use crate::fleet::bring_up::Cluster;
 use crate::measure::longest_gap;
 use anyhow::Context;
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ListMinions, ShowClusterStatus};
 use saltern_api_types::{Answer, ClusterStatus, MinionList, Presence};
 use saltern_client::Client;
 use saltern_model::settings::Settings;
+use saltern_wire::MinionId;
 use saltern_wire::io::Clock;
-use saltern_wire::{MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +27,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Fails if the cluster does not acknowledge the write.
 pub async fn write(client: &mut Client) -> anyhow::Result<()> {
     let value = Settings::default().job_ttl_ms;
-    client.put::<_, Value>("/v1/config/job_ttl_ms", &serde_json::json!(value)).await?;
+    client
+        .send(ChangeSetting { name: "job_ttl_ms".into() }.body(&serde_json::json!(value)))
+        .await?;
     Ok(())
 }
 
@@ -195,7 +198,7 @@ async fn watch_moves(
     // The orphaned minions that are connected to any master but the failed one.
     let mut elsewhere: BTreeSet<MinionId> = BTreeSet::new();
     while !stop.load(Ordering::Relaxed) && elsewhere.len() < orphaned.len() {
-        if let Ok(list) = client.get::<MinionList>("/v1/minions", "").await {
+        if let Ok(list) = client.send(ListMinions).await {
             let now = clock.monotonic();
             for minion in list.value.minions {
                 if minion.presence != Presence::Connected || !orphaned.contains(&minion.id) {
@@ -220,7 +223,7 @@ async fn watch_moves(
 ///
 /// Fails if the first master does not respond or knows no leader.
 pub async fn leader_of(cluster: &Cluster) -> anyhow::Result<usize> {
-    let status: Answer<ClusterStatus> = cluster.client(0).get("/v1/cluster/status", "").await?;
+    let status: Answer<ClusterStatus> = cluster.client(0).send(ShowClusterStatus).await?;
     let leader = status.value.leader.context("the cluster has no leader")?;
     cluster
         .fleet
@@ -239,7 +242,7 @@ pub async fn attached_to(
     queried: usize,
     master: usize,
 ) -> anyhow::Result<BTreeSet<MinionId>> {
-    let list: Answer<MinionList> = cluster.client(queried).get("/v1/minions", "").await?;
+    let list: Answer<MinionList> = cluster.client(queried).send(ListMinions).await?;
     let name = cluster.fleet.masters[master].name.as_str();
     let attached =
         list.value.minions.into_iter().filter(|minion| minion.master.as_deref() == Some(name));

@@ -97,6 +97,16 @@ impl<R> Clone for Call<R> {
     }
 }
 
+impl<R> Display for Call<R> {
+    /// Formats the call like `GET /v1/keys?consistent=true`, without its body.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.encoded {
+            Ok(call) => write!(f, "{} {}", call.method, call.target),
+            Err(error) => write!(f, "{error}"),
+        }
+    }
+}
+
 impl EncodedCall {
     /// Appends the query parameter `name` with `value`.
     #[must_use]

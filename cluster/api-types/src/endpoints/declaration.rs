@@ -48,6 +48,11 @@ pub trait Endpoint: Sized {
         Call::new(Self::METHOD, self.path()).with_body(body)
     }
 
+    /// Returns the call with any JSON as its body. Like [`Call::raw`], it is only for tests.
+    fn raw_body(self, body: &Value) -> Call<Self::Response> {
+        Call::new(Self::METHOD, self.path()).with_body(body)
+    }
+
     /// Returns the call without a query or a body, changed by [`Call::consistent`].
     fn consistent(self) -> Call<Self::Response>
     where

@@ -3,10 +3,9 @@
 
 use super::token::{self, TokenError};
 use super::{BootstrapError, prepare, require_vacant};
-use crate::http::post_json;
-use saltern_api_types::{
-    Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner,
-};
+use crate::http::send_call;
+use saltern_api_types::endpoints::{Endpoint, JoinCluster};
+use saltern_api_types::{ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner};
 use saltern_config::Config;
 use saltern_consensus::pki::{Credentials, PkiError, certificate_from_pem, tls};
 use saltern_wire::crypto::{Fingerprint, Identity};
@@ -323,7 +322,7 @@ async fn request_grant(
         .map_err(|error| try_another(&describe_connect_error(&error)))?;
 
     let host = address.to_string();
-    let exchange = post_json(stream, &host, "/v1/cluster/join", Some(request_id), request);
+    let exchange = send_call(stream, &host, JoinCluster.body(request), Some(request_id));
     let (status, body) = tokio::time::timeout(RESPONSE_TIMEOUT, exchange)
         .await
         .map_err(|_| {
@@ -335,7 +334,7 @@ async fn request_grant(
         .map_err(|error| try_another(&error))?;
 
     if status.is_success() {
-        let answer: Answer<JoinGrant> =
+        let answer: <JoinCluster as Endpoint>::Response =
             Decoder::RECORD.json(&body).map_err(|error| try_another(&error))?;
         return Ok(answer.value);
     }

@@ -12,7 +12,9 @@ use anyhow::{Context, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
-use saltern_api_types::endpoints::{Endpoint, OfferFiles, PreviewBranch, PushFiles, UpdateFiles};
+use saltern_api_types::endpoints::{
+    DiffRevisions, Endpoint, ListFiles, OfferFiles, PreviewBranch, PushFiles, UpdateFiles,
+};
 use saltern_repository::TREE_PATHS_BYTES_MAX;
 use saltern_wire::files::{Commit, Object, ObjectId, ObjectKind};
 use saltern_wire::limits::{API_BODY_BYTES_MAX, TREE_FILES_MAX};
@@ -245,8 +247,8 @@ impl CommitSources {
         );
 
         // Both authors diff and list their huge trees at the same time.
-        for route in ["diff", "list"] {
-            let (ada_answer, bob_answer) = tokio::try_join!(ada.get(route), bob.get(route))?;
+        for (route, path) in [("diff", DiffRevisions::PATH), ("list", ListFiles::PATH)] {
+            let (ada_answer, bob_answer) = tokio::try_join!(ada.get(path), bob.get(path))?;
             for answer in [ada_answer, bob_answer] {
                 expect_success(
                     GIT_PUSH,
@@ -470,7 +472,8 @@ impl Author {
         replaces: Option<ObjectId>,
     ) -> anyhow::Result<String> {
         let mut route = format!(
-            "/v1/files/push?environment={}&count={}&files={}",
+            "{}?environment={}&count={}&files={}",
+            PushFiles::PATH,
             self.name,
             objects.plain.len(),
             objects.root_id()?
@@ -516,8 +519,8 @@ impl Author {
         Ok(layer.map(str::parse).transpose()?)
     }
 
-    async fn get(&self, route: &str) -> anyhow::Result<String> {
-        self.request(&format!("/v1/files/{route}?environment={}", self.name), None).await
+    async fn get(&self, path: &str) -> anyhow::Result<String> {
+        self.request(&format!("{path}?environment={}", self.name), None).await
     }
 
     async fn post(&self, route: &str, media_type: &str, body: &[u8]) -> anyhow::Result<String> {

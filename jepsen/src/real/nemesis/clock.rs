@@ -9,9 +9,9 @@ use crate::real::namespaces::MissingPrerequisite;
 use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint};
 use saltern_lab::fleet::Environment;
 use saltern_system::clock::SystemClock;
-use saltern_wire::Value;
 use saltern_wire::cast;
 use saltern_wire::io::Clock as _;
 use std::ops::Range;
@@ -135,7 +135,8 @@ impl Nemesis for ClockSkew {
         // fresh timestamp.
         let mut client = testbed.cluster.client(victim);
         let value = testbed.pick(0..1_000) + 300;
-        let written = client.put::<_, Value>("/v1/config/drain_spread_ms", &value).await;
+        let written =
+            client.send(ChangeSetting { name: "drain_spread_ms".into() }.body(&value.into())).await;
         if written.is_err() {
             return Ok(None);
         }

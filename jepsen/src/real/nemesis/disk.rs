@@ -11,8 +11,8 @@ use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
 use rustix::fs::{FallocateFlags, fallocate, major, minor, stat, statvfs};
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint};
 use saltern_system::clock::SystemClock;
-use saltern_wire::Value;
 use saltern_wire::io::Clock as _;
 use std::fs::{self, File};
 use std::ops::Range;
@@ -103,7 +103,8 @@ impl Nemesis for FullDisk {
 
         // Third, it may reject a write. Any setting will do for that. A timeout proves nothing.
         let mut client = testbed.cluster.client(number);
-        let request = client.put::<_, Value>("/v1/config/drain_spread_ms", &400);
+        let request =
+            client.send(ChangeSetting { name: "drain_spread_ms".into() }.body(&400.into()));
         let rejection =
             tokio::time::timeout(REFUSAL_TIMEOUT, request).await.ok().and_then(Result::err);
         let message = rejection.map(|error| error.to_string()).unwrap_or_default();

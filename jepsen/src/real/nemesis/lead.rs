@@ -4,6 +4,7 @@ use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{CHANGE_TIMEOUT, Testbed};
 use anyhow::Context;
 use async_trait::async_trait;
+use saltern_api_types::endpoints::{Endpoint, TransferLeader};
 use saltern_api_types::member::{TransferRequest, TransferResponse};
 use std::ops::Range;
 use std::time::Duration;
@@ -46,8 +47,7 @@ impl Nemesis for LeaderTransfer {
 
             testbed.mark_fault_start();
             let mut client = testbed.client();
-            let pending =
-                client.post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request);
+            let pending = client.send(TransferLeader.body(&request));
 
             // A timeout or an error leaves no response.
             let response =

@@ -6,6 +6,7 @@ use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
+use saltern_api_types::endpoints::{CreateJoinToken, Endpoint};
 use saltern_api_types::member::MemberChange;
 use saltern_wire::MasterId;
 use std::ops::Range;
@@ -155,12 +156,12 @@ pub async fn wipe_and_join(testbed: &mut Testbed, number: usize) -> anyhow::Resu
 
 /// Requests a single-use join token from any running master, retrying until [`UP_TIMEOUT`].
 async fn request_join_token(testbed: &Testbed) -> anyhow::Result<String> {
-    use saltern_api_types::{JoinTokenRequest, JoinTokenView};
+    use saltern_api_types::JoinTokenRequest;
 
     let request = JoinTokenRequest { ttl_ms: 600_000, uses: 1 };
     let deadline = testbed.context.now() + UP_TIMEOUT;
     loop {
-        match testbed.client().post::<_, JoinTokenView>("/v1/cluster/join-token", &request).await {
+        match testbed.client().send(CreateJoinToken.body(&request)).await {
             Ok(response) => return Ok(response.value.token),
             Err(error) => ensure!(testbed.context.now() < deadline, "no token: {error}"),
         }

@@ -11,6 +11,7 @@ use crate::real::describe_output;
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
+use saltern_api_types::endpoints::{Endpoint, ListSettings};
 use saltern_wire::Value;
 use std::ops::Range;
 use std::time::Duration;
@@ -125,13 +126,13 @@ async fn wait_until_caught_up(testbed: &Testbed, survivor: usize) -> anyhow::Res
         let mut newest = 0;
         for number in testbed.running() {
             let mut client = testbed.cluster.client(number);
-            let response = client.get::<Value>("/v1/config", "consistent=true").await;
+            let response = client.send(ListSettings.consistent().undecoded()).await;
             newest = response.map_or(newest, |response| response.revision.0.max(newest));
         }
 
         let mut client = testbed.cluster.client(survivor);
         let applied =
-            client.get::<Value>("/v1/config", "").await.map_or(0, |response| response.revision.0);
+            client.send(ListSettings.undecoded()).await.map_or(0, |response| response.revision.0);
         if newest > 0 && applied >= newest {
             return Ok(());
         }

@@ -5,7 +5,8 @@ use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{CHANGE_TIMEOUT, Testbed, UP_TIMEOUT};
 use anyhow::Context;
 use async_trait::async_trait;
-use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse};
+use saltern_api_types::endpoints::{ChangeMember, Endpoint};
+use saltern_api_types::member::{MemberChange, MemberRequest};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -78,7 +79,7 @@ pub async fn change_membership(
     while testbed.context.now() < deadline {
         // Do not send the request to the affected master, which may be about to leave.
         let mut client = testbed.client_without(&[number]);
-        let pending = client.post::<_, MemberResponse>("/v1/cluster/members", &request);
+        let pending = client.send(ChangeMember.body(&request));
         match tokio::time::timeout(CHANGE_TIMEOUT, pending).await {
             Ok(Ok(response)) if response.value.complete => return Ok(()),
             Ok(Ok(response)) => last_result = format!("{:?}", response.value.waits_for),

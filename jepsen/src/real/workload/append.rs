@@ -15,7 +15,9 @@ use crate::real::client_context::{ClientContext, OpOutcome, WriteOutcome};
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use saltern_api_types::{JobPage, JobSummary, SubmittedJob};
+use saltern_api_types::endpoints::{Endpoint, ListJobs, SubmitJob};
+use saltern_api_types::query::JobListQuery;
+use saltern_api_types::{JobPage, JobSummary};
 use saltern_history::Op;
 use saltern_wire::LogicalTime;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,14 +92,13 @@ async fn next_element(client_context: &ClientContext, round: &SharedRound) -> Op
 
         // Get the logical time from any master that responds. The read is consistent, so every job
         // of the new round is opened later.
-        let mut now =
-            client_context.read(client.get::<JobPage>("/v1/jobs?limit=1", "consistent=true")).await;
+        let query = JobListQuery { limit: Some(1), ..JobListQuery::default() };
+        let mut now = client_context.read(client.send(ListJobs.query(&query).consistent())).await;
         for number in 1..client_context.masters() {
             if now.is_none() {
                 let mut client = client_context.client_of(number);
-                now = client_context
-                    .read(client.get::<JobPage>("/v1/jobs?limit=1", "consistent=true"))
-                    .await;
+                let query = JobListQuery { limit: Some(1), ..JobListQuery::default() };
+                now = client_context.read(client.send(ListJobs.query(&query).consistent())).await;
             }
         }
 
@@ -134,14 +135,13 @@ async fn append(context: WorkloadContext, number: u64, round: SharedRound) {
             let job = jobs::job_request(FUNCTION, token(round, element), &lists);
             let started_at = client_context.now();
 
-            let (outcome, jid) =
-                match client_context.write::<_, SubmittedJob>(&mut rng, "/v1/jobs", &job).await {
-                    WriteOutcome::Done(response) => {
-                        (OpOutcome::Done(response.revision.0), Some(response.value.jid.to_string()))
-                    }
-                    WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, None),
-                    WriteOutcome::Unknown => (OpOutcome::Unknown, None),
-                };
+            let (outcome, jid) = match client_context.write(&mut rng, SubmitJob.body(&job)).await {
+                WriteOutcome::Done(response) => {
+                    (OpOutcome::Done(response.revision.0), Some(response.value.jid.to_string()))
+                }
+                WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, None),
+                WriteOutcome::Unknown => (OpOutcome::Unknown, None),
+            };
             client_context.record(
                 &process,
                 Op::Append { round, element, lists, jid },
@@ -173,9 +173,9 @@ async fn read(context: WorkloadContext, number: u64, round: SharedRound) {
             let started_at = client_context.now();
             let mut client =
                 client_context.client_of(rng.random_range(0..client_context.masters()));
-            let path = format!("/v1/jobs?limit={PAGE_SIZE}");
+            let query = JobListQuery { limit: Some(PAGE_SIZE), ..JobListQuery::default() };
             let response =
-                client_context.read(client.get::<JobPage>(&path, "consistent=true")).await;
+                client_context.read(client.send(ListJobs.query(&query).consistent())).await;
 
             // A page that does not cover the whole round counts as a refused read.
             let complete = response.filter(|response| covers_jobs_since(&response.value, since));

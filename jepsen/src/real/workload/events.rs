@@ -3,8 +3,8 @@
 
 use super::WorkloadContext;
 use crate::real::client_context::OpOutcome;
+use saltern_api_types::endpoints::StreamEvents;
 use saltern_history::Op;
-use saltern_model::event::Event;
 use std::time::Duration;
 
 /// The pause before a failed attempt to open a stream is repeated.
@@ -23,8 +23,7 @@ pub(super) async fn run(context: WorkloadContext, number: usize) {
     let process = format!("events-{}", number + 1);
     while !client_context.stop.is_cancelled() {
         let mut client = client_context.client_of(number);
-        let opened =
-            tokio::time::timeout(OPEN_TIMEOUT, client.events("/v1/events", "", None)).await;
+        let opened = tokio::time::timeout(OPEN_TIMEOUT, client.events(StreamEvents, None)).await;
         let Ok(Ok(mut events)) = opened else {
             tokio::select! {
                 () = client_context.stop.cancelled() => return,
@@ -42,7 +41,7 @@ pub(super) async fn run(context: WorkloadContext, number: usize) {
                 message = events.next() => message,
             };
             let Ok(message) = message else { break };
-            let Ok(event) = serde_json::from_str::<Event>(&message.data) else {
+            let Ok(event) = message.decode() else {
                 tracing::error!(data = message.data, "this is no event");
                 break;
             };

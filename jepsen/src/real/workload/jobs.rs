@@ -6,7 +6,8 @@ use crate::real::client_context::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
-use saltern_api_types::{ApiErrorCode, JobView, SubmitJobRequest, SubmittedJob};
+use saltern_api_types::endpoints::{Endpoint, ShowJob, SubmitJob};
+use saltern_api_types::{ApiErrorCode, JobView, SubmitJobRequest};
 use saltern_client::ClientError;
 use saltern_history::{ExpectedJob, ObservedJob, Op, digest};
 use saltern_wire::job::Progress;
@@ -95,7 +96,7 @@ pub(super) async fn submit(
 ) -> Option<JobId> {
     let client_context = &context.client_context;
     let started_at = client_context.now();
-    let (outcome, jid) = match client_context.write::<_, SubmittedJob>(rng, "/v1/jobs", job).await {
+    let (outcome, jid) = match client_context.write(rng, SubmitJob.body(job)).await {
         WriteOutcome::Done(response) => {
             (OpOutcome::Done(response.revision.0), Some(response.value.jid))
         }
@@ -136,8 +137,7 @@ pub(super) async fn read(
     let started_at = client_context.now();
     let mut client = client_context.client_of(rng.random_range(0..client_context.masters()));
 
-    let path = format!("/v1/jobs/{jid}");
-    let result = tokio::time::timeout(WAIT, client.get::<JobView>(&path, "consistent=true")).await;
+    let result = tokio::time::timeout(WAIT, client.send(ShowJob { jid }.consistent())).await;
     let op = |job| Op::ReadJob { jid: jid.to_string(), job };
     match result {
         Ok(Ok(response)) => {

@@ -6,7 +6,8 @@ use crate::real::client_context::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
-use saltern_api_types::{KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_api_types::endpoints::{AcceptKeys, DeleteKeys, Endpoint, ListKeys, RejectKeys};
+use saltern_api_types::{KeyDecision, KeySelection, KeyView};
 use saltern_history::Op;
 use std::collections::BTreeMap;
 
@@ -51,11 +52,15 @@ pub(super) async fn decide(
     rng: &mut ChaCha8Rng,
 ) -> bool {
     let client_context = &context.client_context;
-    let path = format!("/v1/keys/{decision}");
     let body = KeyDecision { select: KeySelection::Glob(minion.to_owned()), include_decided: true };
+    let call = match decision {
+        "accept" => AcceptKeys.body(&body),
+        "reject" => RejectKeys.body(&body),
+        _ => DeleteKeys.body(&body),
+    };
     let started_at = client_context.now();
 
-    let written = client_context.write::<_, KeyChanges>(rng, &path, &body).await;
+    let written = client_context.write(rng, call).await;
     let (outcome, changed) = match written {
         WriteOutcome::Done(response) => {
             (OpOutcome::Done(response.revision.0), !response.value.changed.is_empty())
@@ -79,8 +84,7 @@ pub(super) async fn read(context: &WorkloadContext, process: &str, master: usize
     let client_context = &context.client_context;
     let started_at = client_context.now();
     let mut client = client_context.client_of(master);
-    let response =
-        client_context.read(client.get::<Vec<KeyView>>("/v1/keys", "consistent=true")).await;
+    let response = client_context.read(client.send(ListKeys.consistent())).await;
     let outcome = response
         .as_ref()
         .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));

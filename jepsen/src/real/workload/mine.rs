@@ -6,10 +6,13 @@ use crate::disk::replace_text;
 use crate::real::client_context::{ClientContext, OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use saltern_api_types::{JobState, JobView, SubmittedJob};
+use saltern_api_types::JobState;
+use saltern_api_types::endpoints::{Endpoint, ListMine, ShowJob, SubmitJob};
+use saltern_api_types::query::MineQuery;
 use saltern_client::Client;
 use saltern_history::Op;
 use saltern_wire::mine::MineEntry;
+use saltern_wire::target::Target;
 use saltern_wire::{JobId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -91,7 +94,7 @@ async fn send(
         jobs::job_request("mine.send", FUNCTION.into(), &BTreeSet::from([minion.to_owned()]));
     job.arguments.push(format!("cat {}", counter_file.display()).into());
     job.keywords.insert("mine_function".into(), "cmd.run".into());
-    let written = client_context.write::<_, SubmittedJob>(rng, "/v1/jobs", &job).await;
+    let written = client_context.write(rng, SubmitJob.body(&job)).await;
     let WriteOutcome::Done(submitted) = written else { return OpOutcome::Unknown };
     match tokio::time::timeout(WAIT, wait_for_commit(client_context, submitted.value.jid, rng))
         .await
@@ -117,8 +120,7 @@ async fn wait_for_commit(
 ) -> Option<u64> {
     loop {
         let mut client = client_context.client(rng, None);
-        let response =
-            client_context.read(client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
+        let response = client_context.read(client.send(ShowJob { jid })).await;
         if let Some(response) =
             response.filter(|response| response.value.summary.state == JobState::Done)
         {
@@ -140,9 +142,9 @@ async fn read(
     client: &mut Client,
 ) {
     let started_at = client_context.now();
-    let path = format!("/v1/mine?kind=glob&target={minion}&function={FUNCTION}");
-    let parameters = if consistent { "consistent=true" } else { "" };
-    let response = client_context.read(client.get::<Vec<MineEntry>>(&path, parameters)).await;
+    let call = ListMine.query(&MineQuery::new(Target::glob(minion), FUNCTION));
+    let call = if consistent { call.consistent() } else { call };
+    let response = client_context.read(client.send(call)).await;
     let outcome = response
         .as_ref()
         .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));

@@ -8,10 +8,13 @@
 use super::{WorkloadContext, stream};
 use crate::real::client_context::{ClientContext, OpOutcome};
 use rand::RngExt;
+use saltern_api_types::endpoints::{DownloadFile, Endpoint};
 use saltern_api_types::files::PushResult;
+use saltern_api_types::query::FileQuery;
 use saltern_history::Op;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_model::environment::REVISIONS_KEPT;
+use saltern_wire::files::TreeKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -142,11 +145,13 @@ async fn read(
     let mut client = client_context.client_of(master);
     let mut contents = Vec::new();
     for file in FILES {
-        let path = format!(
-            "/v1/files/content?tree=files&environment={}&at={commit}&path={file}",
-            environment(number)
-        );
-        let reply = tokio::time::timeout(READ_TIMEOUT, client.download(&path)).await.ok()?.ok()?;
+        let call = DownloadFile.query(&FileQuery {
+            tree: TreeKind::Files,
+            environment: environment(number).parse().ok()?,
+            at: Some(commit.into()),
+            path: file.into(),
+        });
+        let reply = tokio::time::timeout(READ_TIMEOUT, client.download(call)).await.ok()?.ok()?;
         let bytes = reply.bytes(1024, READ_TIMEOUT).await.ok()?;
         contents.push(String::from_utf8_lossy(&bytes).trim_start_matches(file).trim().to_owned());
     }

@@ -13,7 +13,10 @@ use crate::real::client_context::{ClientContext, OpOutcome, WriteOutcome};
 use anyhow::{Context, ensure};
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
-use saltern_api_types::{JobSummary, JobView, SubmittedJob};
+use saltern_api_types::JobSummary;
+use saltern_api_types::endpoints::{Endpoint, PushAutomations, SendEvent, ShowJob, SubmitJob};
+use saltern_api_types::event::SendEventRequest;
+use saltern_api_types::reactor::PushAutomationsRequest;
 use saltern_history::Op;
 use saltern_history::reactions::Reaction;
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
@@ -83,8 +86,13 @@ pub async fn set_up(context: &ClientContext, automation: &mut Map) -> anyhow::Re
         rule("chained", "jepsen/relayed/*"),
     ]);
     automation.insert("reactor".into(), rules);
-    let push = json!({"config": automation});
-    let pushed = context.client_of(0).post::<_, Value>("/v1/automations", &push).await;
+    let push = PushAutomationsRequest {
+        config: automation.clone().into(),
+        dry_run: false,
+        based_on: None,
+        force: false,
+    };
+    let pushed = context.client_of(0).send(PushAutomations.body(&push)).await;
     pushed.map(drop).context("pushing the reactor's rules")
 }
 
@@ -144,7 +152,10 @@ async fn run(context: WorkloadContext, number: u64, sender: Sender) {
 
 /// Posts an event with `tag` to the API, and retries until the outcome is known.
 async fn send_as_operator(context: &ClientContext, tag: &str, rng: &mut ChaCha8Rng) -> OpOutcome {
-    match context.write::<_, Value>(rng, "/v1/events", &json!({"tag": tag, "data": {}})).await {
+    match context
+        .write(rng, SendEvent.body(&SendEventRequest { tag: tag.into(), data: Map::new() }))
+        .await
+    {
         WriteOutcome::Done(_) => OpOutcome::Done(0),
         WriteOutcome::Refused | WriteOutcome::Denied => OpOutcome::Refused,
         WriteOutcome::Unknown => OpOutcome::Unknown,
@@ -160,17 +171,16 @@ async fn send_from_minion(
     rng: &mut ChaCha8Rng,
 ) -> OpOutcome {
     let job = jobs::job_request("event.send", tag.into(), &BTreeSet::from([minion.to_owned()]));
-    let jid = match context.write::<_, SubmittedJob>(rng, "/v1/jobs", &job).await {
+    let jid = match context.write(rng, SubmitJob.body(&job)).await {
         WriteOutcome::Done(response) => response.value.jid,
         WriteOutcome::Refused | WriteOutcome::Denied => return OpOutcome::Refused,
         WriteOutcome::Unknown => return OpOutcome::Unknown,
     };
 
-    let path = format!("/v1/jobs/{jid}");
     let deadline = context.now() + SEND_TIMEOUT;
     while context.now() < deadline {
         let mut client = context.client(rng, None);
-        let view = context.read(client.get::<JobView>(&path, "")).await;
+        let view = context.read(client.send(ShowJob { jid })).await;
         if let Some(returned) = view.and_then(|view| view.value.returns.into_values().next()) {
             let is_stored = returned.value == Value::Bool(true);
             return if is_stored { OpOutcome::Done(0) } else { OpOutcome::Unknown };

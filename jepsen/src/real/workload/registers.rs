@@ -8,8 +8,9 @@ use super::{WorkloadContext, stream};
 use crate::real::client_context::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ListSettings};
 use saltern_history::{Op, ReadMode};
-use saltern_wire::Value;
+use saltern_wire::{LogIndex, Value};
 use std::collections::BTreeMap;
 
 /// The settings that serve as registers, each with the base value from which its writer counts up.
@@ -44,8 +45,9 @@ pub(super) async fn run(context: WorkloadContext, number: usize) {
         let permit = client_context.operation_permit().await;
         value += 1;
         let started_at = client_context.now();
-        let written =
-            client_context.put::<_, Value>(&mut rng, &format!("/v1/config/{name}"), &value).await;
+        let written = client_context
+            .write(&mut rng, ChangeSetting { name: name.to_string() }.body(&value.into()))
+            .await;
         let (outcome, revision) = match &written {
             WriteOutcome::Done(response) => {
                 (OpOutcome::Done(response.revision.0), response.revision.0)
@@ -85,15 +87,15 @@ pub(super) async fn read(
     rng: &mut ChaCha8Rng,
 ) -> u64 {
     let client_context = &context.client_context;
-    let parameters = match mode {
-        ReadMode::Consistent => "consistent=true".to_owned(),
-        ReadMode::Session if at_least > 0 => format!("revision={at_least}"),
-        ReadMode::Session | ReadMode::Local => String::new(),
+    let call = match mode {
+        ReadMode::Consistent => ListSettings.consistent(),
+        ReadMode::Session if at_least > 0 => ListSettings.at_least(LogIndex(at_least)),
+        ReadMode::Session | ReadMode::Local => ListSettings.into(),
     };
     let started_at = client_context.now();
 
     let mut client = client_context.client_of(master);
-    let response = client_context.read(client.get::<Value>("/v1/config", &parameters)).await;
+    let response = client_context.read(client.send(call.undecoded())).await;
     let (outcome, stale, values) = match &response {
         Some(response) => (
             OpOutcome::Done(response.revision.0),

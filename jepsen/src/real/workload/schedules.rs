@@ -6,14 +6,17 @@ use super::WorkloadContext;
 use crate::real::client_context::{ClientContext, WriteOutcome};
 use crate::real::settle::{list_jobs, read_job, retry, wait_until_settled};
 use anyhow::{Context, ensure};
-use saltern_api_types::reactor::REACTIONS_PAGE_MAX;
-use saltern_api_types::{JobState, JobView, SubmittedJob};
+use saltern_api_types::endpoints::{
+    Endpoint, ListReactions, PauseAutomation, PushAutomations, SubmitJob,
+};
+use saltern_api_types::query::ReactionsQuery;
+use saltern_api_types::reactor::{PushAutomationsRequest, REACTIONS_PAGE_MAX};
+use saltern_api_types::{JobState, JobView};
 use saltern_history::Op;
 use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
-use saltern_model::automation::reaction::ReactionRecord;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use saltern_wire::job::Progress;
@@ -87,8 +90,13 @@ impl Schedules {
             schedules.insert(name.into(), entry);
         }
         automation.insert("schedule".into(), schedules.into());
-        let push = json!({"config": automation});
-        let pushed = context.client_of(0).post::<_, Value>("/v1/automations", &push).await;
+        let push = PushAutomationsRequest {
+            config: automation.clone().into(),
+            dry_run: false,
+            based_on: None,
+            force: false,
+        };
+        let pushed = context.client_of(0).send(PushAutomations.body(&push)).await;
         pushed.context("pushing the schedules")?;
 
         let own = json!({
@@ -119,8 +127,7 @@ impl Schedules {
 
         let mut rng = context.rng(super::stream::SCHEDULES);
         for (name, ..) in OF_CLUSTER {
-            let path = format!("/v1/automations/{name}/pause");
-            let paused = context.write::<_, Value>(&mut rng, &path, &json!({})).await;
+            let paused = context.write(&mut rng, PauseAutomation { id: name.into() }.into()).await;
             ensure!(matches!(paused, WriteOutcome::Done(_)), "cannot pause the schedule {name}");
         }
         change_own_schedules(workloads, "schedule.delete", json!({})).await?;
@@ -247,16 +254,13 @@ pub(in crate::real) async fn read_skips(workloads: &WorkloadContext) -> anyhow::
     let context = &workloads.client_context;
     let mut facts = Vec::new();
     for (name, _, count) in OF_CLUSTER {
-        let mut before = String::new();
+        let mut query = ReactionsQuery { before: None, limit: Some(REACTIONS_PAGE_MAX) };
         loop {
-            let path =
-                format!("/v1/automations/{name}/reactions?limit={REACTIONS_PAGE_MAX}{before}");
-            let page = retry(|| async {
-                context.client_of(0).get::<Vec<ReactionRecord>>(&path, "consistent=true").await
-            });
+            let call = ListReactions { id: name.into() }.query(&query).consistent();
+            let page = retry(|| async { context.client_of(0).send(call.clone()).await });
             let records = page.await?.value;
             let Some(oldest) = records.last() else { break };
-            before = format!("&before={}", oldest.event);
+            query.before = Some(oldest.event);
 
             let skips = records.iter().filter(|record| record.skipped.is_some());
             for skip in skips.filter_map(|record| record.occurrences.as_ref()) {
@@ -284,7 +288,7 @@ async fn change_own_schedules(
     let minions = workloads.workers.iter().cloned().collect();
     let mut job = super::jobs::job_request(function, OWN.into(), &minions);
     job.keywords = serde_json::from_value(keywords)?;
-    let jid = context.client_of(0).post::<_, SubmittedJob>("/v1/jobs", &job).await?.value.jid;
+    let jid = context.client_of(0).send(SubmitJob.body(&job)).await?.value.jid;
 
     let deadline = context.now() + CATCH_UP_TIMEOUT;
     loop {

@@ -2,6 +2,7 @@
 
 use crate::support::shell::Shell;
 use anyhow::ensure;
+use saltern_api_types::endpoints::StreamEvents;
 use saltern_jepsen::real::RealCluster;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -79,7 +80,7 @@ async fn a_stream_that_breaks_before_its_first_event_misses_nothing() -> anyhow:
     let mut test_cluster = RealCluster::start(1, 0).await?;
     let shell = Shell::of(&test_cluster)?;
     let mut client = test_cluster.cluster.client(0);
-    let mut stream = client.events("/v1/events", "", None).await?;
+    let mut stream = client.events(StreamEvents, None).await?;
 
     // The stream is silent, so wait for its start id in short steps.
     while stream.start_id().is_none() {
@@ -92,8 +93,7 @@ async fn a_stream_that_breaks_before_its_first_event_misses_nothing() -> anyhow:
     test_cluster.start_master(0)?;
     shell.retry("saltern event send missed")?;
 
-    let mut resumed =
-        test_cluster.cluster.client(0).events("/v1/events", "", start.clone()).await?;
+    let mut resumed = test_cluster.cluster.client(0).events(StreamEvents, start.clone()).await?;
     while !resumed.next().await?.data.contains(r#""tag":"missed""#) {}
 
     // Once the event is deleted, a stream from the same start reports the gap.

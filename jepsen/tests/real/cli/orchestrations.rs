@@ -2,6 +2,7 @@
 
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{Endpoint, ListOrchestrations};
 use saltern_jepsen::real::RealCluster;
 use saltern_jepsen::real::browser::Browser;
 use std::process::Stdio;
@@ -65,7 +66,11 @@ impl Scenario {
 
         self.check("saltern orchestration start gated test=True", 64, &["is not an SLS name"])?;
         self.check("saltern orchestration start gated --pillar x", 64, &["expected a mapping"])?;
-        self.check(&self.curl("/v1/orchestrations?limit=0"), 0, &["orchestrations per page"])?;
+        self.check(
+            &self.curl(&format!("{}?limit=0", ListOrchestrations::PATH)),
+            0,
+            &["orchestrations per page"],
+        )?;
         Ok(())
     }
 

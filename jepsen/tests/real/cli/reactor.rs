@@ -1,6 +1,7 @@
 //! The commands, web UI and metrics with which an operator runs the reactor, on a real cluster.
 
 use crate::support::shell::Shell;
+use saltern_api_types::endpoints::{Endpoint, ExplainEvent};
 use saltern_jepsen::real::RealCluster;
 use saltern_jepsen::real::browser::Browser;
 
@@ -106,7 +107,7 @@ impl ReactorScenario {
         self.check(&format!("saltern event why {event}"), 0, &[&opened, "rule other: "])?;
         self.check("saltern event why 1.99", 1, &["not found; check the id with"])?;
         let invalid = "is not the id of an event; an id looks like";
-        self.check(&self.curl("/v1/events/latest"), 0, &[invalid])?;
+        self.check(&self.curl(&ExplainEvent::PATH.replace("{id}", "latest")), 0, &[invalid])?;
 
         // The events from before the push had no reaction.
         self.check("grep early ran", 1, &[])?;

@@ -5,16 +5,18 @@ use crate::support::mariadb::{self, MariaDb};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use regex::Regex;
-use saltern_api_types::JobPage;
-use saltern_api_types::reactor::AutomationList;
+use saltern_api_types::endpoints::{Endpoint, ListAutomations, ListJobs, SendEvent, StreamEvents};
+use saltern_api_types::event::SendEventRequest;
+use saltern_api_types::query::JobListQuery;
 use saltern_client::Client;
-use saltern_client::sse::Events;
+use saltern_client::sse::EventStream;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, eventually,
 };
 use saltern_lab::postgres::Postgres;
 use saltern_model::event::Event;
 use saltern_sls::data;
+use saltern_wire::Map;
 use saltern_wire::id::MASTER_ID;
 use saltern_wire::target::Glob;
 use serde_json::{Value, json};
@@ -238,7 +240,7 @@ struct Stage {
     test_cluster: RealCluster,
     shell: Shell,
     client: Client,
-    stream: Events,
+    stream: EventStream<Event>,
     /// The events of the current case.
     seen: Vec<Event>,
     /// The database of the current case, if it has one.
@@ -266,7 +268,7 @@ impl Stage {
         }
 
         let mut client = test_cluster.cluster.client(0);
-        let stream = client.events("/v1/events", "", None).await?;
+        let stream = client.events(StreamEvents, None).await?;
         test_cluster.cluster.add_minions(&mut |_| {}).await?;
         let shell = Shell::of(&test_cluster)?;
         shell.run("mkdir $LAB/tmp $LAB/tree $LAB/pillar")?;
@@ -308,10 +310,10 @@ impl Stage {
                 .sql(&format!("SELECT coalesce(json_agg(found), '[]') FROM ({query}) AS found"))?,
             Database::MariaDb(mariadb) => mariadb.sql(query)?,
         };
-        let mut rows: Vec<saltern_wire::Map> = serde_json::from_str(&found)?;
+        let mut rows: Vec<Map> = serde_json::from_str(&found)?;
         for value in rows.iter_mut().flat_map(|row| row.values_mut()) {
             let text = value.as_str().unwrap_or_default();
-            if let Ok(object) = serde_json::from_str::<saltern_wire::Map>(text) {
+            if let Ok(object) = serde_json::from_str::<Map>(text) {
                 *value = json!({ "json text": object });
             }
         }
@@ -416,8 +418,9 @@ impl Stage {
     async fn settle(&mut self) -> anyhow::Result<()> {
         let client = &mut self.client;
         eventually(async || {
-            let rules = client.get::<AutomationList>("/v1/automations", "").await?;
-            let jobs = client.get::<JobPage>("/v1/jobs", "active=true").await?;
+            let rules = client.send(ListAutomations).await?;
+            let query = JobListQuery { active: true, ..JobListQuery::default() };
+            let jobs = client.send(ListJobs.query(&query)).await?;
             let is_idle = rules.value.automations.iter().all(|view| view.status.lag_events == 0);
             ensure!(is_idle && jobs.value.jobs.is_empty(), "still busy: {rules:?} {jobs:?}");
             ensure!(rules.revision == jobs.revision, "the cluster is still changing");
@@ -426,7 +429,9 @@ impl Stage {
         .await?;
 
         let markers = select(&self.seen, "marker", &[]).len();
-        self.client.post::<_, Value>("/v1/events", &json!({"tag": "marker", "data": {}})).await?;
+        self.client
+            .send(SendEvent.body(&SendEventRequest { tag: "marker".into(), data: Map::new() }))
+            .await?;
         self.await_events("marker", markers + 1, &[]).await
     }
 }

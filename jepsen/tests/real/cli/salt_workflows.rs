@@ -4,12 +4,15 @@
 use crate::security::permissions::raw_http_request;
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use proptest::strategy::{Strategy, ValueTree};
 use saltern_api_types::SubmitJobRequest;
-use saltern_client::query;
+use saltern_api_types::endpoints::{Endpoint, ShowJob};
+use saltern_api_types::query::ReturnsQuery;
 use saltern_jepsen::attack::permissions::between;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
+use saltern_wire::Ordinal;
 use serde_json::{Value, json};
 use std::process::Stdio;
 
@@ -229,7 +232,9 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
         }
 
         // Echo it through the web UI's form and through the HTTP API.
-        let fields = query(&[("form_key", form_key), ("arguments", &text.replace('\n', "\r\n"))]);
+        let arguments = text.replace('\n', "\r\n");
+        let arguments = utf8_percent_encode(&arguments, NON_ALPHANUMERIC);
+        let fields = format!("form_key={form_key}&arguments={arguments}");
         let form =
             format!("{fields}&target=minion-1&function=file.join&split=none&request={number:032}");
         let posted = raw_http_request(
@@ -324,7 +329,7 @@ async fn large_results_are_paged_and_a_client_that_loses_its_master_prints_the_j
     let page = test_cluster
         .cluster
         .client(0)
-        .get::<saltern_api_types::JobView>(&format!("/v1/jobs/{jid}"), "after=0")
+        .send(ShowJob { jid: jid.parse()? }.query(&ReturnsQuery { after: Some(Ordinal(0)) }))
         .await?
         .value;
     assert_eq!((page.returns.len(), page.missing.len(), page.next.is_some()), (1, 0, true));

@@ -7,8 +7,11 @@
 //! and at two widths.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::KeyView;
 use saltern_api_types::drill_reports::ReportSummary;
-use saltern_api_types::{ClusterStatus, KeyView};
+use saltern_api_types::endpoints::{
+    ChangeSetting, Endpoint, ListDrillReports, ListKeys, ListSettings, ShowClusterStatus,
+};
 use saltern_jepsen::real::browser::{Browser, program};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_model::key::KeyState;
@@ -312,17 +315,16 @@ fn check_page_reports_its_dead_master(visit: &mut WebUiVisit) -> anyhow::Result<
 /// it may fail on a busy machine.
 async fn run_drill(test_cluster: &mut RealCluster) -> anyhow::Result<ReportSummary> {
     let mut client = test_cluster.cluster.client(0);
-    client.put::<_, serde_json::Value>("/v1/config/drills_allowed", &json!(true)).await?;
+    client.send(ChangeSetting { name: "drills_allowed".into() }.body(&json!(true))).await?;
     for number in 0..3 {
         let is_allowed = |settings: &serde_json::Value| settings["drills_allowed"] == true;
         test_cluster
             .cluster
-            .wait(number, "the setting to be known", "/v1/config", is_allowed)
+            .wait(number, "the setting to be known", ListSettings.undecoded(), is_allowed)
             .await?;
     }
 
-    let cluster =
-        client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster.to_string();
+    let cluster = client.send(ShowClusterStatus).await?.value.cluster.to_string();
     let reports = test_cluster.dir.path().join("reports").display().to_string();
     let mut command = tokio::process::Command::new(&test_cluster.cluster.fleet.binaries().cli);
     command.args(["drill", "run", "transfer-leader", "--confirm", &cluster, "--reports", &reports]);
@@ -333,7 +335,7 @@ async fn run_drill(test_cluster: &mut RealCluster) -> anyhow::Result<ReportSumma
     let output = command.stdin(std::process::Stdio::null()).output().await?;
     ensure!(matches!(output.status.code(), Some(0 | 1)), "{}", describe_output(&output));
 
-    let stored = client.get::<Vec<ReportSummary>>("/v1/drills", "").await?.value;
+    let stored = client.send(ListDrillReports).await?.value;
     stored
         .into_iter()
         .next()
@@ -356,10 +358,10 @@ async fn start_minions(test_cluster: &mut RealCluster) -> anyhow::Result<()> {
             keys.iter().filter(|key| key.state == KeyState::Pending).count() == expected
         }
     };
-    test_cluster.cluster.wait(0, "three keys", "/v1/keys", has_pending_keys(MINIONS)).await?;
+    test_cluster.cluster.wait(0, "three keys", ListKeys, has_pending_keys(MINIONS)).await?;
     test_cluster.cluster.accept_all(0).await.context("accepting")?;
     test_cluster.cluster.wait_for_connected(0, MINIONS).await?;
     test_cluster.cluster.fleet.start_minion(MINIONS)?;
-    test_cluster.cluster.wait(0, "the fourth key", "/v1/keys", has_pending_keys(1)).await?;
+    test_cluster.cluster.wait(0, "the fourth key", ListKeys, has_pending_keys(1)).await?;
     Ok(())
 }

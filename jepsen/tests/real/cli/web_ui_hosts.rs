@@ -7,6 +7,7 @@
 use crate::support::shell::Shell;
 use anyhow::ensure;
 use saltern_api_types::KeyView;
+use saltern_api_types::endpoints::ListKeys;
 use saltern_jepsen::real::browser::Browser;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use std::path::PathBuf;
@@ -92,7 +93,7 @@ async fn start_minions(test_cluster: &mut RealCluster, shell: &Shell) -> anyhow:
     }
 
     let all_are_known = |keys: &Vec<KeyView>| keys.len() == MINIONS;
-    cluster.wait(0, "all keys", "/v1/keys", all_are_known).await?;
+    cluster.wait(0, "all keys", ListKeys, all_are_known).await?;
     cluster.accept_all(0).await?;
     cluster.wait_for_connected(0, MINIONS).await?;
     shell.run("mkdir $LAB/salt $LAB/pillar").map(drop)

@@ -4,13 +4,13 @@
 use crate::support::backup_steps::master_command;
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{Endpoint, ListSettings};
 use saltern_consensus::raft::{StoredEntry, force_new_cluster};
 use saltern_jepsen::real::testbed::PLANTED_BUG_VARIABLE;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, eventually};
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Engine, Table};
 use saltern_store::{FlushBy, Stores};
-use saltern_wire::Value;
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::Arc;
@@ -31,11 +31,11 @@ async fn expect_abort(test_cluster: &mut RealCluster, master: usize) -> anyhow::
 /// Stops the masters, and checks that their tables have the same hash once they have applied the
 /// same entries.
 async fn check_replicas_are_equal(test_cluster: &mut RealCluster) -> anyhow::Result<()> {
-    let newest = test_cluster.cluster.client(0).get::<Value>("/v1/config", "").await?.revision;
+    let newest = test_cluster.cluster.client(0).send(ListSettings.undecoded()).await?.revision;
     for master in 0..3 {
         let has_caught_up = async || {
             let mut client = test_cluster.cluster.client(master);
-            let revision = client.get::<Value>("/v1/config", "").await?.revision;
+            let revision = client.send(ListSettings.undecoded()).await?.revision;
             ensure!(revision >= newest, "master {master} has only applied entry {revision}");
             Ok(())
         };

@@ -3,8 +3,8 @@
 use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_api_types::ClusterStatus;
 use saltern_api_types::clock::ClockStatus;
+use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::nemesis::clock::{self, NO_SKEW};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
@@ -142,7 +142,7 @@ async fn minions_run_jobs_after_a_restore_has_undone_a_confirmed_jump() -> anyho
 async fn a_recovery_with_a_clock_a_year_ahead_destroys_nothing() -> anyhow::Result<()> {
     let mut lab = ClockLab::start(3).await?;
     let mut client = lab.test_cluster.cluster.client(0);
-    let cluster = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster;
+    let cluster = client.send(ShowClusterStatus).await?.value.cluster;
     lab.stop_masters();
 
     lab.set_clock(0, YEAR_AHEAD)?;
@@ -254,7 +254,7 @@ impl ClockLab {
     async fn wait_for_jump(&self, has_jump: bool) -> anyhow::Result<()> {
         eventually(async || {
             let mut client = self.test_cluster.cluster.client(0);
-            let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+            let status = client.send(ShowClusterStatus).await?.value;
             let ClockStatus { time, clocks, jump_ms } = status.clock.context("no clock")?;
             let clocks = clocks.context("no majority")?;
             let distance = clocks.since(time).max(time.since(clocks));

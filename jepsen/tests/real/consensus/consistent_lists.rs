@@ -2,7 +2,8 @@
 //! and then follows the events from that revision therefore misses nothing.
 
 use anyhow::ensure;
-use saltern_api_types::{JobPage, SubmittedJob};
+use saltern_api_types::endpoints::{Endpoint, ListJobs, SubmitJob};
+use saltern_api_types::query::JobListQuery;
 use saltern_jepsen::real::RealCluster;
 use saltern_lab::fleet::jobs;
 use std::collections::BTreeSet;
@@ -23,9 +24,7 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
     let submitting = tokio::spawn(async move {
         let mut acknowledged = Vec::new();
         for _ in 0..JOBS {
-            let response = writer
-                .post::<_, SubmittedJob>("/v1/jobs", &jobs::for_all("test.ping", &[]))
-                .await?;
+            let response = writer.send(SubmitJob.body(&jobs::for_all("test.ping", &[]))).await?;
             acknowledged.push((response.revision.0, response.value.jid));
         }
         anyhow::Ok(acknowledged)
@@ -34,7 +33,8 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
     // Meanwhile list the jobs repeatedly, and note the revision of each list.
     let mut lists = Vec::new();
     while !submitting.is_finished() {
-        let list = reader.get::<JobPage>("/v1/jobs", &format!("limit={JOBS}")).await?;
+        let query = JobListQuery { limit: Some(JOBS), ..JobListQuery::default() };
+        let list = reader.send(ListJobs.query(&query)).await?;
         lists.push((
             list.revision.0,
             list.value.jobs.iter().map(|job| job.jid).collect::<BTreeSet<_>>(),

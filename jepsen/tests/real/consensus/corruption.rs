@@ -7,6 +7,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ListSettings, ShowClusterStatus};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_wire::Value;
 use std::path::{Path, PathBuf};
@@ -51,7 +52,9 @@ impl Fixture {
             let mut attempts_left = 40;
             let value = serde_json::json!(self.value + 1);
             let mut client = self.test_cluster.cluster.client_of(masters);
-            while let Err(error) = client.put::<_, Value>("/v1/config/job_ttl_ms", &value).await {
+            while let Err(error) =
+                client.send(ChangeSetting { name: "job_ttl_ms".into() }.body(&value)).await
+            {
                 attempts_left -= 1;
                 ensure!(attempts_left > 0, "{error}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -65,7 +68,10 @@ impl Fixture {
     async fn wait_for_latest_value(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
-        self.test_cluster.cluster.wait(master, "the newest value", "/v1/config", newest).await?;
+        self.test_cluster
+            .cluster
+            .wait(master, "the newest value", ListSettings.undecoded(), newest)
+            .await?;
         Ok(())
     }
 
@@ -151,13 +157,7 @@ impl Fixture {
 
     /// Returns the Raft id of `master` in the member list of the master `witness`.
     async fn id_of(&self, master: usize, witness: usize) -> anyhow::Result<u64> {
-        let status = self
-            .test_cluster
-            .cluster
-            .client(witness)
-            .get::<ClusterStatus>("/v1/cluster/status", "")
-            .await?
-            .value;
+        let status = self.test_cluster.cluster.client(witness).send(ShowClusterStatus).await?.value;
         let name = &self.test_cluster.cluster.fleet.masters[master].name;
         let member =
             status.members.iter().find(|member| member.name == *name).context("it is listed")?;
@@ -207,7 +207,7 @@ impl Fixture {
         };
         self.test_cluster
             .cluster
-            .wait(others[0], "the quarantine to be shown", "/v1/cluster/status", is_quarantined)
+            .wait(others[0], "the quarantine to be shown", ShowClusterStatus, is_quarantined)
             .await?;
 
         // After the rejoin, all three masters have the latest value.

@@ -3,11 +3,14 @@
 use crate::support::http::{HttpResponse, request};
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{AcceptKeys, Endpoint, SendEvent};
+use saltern_api_types::event::SendEventRequest;
+use saltern_api_types::{KeyDecision, KeySelection};
 use saltern_jepsen::real::faults::{FAULTS, FaultControl};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, eventually};
-use saltern_wire::Value;
 use saltern_wire::enrolment::{EnrolmentSecret, secret_id_of};
 use saltern_wire::target::Target;
+use saltern_wire::{Map, Value};
 use serde_json::json;
 
 /// The routes that work without a quorum, although their method may write.
@@ -60,9 +63,10 @@ async fn enrol(test_cluster: &mut RealCluster, master: usize, number: usize) -> 
     cluster.fleet.write_minion_config(number, &cluster.ca_fingerprint)?;
     cluster.fleet.start_minion(number)?;
 
-    let decision = json!({"select": {"glob": cluster.fleet.minions[number].id}});
+    let select = KeySelection::Glob(cluster.fleet.minions[number].id.to_string());
+    let decision = KeyDecision { select, include_decided: false };
     let mut client = cluster.client(master);
-    eventually(async || Ok(client.post::<_, Value>("/v1/keys/accept", &decision).await?)).await?;
+    eventually(async || Ok(client.send(AcceptKeys.body(&decision)).await?)).await?;
     Ok(())
 }
 
@@ -83,7 +87,9 @@ async fn a_lagging_master_deletes_the_keys_that_it_has_not_heard_of() -> anyhow:
     }
     let mut client = test_cluster.cluster.client(leader);
     for _ in 0..500 {
-        client.post::<_, Value>("/v1/events", &json!({"tag": "filler"})).await?;
+        client
+            .send(SendEvent.body(&SendEventRequest { tag: "filler".into(), data: Map::new() }))
+            .await?;
     }
 
     // Its disk is slow, so it responds before it has the snapshot.

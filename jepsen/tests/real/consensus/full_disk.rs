@@ -7,6 +7,7 @@
 use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ListSettings};
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
@@ -57,7 +58,9 @@ impl Fixture {
         for _ in 0..count {
             let mut attempts_left = 60;
             let value = serde_json::json!(self.value + 1);
-            while let Err(error) = client.put::<_, Value>("/v1/config/job_ttl_ms", &value).await {
+            while let Err(error) =
+                client.send(ChangeSetting { name: "job_ttl_ms".into() }.body(&value)).await
+            {
                 attempts_left -= 1;
                 ensure!(attempts_left > 0, "{error}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -71,7 +74,10 @@ impl Fixture {
     async fn wait_for_latest_value(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
-        self.test_cluster.cluster.wait(master, "the newest value", "/v1/config", newest).await?;
+        self.test_cluster
+            .cluster
+            .wait(master, "the newest value", ListSettings.undecoded(), newest)
+            .await?;
         Ok(())
     }
 

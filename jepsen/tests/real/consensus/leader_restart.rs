@@ -1,7 +1,7 @@
 //! A regression test for a bug that crash testing found. The crash tests themselves run with
 //! `saltern-jepsen real --mix crashes`.
 
-use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_jepsen::real::RealCluster;
 use std::time::Duration;
 
@@ -14,13 +14,7 @@ use std::time::Duration;
 async fn a_restarted_leader_does_not_continue_in_its_old_term() -> anyhow::Result<()> {
     let mut test_cluster = RealCluster::start(/* masters */ 3, /* minions */ 0).await?;
     let leader = test_cluster.leader(0).await?;
-    let term = test_cluster
-        .cluster
-        .client(leader)
-        .get::<ClusterStatus>("/v1/cluster/status", "")
-        .await?
-        .value
-        .term;
+    let term = test_cluster.cluster.client(leader).send(ShowClusterStatus).await?.value.term;
 
     // Kill all masters, and restart them with the old leader first.
     for number in 0..3 {

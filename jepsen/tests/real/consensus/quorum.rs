@@ -1,6 +1,9 @@
 //! Tests of the loss of masters. Without a majority no write is acknowledged, and clients get the
 //! reason.
 
+use saltern_api_types::endpoints::{
+    ChangeSetting, Endpoint, ListKeys, ListSettings, ShowClusterStatus,
+};
 use saltern_api_types::{ClusterStatus, KeyView};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
@@ -31,7 +34,7 @@ async fn without_a_quorum_writes_fail_and_reads_are_stale_until_a_master_returns
 
     test_cluster
         .cluster
-        .wait(0, "four pending keys", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == 4)
+        .wait(0, "four pending keys", ListKeys, |keys: &Vec<KeyView>| keys.len() == 4)
         .await?;
     let accepted = test_cluster.saltern(&[0], &["key", "accept", "minion-[123]"])?;
     assert_eq!(accepted.status.code(), Some(0), "{}", describe_output(&accepted));
@@ -71,7 +74,7 @@ async fn without_a_quorum_writes_fail_and_reads_are_stale_until_a_master_returns
     test_cluster.start_master(restarted)?;
     test_cluster
         .cluster
-        .wait(survivor, "a quorum", "/v1/cluster/status", |status: &ClusterStatus| status.quorum)
+        .wait(survivor, "a quorum", ShowClusterStatus, |status: &ClusterStatus| status.quorum)
         .await?;
     test_cluster.cluster.wait_for_connected(survivor, 3).await?;
     let mut client = test_cluster.cluster.client_of(&[survivor, restarted]);
@@ -103,8 +106,9 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
     for value in 60_000..60_700_u64 {
         // On a busy machine the two remaining masters may briefly lose contact, so retry.
         let mut attempts_left = 20;
-        while let Err(error) =
-            client.put::<_, Value>("/v1/config/job_ttl_ms", &serde_json::json!(value)).await
+        while let Err(error) = client
+            .send(ChangeSetting { name: "job_ttl_ms".into() }.body(&serde_json::json!(value)))
+            .await
         {
             attempts_left -= 1;
             anyhow::ensure!(attempts_left > 0, "{error}");
@@ -114,7 +118,10 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
 
     test_cluster.start_master(offline)?;
     let caught_up = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(60_699);
-    test_cluster.cluster.wait(offline, "the newest setting", "/v1/config", caught_up).await?;
+    test_cluster
+        .cluster
+        .wait(offline, "the newest setting", ListSettings.undecoded(), caught_up)
+        .await?;
     let log = std::fs::read_to_string(test_cluster.cluster.fleet.masters[offline].dir.join("log"))?;
     assert!(
         log.contains("installed a Raft snapshot"),
@@ -154,12 +161,7 @@ async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> any
 
         // The very next status of each other master must already show the loss.
         for other in (0..3).filter(|other| *other != lost) {
-            let status = test_cluster
-                .cluster
-                .client(other)
-                .get::<ClusterStatus>("/v1/cluster/status", "")
-                .await?
-                .value;
+            let status = test_cluster.cluster.client(other).send(ShowClusterStatus).await?.value;
             assert_eq!(
                 (status.failure_tolerance, status.members[lost].reachable),
                 (0, false),

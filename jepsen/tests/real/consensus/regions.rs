@@ -3,7 +3,11 @@
 //! check that the forecast for the loss of a region is right, and that the preferred region gets
 //! the leadership back.
 
-use saltern_api_types::{Answer, ClusterStatus, KeyView, MinionList};
+use saltern_api_types::endpoints::{
+    ChangeSetting, Endpoint, ListKeys, ListMinions, ShowClusterStatus, ShowForecast,
+};
+use saltern_api_types::query::ForecastQuery;
+use saltern_api_types::{ClusterStatus, KeyView, MinionList};
 use saltern_cli::demo::regions::forecast_region_loss;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
 use saltern_lab::fleet::bring_up::Cluster;
@@ -44,12 +48,7 @@ async fn start_in_three_regions(master_extra: &str) -> anyhow::Result<RealCluste
 }
 
 async fn status(test_cluster: &RealCluster, master: usize) -> anyhow::Result<ClusterStatus> {
-    Ok(test_cluster
-        .cluster
-        .client(master)
-        .get::<ClusterStatus>("/v1/cluster/status", "")
-        .await?
-        .value)
+    Ok(test_cluster.cluster.client(master).send(ShowClusterStatus).await?.value)
 }
 
 /// Polls the cluster status of `master` until it satisfies `condition`, and returns it. Failed
@@ -136,7 +135,7 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
     test_cluster
         .cluster
         .client(0)
-        .put::<_, Value>("/v1/config/preferred_region_seconds", &Value::from(3))
+        .send(ChangeSetting { name: "preferred_region_seconds".into() }.body(&Value::from(3)))
         .await?;
 
     let wait_limit = Duration::from_secs(90);
@@ -232,20 +231,12 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
 
     // Consistent reads work, and a predicted candidate leads. It must remain the leader while the
     // cluster is idle, which shows that its heartbeats arrive in time.
-    let before_idle = test_cluster
-        .cluster
-        .client(1)
-        .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
-        .await?
-        .value;
+    let before_idle =
+        test_cluster.cluster.client(1).send(ShowClusterStatus.consistent()).await?.value;
     tokio::time::sleep(Duration::from_secs(6)).await;
 
-    let after_idle = test_cluster
-        .cluster
-        .client(2)
-        .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
-        .await?
-        .value;
+    let after_idle =
+        test_cluster.cluster.client(2).send(ShowClusterStatus.consistent()).await?.value;
     assert_eq!(
         (after_idle.term, &after_idle.leader),
         (before_idle.term, &before_idle.leader),
@@ -258,8 +249,8 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
     );
 
     // With one master dead, the forecast must show that a second loss ends the quorum.
-    let second_loss: Answer<saltern_api_types::Forecast> =
-        test_cluster.cluster.client(1).get("/v1/cluster/forecast", "lose=region%3Aus").await?;
+    let query = ForecastQuery { lose: "region:us".into() };
+    let second_loss = test_cluster.cluster.client(1).send(ShowForecast.query(&query)).await?;
     assert!(
         !second_loss.value.after.quorum && second_loss.value.write_gap_ms.is_none(),
         "{second_loss:?}"
@@ -304,7 +295,7 @@ async fn start_with_distant_master(dir: &std::path::Path) -> anyhow::Result<Clus
     fleet.start_master(0)?;
     let mut cluster = Cluster { fleet, ca_fingerprint };
     let leads = |status: &ClusterStatus| status.quorum && status.leader.is_some();
-    cluster.wait(0, "the first master to lead", "/v1/cluster/status", leads).await?;
+    cluster.wait(0, "the first master to lead", ShowClusterStatus, leads).await?;
     let token = cluster.join_token(2).await?;
     for number in 1..3 {
         cluster.fleet.join(number, &token)?;
@@ -333,9 +324,7 @@ async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> 
         role(status, "master-2").is_some_and(|(role, _)| role == "follower" || role == "leader")
             && role(status, "master-3") == Some(("learner".into(), MasterState::Active))
     };
-    cluster
-        .wait(2, "the far master to be an active learner", "/v1/cluster/status", settled)
-        .await?;
+    cluster.wait(2, "the far master to be an active learner", ShowClusterStatus, settled).await?;
 
     // Start a minion that knows only the learner, and accept its key at a voter.
     let minion = &cluster.fleet.minions[0];
@@ -355,13 +344,13 @@ async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> 
     std::fs::write(minion.config(), config)?;
     cluster.fleet.start_minion(0)?;
     let pending = |keys: &Vec<KeyView>| keys.len() == 1;
-    cluster.wait(0, "its key", "/v1/keys", pending).await?;
+    cluster.wait(0, "its key", ListKeys, pending).await?;
     cluster.accept_all(0).await?;
     cluster.wait_for_connected(0, 1).await?;
     let at_learner = |list: &MinionList| {
         list.minions.iter().any(|minion| minion.master.as_deref() == Some("master-3"))
     };
-    cluster.wait(0, "the minion to be attached to the learner", "/v1/minions", at_learner).await?;
+    cluster.wait(0, "the minion to be attached to the learner", ListMinions, at_learner).await?;
 
     // A job submitted at a voter reaches the minion through the learner, and its return is
     // committed.
@@ -375,7 +364,7 @@ async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> 
 
     // The learner serves consistent reads.
     eventually(async || {
-        let keys = cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "consistent=true").await?;
+        let keys = cluster.client(2).send(ListKeys.consistent()).await?;
         anyhow::ensure!(
             (keys.value.len(), keys.stale_ms) == (1, None),
             "the learner's read is stale or incomplete"
@@ -393,7 +382,7 @@ async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> 
 
     let stale = async {
         loop {
-            if let Ok(keys) = cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "").await
+            if let Ok(keys) = cluster.client(2).send(ListKeys).await
                 && keys.stale_ms.is_some()
             {
                 return keys;
@@ -404,7 +393,7 @@ async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> 
 
     let keys = tokio::time::timeout(Duration::from_secs(20), stale).await?;
     assert_eq!(keys.value.len(), 1);
-    assert!(cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "consistent=true").await.is_err());
+    assert!(cluster.client(2).send(ListKeys.consistent()).await.is_err());
     Ok(())
 }
 

@@ -4,6 +4,8 @@
 use crate::cli::api::{saltern, text};
 use crate::support::shell::Shell;
 use anyhow::ensure;
+use saltern_api_types::Answer;
+use saltern_api_types::endpoints::{Call, Endpoint, ListSettings, Method};
 use saltern_client::{Client, Server};
 use saltern_jepsen::real::{RealCluster, describe_output};
 use saltern_lab::fleet::jobs;
@@ -28,11 +30,12 @@ async fn write(
     let server = Server::Unix(test_cluster.cluster.fleet.masters[number].socket());
     let mut client =
         Client::new(vec![server], Arc::new(SystemEntropy), Some(RequestId::from_bytes([id; 16])));
-    let response = match line.split_once(' ') {
-        Some(("PUT", path)) => client.put(path, body).await,
-        Some(("DELETE", path)) => client.delete(path).await,
-        _ => client.post(line.trim_start_matches("POST "), body).await,
+    let (method, path, body) = match line.split_once(' ') {
+        Some(("PUT", path)) => (Method::Put, path, Some(body)),
+        Some(("DELETE", path)) => (Method::Delete, path, None),
+        _ => (Method::Post, line.trim_start_matches("POST "), Some(body)),
     };
+    let response = client.send(Call::<Answer<Value>>::raw(method, path, body)).await;
     response.map(|response| response.value).map_err(|error| error.to_string())
 }
 
@@ -138,7 +141,7 @@ async fn a_retry_at_another_master_gets_the_same_response_and_a_reused_id_is_rej
 
         // Wait until the second master has applied the first request. Otherwise it could not reject
         // a reused id for a request that proposes no log entry.
-        test_cluster.cluster.client(1).get::<Value>("/v1/config", "consistent=true").await?;
+        test_cluster.cluster.client(1).send(ListSettings.consistent().undecoded()).await?;
 
         let other = write(&test_cluster, 1, id, other_line, other_body).await;
         if !other.as_ref().is_err_and(|error| error.contains(REUSED)) {

@@ -2,6 +2,7 @@
 //! acknowledged job may be lost, no master may exit, and writes must continue.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{Endpoint, ListSettings};
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
@@ -167,7 +168,7 @@ async fn a_rolled_back_master_and_a_lagging_one_do_not_elect_each_other() -> any
     fixture
         .test_cluster
         .cluster
-        .wait(0, "an answer", "/v1/config", |_: &saltern_wire::Value| true)
+        .wait(0, "an answer", ListSettings.undecoded(), |_: &saltern_wire::Value| true)
         .await?;
 
     // The two outdated masters form a majority, but they must not elect one of themselves.

@@ -3,7 +3,10 @@
 //! detects that by itself.
 
 use anyhow::{Context, ensure};
-use saltern_api_types::{ClusterStatus, JobView};
+use saltern_api_types::JobView;
+use saltern_api_types::endpoints::{
+    ChangeSetting, Endpoint, ListSettings, ShowClusterStatus, ShowJob,
+};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_store::kv::rocks::RocksEngine;
@@ -55,7 +58,7 @@ async fn set_config(
     value: u64,
 ) -> anyhow::Result<()> {
     let mut client = test_cluster.cluster.client_of(masters);
-    client.put::<_, Value>(&format!("/v1/config/{name}"), &serde_json::json!(value)).await?;
+    client.send(ChangeSetting { name: name.to_string() }.body(&serde_json::json!(value))).await?;
     Ok(())
 }
 
@@ -142,12 +145,7 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
         Ok(read_metric(&test_cluster, leader, "saltern_snapshot_index")? > applied + 100.0)
     })
     .await?;
-    let before = test_cluster
-        .cluster
-        .client(leader)
-        .get::<ClusterStatus>("/v1/cluster/status", "")
-        .await?
-        .value;
+    let before = test_cluster.cluster.client(leader).send(ShowClusterStatus).await?.value;
 
     // Keep writing in the background during the transfer.
     let stop = Arc::new(AtomicBool::new(false));
@@ -160,7 +158,7 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
             let mut value = 100_000_u64;
             while !stop.load(Ordering::Relaxed) {
                 let next = serde_json::json!(value + 1);
-                client.put::<_, Value>("/v1/config/job_ttl_ms", &next).await?;
+                client.send(ChangeSetting { name: "job_ttl_ms".into() }.body(&next)).await?;
                 value += 1;
                 written.store(value, Ordering::Relaxed);
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -210,13 +208,11 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
     );
 
     let newest = move |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(last);
-    test_cluster.cluster.wait(follower, "the newest value", "/v1/config", newest).await?;
-    let after = test_cluster
+    test_cluster
         .cluster
-        .client(leader)
-        .get::<ClusterStatus>("/v1/cluster/status", "")
-        .await?
-        .value;
+        .wait(follower, "the newest value", ListSettings.undecoded(), newest)
+        .await?;
+    let after = test_cluster.cluster.client(leader).send(ShowClusterStatus).await?.value;
     let longest = read_metric(&test_cluster, leader, "saltern_heartbeat_max_seconds")?;
     let limit = read_metric(&test_cluster, leader, "saltern_heartbeat_limit_seconds")?;
     let late =
@@ -357,7 +353,7 @@ async fn a_master_with_diverged_state_exits_and_can_rejoin() -> anyhow::Result<(
     // The other masters still serve the correct return and accept writes.
     for master in &others {
         let mut client = test_cluster.cluster.client(*master);
-        let view: JobView = client.get(&format!("/v1/jobs/{jid}"), "").await?.value;
+        let view: JobView = client.send(ShowJob { jid }).await?.value;
         let value = view.returns.values().next().context("its return")?.value.clone();
         ensure!(value.to_string().contains("right"), "master {} serves {value}", master + 1);
     }
@@ -370,9 +366,8 @@ async fn a_master_with_diverged_state_exits_and_can_rejoin() -> anyhow::Result<(
     test_cluster.start_master(victim)?;
     test_cluster.cluster.wait_for_voters(3).await?;
     let newest = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(70_000);
-    test_cluster.cluster.wait(victim, "the newest value", "/v1/config", newest).await?;
-    let view: JobView =
-        test_cluster.cluster.client(victim).get(&format!("/v1/jobs/{jid}"), "").await?.value;
+    test_cluster.cluster.wait(victim, "the newest value", ListSettings.undecoded(), newest).await?;
+    let view: JobView = test_cluster.cluster.client(victim).send(ShowJob { jid }).await?.value;
     ensure!(
         view.returns.values().all(|returned| returned.value.to_string().contains("right")),
         "{view:?}"

@@ -7,7 +7,8 @@ use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
-use saltern_api_types::JobPage;
+use saltern_api_types::endpoints::{Endpoint, ListJobs};
+use saltern_api_types::query::JobListQuery;
 use saltern_jepsen::real::eventually_within;
 use saltern_jepsen::real::nemesis::kill::{Kill, KillMinion, VictimGroup};
 use saltern_jepsen::real::nemesis::partition::{Partition, apply_partition};
@@ -106,7 +107,8 @@ impl Faults {
 /// If faults followed each other without this wait, it would never get to the end.
 async fn check_stock_recovered(testbed: &Testbed, healed_ms: u64) -> anyhow::Result<()> {
     let context = &testbed.context;
-    let open = context.client_of(0).get::<JobPage>("/v1/jobs?active=true&limit=500", "").await?;
+    let query = JobListQuery { active: true, limit: Some(500), ..JobListQuery::default() };
+    let open = context.client_of(0).send(ListJobs.query(&query)).await?;
     for job in open.value.jobs.iter().filter(|job| job.opened.unix_micros() / 1_000 < healed_ms) {
         let (jid, view) = read_job(context, 0, job.jid).await?;
         for missing in view.into_iter().flat_map(|view| view.missing) {

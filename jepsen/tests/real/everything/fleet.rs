@@ -1,6 +1,8 @@
 //! The hosts of the mix: three masters, three native minions, a stock minion and PostgreSQL.
 
 use super::hosts;
+use saltern_api_types::endpoints::{Endpoint, GenerateGatewayKey, ListKeys, ShowMinion};
+use saltern_api_types::gateway::InitGateway;
 use saltern_api_types::{KeyView, MinionView, Presence};
 use saltern_history::Op;
 use saltern_jepsen::real::net::LinkKind;
@@ -9,7 +11,7 @@ use saltern_jepsen::real::transports::Transports;
 use saltern_jepsen::real::{SLOW_ELECTIONS, namespaces};
 use saltern_lab::postgres::Postgres;
 use saltern_lab::stock::{Daemon, Release, Salt};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -138,7 +140,7 @@ impl Fleet {
 
 /// Starts the stock minion with the recommended configuration, and waits until it is connected.
 async fn start_stock_minion(testbed: &mut Testbed) -> anyhow::Result<Daemon> {
-    testbed.client().post::<_, Value>("/v1/gateway/init", &json!({"replace": false})).await?;
+    testbed.client().send(GenerateGatewayKey.body(&InitGateway { replace: false })).await?;
 
     let mut stock = Daemon::minion(&install_salt()?, STOCK, &testbed.dir.join(STOCK))?;
     stock.configure(json!({
@@ -154,11 +156,11 @@ async fn start_stock_minion(testbed: &mut Testbed) -> anyhow::Result<Daemon> {
     stock.start()?;
 
     let has_key = |keys: &Vec<KeyView>| keys.iter().any(|key| key.minion.as_str() == STOCK);
-    testbed.cluster.wait(0, "the stock minion's key", "/v1/keys", has_key).await?;
+    testbed.cluster.wait(0, "the stock minion's key", ListKeys, has_key).await?;
     testbed.accept(STOCK).await?;
 
     let is_connected = |view: &MinionView| view.presence == Presence::Connected;
-    let path = format!("/v1/minions/{STOCK}");
-    testbed.cluster.wait(0, "the stock minion to connect", &path, is_connected).await?;
+    let call = ShowMinion { id: STOCK.parse()? };
+    testbed.cluster.wait(0, "the stock minion to connect", call, is_connected).await?;
     Ok(stock)
 }

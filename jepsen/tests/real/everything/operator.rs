@@ -4,14 +4,14 @@ use super::fleet::Fleet;
 use super::hosts;
 use anyhow::Context;
 use rand_chacha::ChaCha8Rng;
-use saltern_api_types::{JobState, JobView, SubmitJobRequest, SubmittedJob};
+use saltern_api_types::endpoints::{Call, Endpoint, ShowJob, SubmitJob};
+use saltern_api_types::{Answer, JobState, JobView, SubmitJobRequest};
 use saltern_jepsen::real::client_context::{ClientContext, WriteOutcome};
 use saltern_lab::fleet::jobs;
 use saltern_system::clock::SystemClock;
 use saltern_wire::JobId;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -110,17 +110,15 @@ impl Operator {
         }
     }
 
-    /// Posts `body` to `path`, and repeats it under one request id to learn the outcome.
-    pub async fn write<B, T>(&mut self, path: &str, body: &B) -> Outcome<T>
-    where
-        B: Serialize + Sync,
-        T: DeserializeOwned + Send,
-    {
-        match self.context.write::<B, T>(&mut self.rng, path, body).await {
+    /// Sends the write `call`, and repeats it under one request id to learn the outcome.
+    pub async fn write<T: DeserializeOwned + Send>(&mut self, call: Call<Answer<T>>) -> Outcome<T> {
+        match self.context.write(&mut self.rng, call.clone()).await {
             WriteOutcome::Done(response) => Outcome::Acknowledged(response.value),
             WriteOutcome::Refused => Outcome::Refused,
             WriteOutcome::Denied => {
-                tracing::warn!("denied: {path} {}", serde_json::json!(body));
+                let body =
+                    call.clone().encode().ok().and_then(|call| call.body).unwrap_or_default();
+                tracing::warn!("denied: {call} {}", String::from_utf8_lossy(&body));
                 Outcome::Refused
             }
             WriteOutcome::Unknown => Outcome::Unknown,
@@ -129,14 +127,13 @@ impl Operator {
 
     /// Does the same as [`Self::write`], but tries again after a refusal, which has no effect, for
     /// up to [`END_TIMEOUT`].
-    pub async fn insist<B, T>(&mut self, path: &str, body: &B) -> Outcome<T>
-    where
-        B: Serialize + Sync,
-        T: DeserializeOwned + Send,
-    {
+    pub async fn insist<T: DeserializeOwned + Send>(
+        &mut self,
+        call: Call<Answer<T>>,
+    ) -> Outcome<T> {
         let deadline = self.context.now() + END_TIMEOUT;
         loop {
-            let outcome = self.write::<B, T>(path, body).await;
+            let outcome = self.write(call.clone()).await;
             if !matches!(outcome, Outcome::Refused) || self.context.now() > deadline {
                 return outcome;
             }
@@ -146,7 +143,7 @@ impl Operator {
 
     /// Submits `job`.
     pub async fn submit(&mut self, job: &SubmitJobRequest) -> Outcome<JobId> {
-        self.write::<_, SubmittedJob>("/v1/jobs", job).await.map(|submitted| submitted.jid)
+        self.write(SubmitJob.body(job)).await.map(|submitted| submitted.jid)
     }
 
     /// Submits `job`, and waits briefly for its end, so that few jobs pile up during a fault.
@@ -162,15 +159,15 @@ impl Operator {
     /// Waits until the job `jid` is done, and returns it.
     pub async fn wait_for_job(&mut self, jid: JobId) -> anyhow::Result<JobView> {
         let is_done = |view: &JobView| view.summary.state == JobState::Done;
-        self.wait_for(&format!("/v1/jobs/{jid}"), is_done).await
+        self.wait_for(ShowJob { jid }.into(), is_done).await
     }
 
-    /// Reads `path` from any master until the response meets `condition`, and returns it.
+    /// Sends `call` to any master until the response meets `condition`, and returns it.
     ///
     /// Fails with the last response after [`END_TIMEOUT`].
     pub async fn wait_for<T: DeserializeOwned + std::fmt::Debug>(
         &mut self,
-        path: &str,
+        call: Call<Answer<T>>,
         condition: impl Fn(&T) -> bool,
     ) -> anyhow::Result<T> {
         let mut rng = self.context.rng(POLL_STREAM);
@@ -178,9 +175,9 @@ impl Operator {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let mut client = self.context.client(&mut rng, None);
-            match self.context.read(client.get::<T>(path, "")).await.map(|answer| answer.value) {
+            match self.context.read(client.send(call.clone())).await.map(|answer| answer.value) {
                 Some(response) if condition(&response) => return Ok(response),
-                last => anyhow::ensure!(self.context.now() < deadline, "{path} is stuck: {last:?}"),
+                last => anyhow::ensure!(self.context.now() < deadline, "{call} is stuck: {last:?}"),
             }
         }
     }

@@ -6,7 +6,9 @@
 //! not rely on the masters.
 
 use anyhow::{Context, ensure};
-use saltern_api_types::{JobPage, JobView};
+use saltern_api_types::JobView;
+use saltern_api_types::endpoints::{Endpoint, ListJobs};
+use saltern_api_types::query::JobListQuery;
 use saltern_history::overlap;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, execution_log};
 use saltern_lab::fleet::jobs;
@@ -88,8 +90,8 @@ async fn a_batch_completes_after_its_leader_and_its_cli_are_killed() -> anyhow::
     cli.wait()?;
 
     let leader = test_cluster.leader(0).await?;
-    let page =
-        test_cluster.cluster.client(leader).get::<JobPage>("/v1/jobs", "active=true").await?.value;
+    let query = JobListQuery { active: true, ..JobListQuery::default() };
+    let page = test_cluster.cluster.client(leader).send(ListJobs.query(&query)).await?.value;
     let jid: JobId = page.jobs.first().context("the job is open")?.jid;
     test_cluster.kill_master(leader)?;
     let begun = started_count(&log)?;

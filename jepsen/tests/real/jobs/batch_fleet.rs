@@ -5,7 +5,9 @@
 //! start before the job begins, and an end before any master learns of it.
 
 use anyhow::{Context, ensure};
-use saltern_api_types::{JobPage, JobView};
+use saltern_api_types::JobView;
+use saltern_api_types::endpoints::{Endpoint, ListJobs};
+use saltern_api_types::query::JobListQuery;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, swarm,
 };
@@ -156,13 +158,9 @@ async fn a_batch_keeps_its_size_and_completes(fleet: &mut BatchFleet) -> anyhow:
     // The CLI runs in the background, so get the job id from a master.
     let find_job = async {
         loop {
-            let page = fleet
-                .test_cluster
-                .cluster
-                .client(0)
-                .get::<JobPage>("/v1/jobs", "active=true")
-                .await?
-                .value;
+            let query = JobListQuery { active: true, ..JobListQuery::default() };
+            let page =
+                fleet.test_cluster.cluster.client(0).send(ListJobs.query(&query)).await?.value;
             if let Some(job) = page.jobs.first() {
                 return anyhow::Ok(job.jid);
             }

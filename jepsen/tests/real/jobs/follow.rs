@@ -3,7 +3,7 @@
 
 use crate::states::pillar::PillarLab;
 use anyhow::{Context, Result, ensure};
-use saltern_api_types::MinionList;
+use saltern_api_types::endpoints::ListMinions;
 use saltern_jepsen::real::{RealClusterOptions, eventually};
 use saltern_wire::pillar::MASK;
 use std::fs;
@@ -88,7 +88,7 @@ fn printed_lines(shown: &str) -> Vec<&str> {
 
 async fn log_index(lab: &PillarLab, master: usize) -> Result<u64> {
     let mut client = lab.test_cluster.cluster.client(master);
-    Ok(client.get::<MinionList>("/v1/minions", "").await?.revision.0)
+    Ok(client.send(ListMinions).await?.revision.0)
 }
 
 /// Gives minion-1 the secret `Walrus3Nickel8Garnet`, which it masks from then on.

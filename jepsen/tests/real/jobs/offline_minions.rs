@@ -1,6 +1,7 @@
 //! Minions that are offline while jobs are submitted. On reconnecting, each minion gets the jobs
 //! that are still queued for it, and no others.
 
+use saltern_api_types::endpoints::ListKeys;
 use saltern_api_types::{JobState, KeyView};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
@@ -59,7 +60,7 @@ async fn offline_minions_run_queued_jobs_once_and_skip_expired_ones() -> anyhow:
     // The deleted minion has submitted its key again. Once accepted, it runs new jobs but none from
     // before its deletion.
     let pending = |keys: &Vec<KeyView>| keys.iter().any(|key| key.state == KeyState::Pending);
-    test_cluster.cluster.wait(1, "its key to be pending", "/v1/keys", pending).await?;
+    test_cluster.cluster.wait(1, "its key to be pending", ListKeys, pending).await?;
     test_cluster.cluster.accept_all(1).await?;
     test_cluster.cluster.wait_for_connected(1, 3).await?;
     let ping = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT).await?;

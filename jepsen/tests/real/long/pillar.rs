@@ -4,7 +4,7 @@
 use crate::states::pillar::{PillarLab, call_until_rendered};
 use crate::support::backup_steps::{master_command, restore_backup};
 use anyhow::{Context, Result, ensure};
-use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_jepsen::real::{RealClusterOptions, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::process::Process;
 use saltern_states::masters::{Masters, SocketMasters};
@@ -375,14 +375,7 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     lab.run("saltern snapshot save $LAB/archive")?;
 
     // The secrets survive recovery from a lost quorum.
-    let cluster = lab
-        .test_cluster
-        .cluster
-        .client(0)
-        .get::<ClusterStatus>("/v1/cluster/status", "")
-        .await?
-        .value
-        .cluster;
+    let cluster = lab.test_cluster.cluster.client(0).send(ShowClusterStatus).await?.value.cluster;
     (0..3).try_for_each(|master| lab.test_cluster.kill_master(master))?;
     let cluster = cluster.to_string();
     let root_key = lab.test_cluster.cluster.fleet.root_key_arguments();

@@ -9,7 +9,7 @@ use crate::files::revisions::steps::{
 use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, eventually,
 };
@@ -65,8 +65,7 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
     }
 
     // All masters now have new ids.
-    let status =
-        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status = test_cluster.cluster.client(0).send(ShowClusterStatus).await?.value;
     ensure!(status.members.iter().all(|member| member.id.0 > 3), "{status:?}");
     Ok(())
 }

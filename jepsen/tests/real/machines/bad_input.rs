@@ -2,6 +2,7 @@
 //! permission.
 
 use super::fixture::{Cloud, PROFILES, TOKEN, answering};
+use saltern_api_types::endpoints::{Endpoint, StartMachineOperation};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,7 +38,7 @@ async fn a_mistake_is_refused_with_its_place_before_anything_is_created() -> any
     // The masters do not rely on the command line to check names.
     let request = json!({"apply": {"machines": [{"name": "a_b", "profile": "bare"}]}});
     let mut client = cloud.test_cluster.cluster.client(0);
-    let refused = client.post::<_, serde_json::Value>("/v1/machines/operations", &request).await;
+    let refused = client.send(StartMachineOperation.raw_body(&request)).await;
     assert!(refused.unwrap_err().to_string().contains("is not a host name"));
 
     // Keys for logging in are no mistake.

@@ -2,6 +2,7 @@
 
 use super::fixture::Cloud;
 use anyhow::ensure;
+use saltern_api_types::endpoints::{Endpoint, StartMachineOperation};
 use saltern_model::cloud::Operation;
 use serde_json::json;
 
@@ -79,9 +80,11 @@ async fn a_repeated_request_starts_one_operation(cloud: &Cloud) -> anyhow::Resul
     let id = Some(client.next_request_id());
     let request = json!({"apply": {"machines": [{"name": "db-1", "profile": "bare"}]}});
 
-    let first: Operation = client.call("/v1/machines/operations", &request, id).await?.value;
+    let first: Operation =
+        client.send_with_id(StartMachineOperation.raw_body(&request), id).await?.value;
     cloud.run(&format!("saltern machine follow {}", first.jid))?;
-    let second: Operation = client.call("/v1/machines/operations", &request, id).await?.value;
+    let second: Operation =
+        client.send_with_id(StartMachineOperation.raw_body(&request), id).await?.value;
 
     ensure!(second.jid == first.jid && second.is_finished(), "{second:?}");
     Ok(first.jid.to_string())

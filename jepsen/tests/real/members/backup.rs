@@ -4,19 +4,21 @@
 //! restored from it has that state and nothing else. Minions that have connected to the restored
 //! cluster no longer obey the masters of the former one.
 
-use crate::support::backup_steps;
-use saltern_jepsen::disk::move_path;
-
 use crate::support::backup_steps::{
-    AcknowledgedWrites, WriteLoad, check_former_masters_are_refused, master_command,
+    self, AcknowledgedWrites, WriteLoad, check_former_masters_are_refused, master_command,
     restore_backup, save_backup, shell_job,
 };
 use anyhow::{Context, ensure};
-use saltern_api_types::{ClusterStatus, JobPage, JobView, KeyView};
+use saltern_api_types::endpoints::{
+    Endpoint, ListJobs, ListKeys, ListMine, ListSettings, ShowClusterStatus,
+};
+use saltern_api_types::query::{JobListQuery, MineQuery};
+use saltern_api_types::{ClusterStatus, JobView};
+use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::job::Progress;
-use saltern_wire::mine::MineEntry;
+use saltern_wire::target::Target;
 use saltern_wire::{JobId, Value};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -39,7 +41,7 @@ impl VisibleState {
     /// `master`.
     async fn read_from(test_cluster: &RealCluster, master: usize) -> anyhow::Result<Self> {
         let mut client = test_cluster.cluster.client(master);
-        let keys = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
+        let keys = client.send(ListKeys).await?.value;
         let mut visible = Self { keys: Vec::new(), jobs: BTreeMap::new(), mine: Vec::new() };
         for key in keys {
             visible.keys.push((
@@ -52,11 +54,8 @@ impl VisibleState {
         // Page through all jobs.
         let mut before = None;
         loop {
-            let page = before.map_or_else(
-                || "limit=100".to_owned(),
-                |jid: JobId| format!("limit=100&before={jid}"),
-            );
-            let page = client.get::<JobPage>("/v1/jobs", &page).await?.value;
+            let query = JobListQuery { limit: Some(100), before, ..JobListQuery::default() };
+            let page = client.send(ListJobs.query(&query)).await?.value;
             for summary in &page.jobs {
                 let view: JobView = jobs::look_up(&mut client, summary.jid).await?;
                 visible.jobs.insert(summary.jid, returns_of(&view));
@@ -68,10 +67,8 @@ impl VisibleState {
             }
         }
 
-        for entry in client
-            .get::<Vec<MineEntry>>("/v1/mine?kind=glob&target=*&function=fact", "")
-            .await?
-            .value
+        for entry in
+            client.send(ListMine.query(&MineQuery::new(Target::glob("*"), "fact"))).await?.value
         {
             visible.mine.push((entry.minion.to_string(), entry.function, entry.value));
         }
@@ -212,7 +209,7 @@ async fn check_restored(
     let mut client = test_cluster.cluster.client(master);
 
     // The load wrote increasing values, so the restored value shows which writes are included.
-    let settings = client.get::<Value>("/v1/config", "").await?.value;
+    let settings = client.send(ListSettings.undecoded()).await?.value;
     let value = settings["job_ttl_ms"].as_u64().context("a number")?;
     for write in &acknowledged.settings {
         ensure!(
@@ -252,7 +249,7 @@ async fn check_restored(
     let states: Vec<_> = cancelled.missing.iter().map(|missing| missing.state).collect();
     ensure!(states == [Progress::Cancelled], "{cancelled:?}");
 
-    let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status = client.send(ShowClusterStatus).await?.value;
 
     // The master list's version begins with the cluster's generation, which the restore has raised.
     ensure!(status.master_list.0 == 1001 && status.jobs_open == 0, "{status:?}");
@@ -305,10 +302,8 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
         })
     };
 
-    let status = test_cluster
-        .cluster
-        .wait(0, "two scheduled backups", "/v1/cluster/status", rotated)
-        .await?;
+    let status =
+        test_cluster.cluster.wait(0, "two scheduled backups", ShowClusterStatus, rotated).await?;
     writer.stop().await?;
     let newest =
         backups.join(status.backup.and_then(|backup| backup.newest).context("it has a name")?);

@@ -7,12 +7,15 @@
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
-use saltern_api_types::drill::{DrillRequest, DrillView, UndoList, UndoStep};
-use saltern_api_types::files::EnvironmentView;
-use saltern_api_types::member::{
-    MemberChange, MemberRequest, MemberResponse, TransferRequest, TransferResponse,
+use saltern_api_types::KeyView;
+use saltern_api_types::drill::{DrillRequest, UndoList, UndoStep};
+use saltern_api_types::endpoints::{
+    ChangeMember, ChangeSetting, Endpoint, ExportAutomations, ListAudit, ListDrillReports,
+    ListEnvironments, ListKeys, ListRollouts, ListSettings, PerformDrillStep, ShowClusterStatus,
+    ShowDrill, TransferLeader,
 };
-use saltern_api_types::{AuditPage, ClusterStatus, KeyView};
+use saltern_api_types::member::{MemberChange, MemberRequest, TransferRequest};
+use saltern_api_types::query::{AuditQuery, RolloutListQuery};
 use saltern_client::server::Server;
 use saltern_drill::clients::MasterClients;
 use saltern_drill::probe::execution_log_path;
@@ -107,17 +110,18 @@ fn relax_objectives(scenario: &mut Scenario) {
 /// id.
 async fn allow_drills(test_cluster: &mut RealCluster) -> anyhow::Result<String> {
     let mut client = test_cluster.cluster.client(0);
-    client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
+    client
+        .send(ChangeSetting { name: "drills_allowed".into() }.body(&serde_json::json!(true)))
+        .await?;
     for number in 0..3 {
         let is_allowed = |settings: &Value| settings["drills_allowed"] == true;
         test_cluster
             .cluster
-            .wait(number, "the setting to be known", "/v1/config", is_allowed)
+            .wait(number, "the setting to be known", ListSettings.undecoded(), is_allowed)
             .await?;
     }
 
-    let status =
-        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?;
+    let status = test_cluster.cluster.client(0).send(ShowClusterStatus).await?;
     Ok(status.value.cluster.to_string())
 }
 
@@ -229,8 +233,7 @@ async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() ->
 
     // No fault, lease or pending undo is left on any master.
     for number in 0..3 {
-        let view =
-            test_cluster.cluster.client(number).get::<DrillView>("/v1/drill", "").await?.value;
+        let view = test_cluster.cluster.client(number).send(ShowDrill).await?.value;
         assert!(
             view.faults.is_empty() && view.lease.is_none() && view.pending_undos.is_empty(),
             "{view:?}"
@@ -248,9 +251,8 @@ async fn definitions_and_environments(
     test_cluster: &RealCluster,
 ) -> anyhow::Result<(Value, Vec<String>)> {
     let mut client = test_cluster.cluster.client(0);
-    let definitions = client.get::<Value>("/v1/reactor/config", "consistent=true").await?.value;
-    let environments =
-        client.get::<Vec<EnvironmentView>>("/v1/files/environments", "").await?.value;
+    let definitions = client.send(ExportAutomations.consistent()).await?.value;
+    let environments = client.send(ListEnvironments).await?.value;
     Ok((definitions, environments.iter().map(|view| view.name.to_string()).collect()))
 }
 
@@ -297,7 +299,8 @@ async fn automations_act_once_in_drills_that_leave_nothing_behind() -> anyhow::R
         all_at_once.actions.push(scenario.actions[0].clone());
     }
     let mut client = test_cluster.cluster.client(0);
-    let active = client.get::<Vec<Value>>("/v1/rollouts", "active=true&consistent=true").await?;
+    let active =
+        client.send(ListRollouts.query(&RolloutListQuery { active: true }).consistent()).await?;
     assert!(active.value.is_empty(), "the canaries are still held: {:?}", active.value);
 
     // The rollout starts last. Kill the coordinator as soon as it is there.
@@ -305,8 +308,8 @@ async fn automations_act_once_in_drills_that_leave_nothing_behind() -> anyhow::R
     command.stderr(Stdio::null());
     let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
     let has_two = |rollouts: &Vec<RolloutSummary>| rollouts.len() == 2;
-    test_cluster.cluster.wait(0, "the second rollout", "/v1/rollouts", has_two).await?;
-    let view = client.get::<DrillView>("/v1/drill", "").await?.value;
+    test_cluster.cluster.wait(0, "the second rollout", ListRollouts, has_two).await?;
+    let view = client.send(ShowDrill).await?.value;
     child.kill().await?;
     assert_eq!(view.pending_undos.len(), 4, "{view:?}");
     assert_ne!(definitions_and_environments(&test_cluster).await?, before);
@@ -321,7 +324,7 @@ async fn automations_act_once_in_drills_that_leave_nothing_behind() -> anyhow::R
     tokio::time::timeout(WAIT_TIMEOUT, removed)
         .await
         .context("the workloads are still there")??;
-    let rollouts = client.get::<Vec<RolloutSummary>>("/v1/rollouts", "consistent=true").await?;
+    let rollouts = client.send(ListRollouts.consistent()).await?;
     assert!(!rollouts.value.iter().any(RolloutSummary::is_active), "{:?}", rollouts.value);
     shell.retry("saltern orchestration list | grep -E 'killed|succeeded' | wc -l | grep -x 2")?;
 
@@ -400,8 +403,7 @@ async fn schedules_check_for_drift_and_run_a_drill() -> anyhow::Result<()> {
 /// when it is confirmed with the wrong cluster id. Leaves drills allowed and returns the cluster's
 /// id.
 async fn check_refusals_and_allow_drills(test_cluster: &mut RealCluster) -> anyhow::Result<String> {
-    let status =
-        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status = test_cluster.cluster.client(0).send(ShowClusterStatus).await?.value;
     let cluster = status.cluster.to_string();
     let crash = shortened_scenario("leader-crash")?;
     let (refused, _) = run_drill(test_cluster, &crash, &cluster, &[])?;
@@ -439,7 +441,7 @@ fn check_leader_crash_report(test_cluster: &RealCluster, report: &Value) -> anyh
 
 /// Checks that the masters store a report of each drill, and that the CLI wrote all report files.
 async fn check_reports_are_stored(test_cluster: &RealCluster) -> anyhow::Result<()> {
-    let shown = test_cluster.cluster.client(1).get::<Value>("/v1/drills", "").await?.value;
+    let shown = test_cluster.cluster.client(1).send(ListDrillReports.undecoded()).await?.value;
     assert_eq!(
         shown.as_array().map(Vec::len),
         Some(SHORTENED_DRILLS.len()),
@@ -462,12 +464,15 @@ async fn check_reports_are_stored(test_cluster: &RealCluster) -> anyhow::Result<
 /// Checks that the audit log records the start and the verdict of each drill once, and none of the
 /// thousands of probe writes that drills make.
 async fn the_audit_log_names_each_drill_once(test_cluster: &RealCluster) -> anyhow::Result<()> {
-    let query = |action: &str| format!("limit=1000&action={action}");
+    let audit = |action: &str| {
+        let action = Some(action.into());
+        ListAudit.query(&AuditQuery { limit: Some(1000), action, ..AuditQuery::default() })
+    };
     let mut client = test_cluster.cluster.client(0);
     for (action, expected) in
         [("drill.begin", "The leader crashes ("), ("drill.end", "-leader-crash-")]
     {
-        let entries = client.get::<AuditPage>("/v1/audit", &query(action)).await?.value.entries;
+        let entries = client.send(audit(action)).await?.value.entries;
         assert_eq!(entries.len(), SHORTENED_DRILLS.len(), "{action}: {entries:#?}");
         assert_eq!(
             entries.iter().filter(|entry| entry.target.contains(expected)).count(),
@@ -480,8 +485,7 @@ async fn the_audit_log_names_each_drill_once(test_cluster: &RealCluster) -> anyh
         );
     }
 
-    let mut config_changes =
-        client.get::<AuditPage>("/v1/audit", &query("config.set")).await?.value.entries;
+    let mut config_changes = client.send(audit("config.set")).await?.value.entries;
 
     // Ignore changes of the Raft timing, which the leader may make on a busy machine.
     config_changes.retain(|entry| !entry.target.starts_with("timing"));
@@ -508,11 +512,7 @@ async fn move_leadership_to_minions_master(test_cluster: &RealCluster) -> anyhow
     if test_cluster.leader(0).await? != number {
         let to = Some(test_cluster.cluster.fleet.masters[number].name.clone());
         let request = TransferRequest { to, dry_run: false };
-        let answer = test_cluster
-            .cluster
-            .client(0)
-            .post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request)
-            .await?;
+        let answer = test_cluster.cluster.client(0).send(TransferLeader.body(&request)).await?;
         ensure!(answer.value.changed, "{:?}", answer.value);
     }
     Ok(number)
@@ -637,8 +637,7 @@ async fn wait_for_key_state(
 ) -> anyhow::Result<KeyView> {
     let poll = async {
         loop {
-            let keys =
-                test_cluster.cluster.client(0).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
+            let keys = test_cluster.cluster.client(0).send(ListKeys).await?.value;
             if let Some(key) =
                 keys.into_iter().find(|key| key.minion.as_str() == "minion-2" && key.state == state)
             {
@@ -704,7 +703,7 @@ async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Re
     // Now kill the coordinator with SIGKILL, so that the masters have to undo the faults.
     let (mut child, _) = start_key_rejection_drill(&test_cluster, &cluster).await?;
     let mut client = test_cluster.cluster.client(0);
-    let view = client.get::<DrillView>("/v1/drill", "").await?.value;
+    let view = client.send(ShowDrill).await?.value;
     assert_eq!(view.pending_undos, std::slice::from_ref(&accept), "masters know what to undo");
 
     child.kill().await?;
@@ -717,18 +716,14 @@ async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Re
     let last_renewal =
         DrillRequest::Renew { drill, title: "its last word".into(), lease_ms: 2_000, undo_list };
     for number in 0..3 {
-        test_cluster
-            .cluster
-            .client(number)
-            .post::<_, DrillView>("/v1/drill", &last_renewal)
-            .await?;
+        test_cluster.cluster.client(number).send(PerformDrillStep.body(&last_renewal)).await?;
     }
 
     // Drain master-3. When the lease expires, both the rejection and the drain are undone.
     let change = MemberChange::Drain;
     let master = "master-3".to_owned();
     let request = MemberRequest { change, master, master_list: None, dry_run: false };
-    client.post::<_, MemberResponse>("/v1/cluster/members", &request).await?;
+    client.send(ChangeMember.body(&request)).await?;
     wait_for_key_state(&test_cluster, KeyState::Accepted).await?;
     let undrained = |status: &Value| {
         status["members"]
@@ -737,7 +732,7 @@ async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Re
     };
     test_cluster
         .cluster
-        .wait(0, "the master to take minions again", "/v1/cluster/status", undrained)
+        .wait(0, "the master to take minions again", ShowClusterStatus.undecoded(), undrained)
         .await?;
     test_cluster.cluster.wait_for_connected(0, 2).await?;
 

@@ -7,7 +7,11 @@
 //! stops masters while a job is running.
 
 use anyhow::{Context, ensure};
-use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse, SecretsView};
+use saltern_api_types::endpoints::{
+    ChangeMember, ChangeSetting, Endpoint, ListKeys, ListMinions, ShowClusterSecrets,
+    ShowClusterStatus,
+};
+use saltern_api_types::member::{MemberChange, MemberRequest, SecretsView};
 use saltern_api_types::{ApiErrorCode, ClusterStatus, KeyView, MinionList, Presence};
 use saltern_client::{Client, ClientError};
 use saltern_jepsen::real::{
@@ -74,7 +78,7 @@ impl ElasticCluster {
         }
 
         cluster
-            .wait(0, "every key to be pending", "/v1/keys", |keys: &Vec<KeyView>| {
+            .wait(0, "every key to be pending", ListKeys, |keys: &Vec<KeyView>| {
                 keys.len() == MINIONS
             })
             .await?;
@@ -123,7 +127,7 @@ impl ElasticCluster {
 
         for number in self.members.clone() {
             let what = format!("{count} masters to vote, as master {} sees it", number + 1);
-            self.test_cluster.cluster.wait(number, &what, "/v1/cluster/status", votes).await?;
+            self.test_cluster.cluster.wait(number, &what, ShowClusterStatus, votes).await?;
         }
         Ok(())
     }
@@ -281,7 +285,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     let secrets = fixture
         .test_cluster
         .cluster
-        .wait(last, "the newest state secret", "/v1/cluster/secrets", is_current)
+        .wait(last, "the newest state secret", ShowClusterSecrets, is_current)
         .await?;
     ensure!(secrets.epoch >= 4, "four masters were removed: {secrets:?}");
 
@@ -315,7 +319,7 @@ async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<(
     fixture
         .test_cluster
         .cluster
-        .wait(leader, "three active masters", "/v1/cluster/status", settled)
+        .wait(leader, "three active masters", ShowClusterStatus, settled)
         .await?;
 
     // Plan the demotion of each follower with a dry run (`true`). Each plan names the version of
@@ -323,8 +327,7 @@ async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<(
     let mut planned = Vec::new();
     for number in &others {
         let body = request(fixture, *number, None, true);
-        let response =
-            fixture.client().post::<_, MemberResponse>("/v1/cluster/members", &body).await?;
+        let response = fixture.client().send(ChangeMember.body(&body)).await?;
         planned.push(response.value.plan.master_list);
     }
 
@@ -333,12 +336,7 @@ async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<(
     // Submit both plans at once.
     let change = async |index: usize| {
         let body = request(fixture, others[index], Some(planned[index]), false);
-        fixture
-            .test_cluster
-            .cluster
-            .client(others[index])
-            .post::<_, MemberResponse>("/v1/cluster/members", &body)
-            .await
+        fixture.test_cluster.cluster.client(others[index]).send(ChangeMember.body(&body)).await
     };
 
     let (first, second) = tokio::join!(change(0), change(1));
@@ -357,8 +355,7 @@ async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<(
     let message = message.with_context(|| format!("both won: {first:?}, {second:?}"))?;
     ensure!(message.contains("try again"), "{message}");
 
-    let status =
-        fixture.client().get::<ClusterStatus>("/v1/cluster/status", "consistent=true").await?.value;
+    let status = fixture.client().send(ShowClusterStatus.consistent()).await?.value;
     let role = |number: usize| {
         status
             .members
@@ -420,12 +417,12 @@ async fn removed_while_dead(fixture: &mut ElasticCluster, number: usize) -> anyh
     fixture.run_cluster_command(&["remove", &name, "--yes"])?;
     fixture.wait_for_voters(fixture.members.len()).await?;
 
-    let term = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value.term;
+    let term = fixture.client().send(ShowClusterStatus).await?.value.term;
     fixture.test_cluster.start_master(number)?;
     let exit = fixture.wait_for_exit(number).await?;
     require_removed(&exit)?;
 
-    let status = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status = fixture.client().send(ShowClusterStatus).await?.value;
     ensure!(status.members.iter().all(|member| member.name != name), "{status:?}");
     ensure!(status.term == term, "it moved the term from {term} to {}", status.term);
     Ok(())
@@ -459,7 +456,7 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     test_cluster
         .cluster
         .client(queried_master)
-        .put::<_, serde_json::Value>("/v1/config/drain_spread_ms", &drain_spread_ms)
+        .send(ChangeSetting { name: "drain_spread_ms".into() }.body(&drain_spread_ms))
         .await?;
 
     // A burst is a series of jobs whose executions are counted. Each job runs for four seconds.
@@ -489,7 +486,7 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     let what = format!("every minion to be connected elsewhere than {name}");
     test_cluster
         .cluster
-        .wait(survivors[0], &what, "/v1/minions", all_moved_from(name.clone()))
+        .wait(survivors[0], &what, ListMinions, all_moved_from(name.clone()))
         .await?;
 
     let leader = eventually(async || {

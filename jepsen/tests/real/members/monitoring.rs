@@ -1,7 +1,11 @@
 //! The metrics, logs and systemd notifications of real master and minion processes.
 
 use anyhow::{Context, ensure};
-use saltern_api_types::drill::{DrillRequest, DrillView, Fault};
+use saltern_api_types::drill::{DrillRequest, Fault};
+use saltern_api_types::endpoints::{
+    Call, ChangeSetting, Download, Endpoint, Method, PerformDrillStep, PushAutomations, Text,
+};
+use saltern_api_types::reactor::PushAutomationsRequest;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
@@ -104,8 +108,8 @@ async fn metrics_are_named_by_the_conventions(
         "schedule": {"daily": {"function": "state.plan", "tgt": "*", "days": 1}},
         "returner.pgjsonb": {"host": "127.0.0.1", "port": 1},
     });
-    let push = serde_json::json!({"config": config, "force": true});
-    test_cluster.cluster.client(0).post::<_, Value>("/v1/automations", &push).await?;
+    let push = PushAutomationsRequest { config, dry_run: false, based_on: None, force: true };
+    test_cluster.cluster.client(0).send(PushAutomations.body(&push)).await?;
 
     // Collect each metric's type, under the name that a query would use.
     let text = wait_for_all_metrics(test_cluster).await?;
@@ -207,7 +211,8 @@ async fn wait_for_all_metrics(test_cluster: &RealCluster) -> anyhow::Result<Stri
 
 /// Returns the body of an HTTP GET of `path` from the first master.
 async fn get_text(test_cluster: &RealCluster, path: &str) -> anyhow::Result<String> {
-    let reply = test_cluster.cluster.client(0).download(path).await?;
+    let call = Call::<Download<Text>>::raw(Method::Get, path, None);
+    let reply = test_cluster.cluster.client(0).download(call).await?;
     let bytes = reply
         .bytes(METRICS_BYTES_MAX, WAIT_TIMEOUT)
         .await
@@ -310,13 +315,15 @@ async fn a_freeze_extends_the_watchdog(
     socket: &UnixDatagram,
 ) -> anyhow::Result<()> {
     let mut client = test_cluster.cluster.client(0);
-    client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
+    client
+        .send(ChangeSetting { name: "drills_allowed".into() }.body(&serde_json::json!(true)))
+        .await?;
     let begin =
         DrillRequest::Begin { drill: "d".into(), title: "a freeze".into(), lease_ms: 20_000 };
-    client.post::<_, DrillView>("/v1/drill", &begin).await?;
+    client.send(PerformDrillStep.body(&begin)).await?;
     let fault = Fault::Freeze { duration_ms: 1_500 };
     let inject = DrillRequest::Inject { drill: "d".into(), fault, duration_ms: 1_500 };
-    client.post::<_, DrillView>("/v1/drill", &inject).await?;
+    client.send(PerformDrillStep.body(&inject)).await?;
     expect_notifications(
         socket,
         &["WATCHDOG_USEC=2500000", "WATCHDOG_USEC=1000000", "WATCHDOG=1"],

@@ -6,7 +6,9 @@
 
 use crate::support::backup_steps::{WriteLoad, master_command, shell_job};
 use anyhow::{Context, ensure};
-use saltern_api_types::{ClusterStatus, KeyView};
+use saltern_api_types::endpoints::{
+    ChangeSetting, Endpoint, ListKeys, ListSettings, ShowClusterStatus,
+};
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
@@ -135,15 +137,16 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let acknowledged = writer.stop().await?;
     let survivor = test_cluster.leader(0).await?;
     let lost: Vec<usize> = (0..3).filter(|number| *number != survivor).collect();
-    let keys =
-        test_cluster.cluster.client(survivor).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
+    let keys = test_cluster.cluster.client(survivor).send(ListKeys).await?.value;
 
     // Make one more write that reaches only the survivor's disk. The client never learns its
     // outcome.
     let unacknowledged_value = serde_json::json!(99_999);
     let body = unacknowledged_value.to_string();
     let socket = test_cluster.cluster.fleet.masters[survivor].socket();
-    let mut request = begin_write(&socket, "/v1/config/job_ttl_ms", body.len()).await?;
+    let mut request =
+        begin_write(&socket, &ChangeSetting { name: "job_ttl_ms".into() }.path(), body.len())
+            .await?;
     for number in &lost {
         let process =
             test_cluster.cluster.fleet.masters[*number].process.as_ref().context("it runs")?;
@@ -261,7 +264,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     );
 
     let mut client = test_cluster.cluster.client(survivor);
-    let settings = client.get::<Value>("/v1/config", "").await?.value;
+    let settings = client.send(ListSettings.undecoded()).await?.value;
     ensure!(
         settings["job_ttl_ms"] == unacknowledged_value,
         "the unacknowledged write is gone: {settings}"
@@ -272,7 +275,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
             .with_context(|| format!("{write:?} is lost"))?;
     }
 
-    let after = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
+    let after = client.send(ListKeys).await?.value;
     ensure!(after == keys, "{after:?}");
     test_cluster.cluster.wait_for_connected(survivor, 2).await?;
     let view = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT).await?;
@@ -281,12 +284,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     check_lost_masters_are_refused(&mut test_cluster, survivor, &lost).await?;
 
     // New masters can join, and get new ids.
-    let known = test_cluster
-        .cluster
-        .client(survivor)
-        .get::<ClusterStatus>("/v1/cluster/status", "")
-        .await?
-        .value;
+    let known = test_cluster.cluster.client(survivor).send(ShowClusterStatus).await?.value;
     ensure!(known.members.len() == 1, "{known:?}");
 
     let token = test_cluster.saltern(&[survivor], &["cluster", "join-token", "--uses", "2"])?;
@@ -297,12 +295,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     }
 
     test_cluster.cluster.wait_for_voters(3).await?;
-    let status = test_cluster
-        .cluster
-        .client(lost[0])
-        .get::<ClusterStatus>("/v1/cluster/status", "")
-        .await?
-        .value;
+    let status = test_cluster.cluster.client(lost[0]).send(ShowClusterStatus).await?.value;
     let fresh = status.members.iter().filter(|member| member.id.0 > 1000).count();
     ensure!(fresh == 2, "{status:?}");
     Ok(())
@@ -367,12 +360,7 @@ async fn check_lost_masters_are_refused(
         test_cluster.cluster.fleet.masters[*number].process = None;
     }
 
-    let status = test_cluster
-        .cluster
-        .client(survivor)
-        .get::<ClusterStatus>("/v1/cluster/status", "")
-        .await?
-        .value;
+    let status = test_cluster.cluster.client(survivor).send(ShowClusterStatus).await?.value;
     ensure!(status.members.len() == 1 && status.quorum, "{status:?}");
     for number in lost {
         std::fs::remove_dir_all(test_cluster.cluster.fleet.masters[*number].data())?;

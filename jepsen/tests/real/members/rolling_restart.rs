@@ -6,6 +6,7 @@
 //! real processes, whose jobs record each start on disk.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{ListMinions, ShowClusterStatus};
 use saltern_api_types::{ClusterStatus, MinionList, Presence, SubmittedJob};
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
@@ -198,7 +199,7 @@ async fn drain_and_restart(
 
     test_cluster
         .cluster
-        .wait(others[0], "every minion to be elsewhere", "/v1/minions", all_moved)
+        .wait(others[0], "every minion to be elsewhere", ListMinions, all_moved)
         .await?;
     let process = test_cluster.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
     process.terminate();
@@ -220,7 +221,7 @@ async fn drain_and_restart(
     };
     test_cluster
         .cluster
-        .wait(others[0], "three masters to be there", "/v1/cluster/status", caught_up)
+        .wait(others[0], "three masters to be there", ShowClusterStatus, caught_up)
         .await?;
     Ok(took)
 }

@@ -2,6 +2,7 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, eventually};
 use saltern_lab::fleet::process::Process;
 use saltern_wire::Value;
@@ -67,7 +68,9 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
         let mut client = test_cluster.cluster.client(number);
         writers.spawn(async move {
             for value in 60_000..70_000 {
-                let _ = client.put::<_, Value>("/v1/config/job_ttl_ms", &Value::from(value)).await;
+                let _ = client
+                    .send(ChangeSetting { name: "job_ttl_ms".into() }.body(&Value::from(value)))
+                    .await;
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });

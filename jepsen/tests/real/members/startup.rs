@@ -2,6 +2,7 @@
 //! leaves no files behind.
 
 use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_consensus::pki::Credentials;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
 use saltern_lab::fleet::binaries::Binaries;
@@ -167,10 +168,7 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
             .any(|member| member.zone == "cellar" && member.endpoints.session.host() == moved)
     };
 
-    test_cluster
-        .cluster
-        .wait(0, "the new address and zone", "/v1/cluster/status", has_moved)
-        .await?;
+    test_cluster.cluster.wait(0, "the new address and zone", ShowClusterStatus, has_moved).await?;
     Ok(())
 }
 

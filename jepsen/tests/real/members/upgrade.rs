@@ -8,6 +8,7 @@
 use crate::support::old_programs;
 use anyhow::{Context, ensure};
 use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ShowClusterStatus};
 use saltern_client::Client;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output, eventually,
@@ -17,9 +18,9 @@ use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::process::Process;
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_system::clock::SystemClock;
+use saltern_wire::cast;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::Clock;
-use saltern_wire::{Value, cast};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -233,7 +234,7 @@ impl Upgrade {
         condition: fn(&ClusterStatus) -> bool,
     ) -> anyhow::Result<()> {
         for number in MASTERS {
-            self.test.cluster.wait(number, what, "/v1/cluster/status", condition).await?;
+            self.test.cluster.wait(number, what, ShowClusterStatus, condition).await?;
         }
         Ok(())
     }
@@ -365,7 +366,7 @@ async fn write(
     let mut count = 0;
     while !stop.is_cancelled() {
         count += 1;
-        client.put::<_, Value>("/v1/config/drill_canary", &count).await?;
+        client.send(ChangeSetting { name: "drill_canary".into() }.body(&count.into())).await?;
         let now = clock.monotonic();
         pause_ms.fetch_max(cast::millis(now - acknowledged), Ordering::Relaxed);
         acknowledged = now;

@@ -3,6 +3,7 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{Endpoint, StreamEvents};
 use saltern_jepsen::real::RealCluster;
 use saltern_lab::fleet::process::Process;
 
@@ -60,8 +61,9 @@ async fn check_clone_detection(masters: usize) -> anyhow::Result<()> {
 
     // The clone also appears in the metrics and in the event stream.
     let token = shell.run("saltern token create metrics --role viewer")?;
+    let events = format!("{}?from=1.0", StreamEvents::PATH);
     for (path, part) in
-        [("/metrics", "saltern_minions_cloned 1"), ("/v1/events?from=1.0", r#""act":"cloned""#)]
+        [("/metrics", "saltern_minions_cloned 1"), (events.as_str(), r#""act":"cloned""#)]
     {
         let head = format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {token}");
         let poll = async {
@@ -71,7 +73,9 @@ async fn check_clone_detection(masters: usize) -> anyhow::Result<()> {
             {}
             anyhow::Ok(())
         };
-        tokio::time::timeout(saltern_jepsen::real::SETTLE_TIMEOUT, poll).await.context(path)??;
+        tokio::time::timeout(saltern_jepsen::real::SETTLE_TIMEOUT, poll)
+            .await
+            .with_context(|| path.to_owned())??;
     }
 
     // A job for the cloned minion waits, and accepting the key by name does not release it.

@@ -1,12 +1,13 @@
 //! A minion's jobs and mine data when the minion or its master is killed.
 
+use saltern_api_types::endpoints::{Endpoint, ListMine, ListSettings};
+use saltern_api_types::query::MineQuery;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact};
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::process::kill_all_of;
-use saltern_wire::Value;
 use saltern_wire::job::Progress;
-use saltern_wire::mine::MineEntry;
-use saltern_wire::target::TargetKind;
+use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::{LogIndex, Value};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,12 +99,12 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
 
         for master in &alive {
             let mut client = test_cluster.cluster.client(*master);
-            let path = "/v1/mine?kind=glob&target=minion-1&function=fact";
+            let call = ListMine.query(&MineQuery::new(Target::glob("minion-1"), "fact"));
 
             // Pass a log index that includes the return, so that this master first catches up to
             // it.
-            let revision = format!("revision={}", newest_revision(&test_cluster, alive[0]).await?);
-            let entries = client.get::<Vec<MineEntry>>(path, &revision).await?.value;
+            let revision = LogIndex(newest_revision(&test_cluster, alive[0]).await?);
+            let entries = client.send(call.at_least(revision)).await?.value;
             let values: Vec<&Value> = entries.iter().map(|entry| &entry.value).collect();
             assert_eq!(
                 values,
@@ -127,6 +128,6 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
 
 /// Returns the log index that the master with index `master` has applied.
 async fn newest_revision(test_cluster: &RealCluster, master: usize) -> anyhow::Result<u64> {
-    let answer = test_cluster.cluster.client(master).get::<Value>("/v1/config", "").await?;
+    let answer = test_cluster.cluster.client(master).send(ListSettings.undecoded()).await?;
     Ok(answer.revision.0)
 }

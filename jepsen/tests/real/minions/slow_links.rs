@@ -3,6 +3,7 @@
 
 use crate::support::namespace;
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{ListMinions, ShowClusterStatus};
 use saltern_api_types::{ClusterStatus, MinionList};
 use saltern_bench::links::testbed::{SLOW_LINK, Testbed};
 use saltern_lab::fleet::jobs;
@@ -130,10 +131,10 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
     let of_masters = |status: &ClusterStatus| {
         status.members.iter().all(|master| master.congestion_refusal.is_some())
     };
-    testbed.cluster.wait(0, "the masters' refusals", "/v1/cluster/status", of_masters).await?;
+    testbed.cluster.wait(0, "the masters' refusals", ShowClusterStatus, of_masters).await?;
     let of_minion =
         |list: &MinionList| list.minions.iter().all(|minion| minion.congestion_refusal.is_some());
-    testbed.cluster.wait(0, "the minion's refusal", "/v1/minions", of_minion).await?;
+    testbed.cluster.wait(0, "the minion's refusal", ListMinions, of_minion).await?;
 
     // Two masters tolerate no failure, so `doctor` exits with 1 whatever else it finds.
     let fleet = &testbed.cluster.fleet;

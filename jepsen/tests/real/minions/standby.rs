@@ -4,6 +4,7 @@
 //! must work again afterwards, with no return lost and no job started twice.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{ListMinions, ShowClusterStatus, StreamEvents};
 use saltern_api_types::{ClusterStatus, MinionList, Presence};
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
@@ -75,7 +76,7 @@ async fn check_failover(test_cluster: &mut RealCluster, fault: Fault) -> anyhow:
     // minions are listed, which takes a few seconds on a master that has just started.
     let known =
         |list: &MinionList| list.minions.iter().all(|view| view.presence == Presence::Connected);
-    test_cluster.cluster.wait(others[0], "every minion to be known", "/v1/minions", known).await?;
+    test_cluster.cluster.wait(others[0], "every minion to be known", ListMinions, known).await?;
     let output =
         test_cluster.saltern(&others, &["minion", "move", "minion-[1-3]", "--to", &name])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
@@ -163,7 +164,7 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
     let mut burst = test_cluster.burst("moved", JOB_SECONDS)?;
     burst.submit(&mut test_cluster.cluster.client(0)).await?;
     wait_for_starts(&burst).await?;
-    let mut events = test_cluster.cluster.client(number).events("/v1/events", "", None).await?;
+    let mut events = test_cluster.cluster.client(number).events(StreamEvents, None).await?;
 
     // Move all minions to one master, including those that are already there.
     let already_there = attached_to(&test_cluster, number, number).await?.len();
@@ -188,7 +189,7 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
     for observer in 0..3 {
         test_cluster
             .cluster
-            .wait(observer, "all minions to be there", "/v1/minions", all_there)
+            .wait(observer, "all minions to be there", ListMinions, all_there)
             .await?;
     }
 
@@ -221,7 +222,7 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
             list.minions.iter().filter(|view| ["minion-1", "minion-2"].contains(&view.id.as_str()));
         sent.all(|view| view.master.as_deref().is_some_and(|master| master != destination))
     };
-    test_cluster.cluster.wait(1, "both to have left", "/v1/minions", have_left).await?;
+    test_cluster.cluster.wait(1, "both to have left", ListMinions, have_left).await?;
     let tally = test_cluster.settle(&burst, &[0, 1, 2]).await?;
     assert_exact(&tally, burst.submitted.len() * MINIONS, "moved");
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
@@ -235,10 +236,7 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
             .find(is_minion_9)
             .is_some_and(|view| view.presence == Presence::Disconnected)
     };
-    test_cluster
-        .cluster
-        .wait(others[0], "minion-9 to be offline", "/v1/minions", is_offline)
-        .await?;
+    test_cluster.cluster.wait(others[0], "minion-9 to be offline", ListMinions, is_offline).await?;
     let output =
         test_cluster.saltern(&[others[0]], &["minion", "move", "minion-[39]", "--to", &third])?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -300,7 +298,7 @@ async fn check_move_refusals(
     };
     test_cluster
         .cluster
-        .wait(others[0], "the dead master to be missed", "/v1/cluster/status", is_down)
+        .wait(others[0], "the dead master to be missed", ShowClusterStatus, is_down)
         .await?;
     check(test_cluster, &["minion", "move", "minion-1", "--to", &dead], 1, &[&down, "omit --to"])
 }
@@ -328,7 +326,7 @@ async fn check_minion_list_columns(
 
     test_cluster
         .cluster
-        .wait(master, "every round trip to be known", "/v1/minions", measured)
+        .wait(master, "every round trip to be known", ListMinions, measured)
         .await?;
     let output = test_cluster.saltern(&[master], &["minion", "list", "-o", "table"])?;
     let table = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -367,8 +365,7 @@ async fn attached_to(
     observer: usize,
 ) -> anyhow::Result<Vec<String>> {
     let name = &test_cluster.cluster.fleet.masters[number].name;
-    let list =
-        test_cluster.cluster.client(observer).get::<MinionList>("/v1/minions", "").await?.value;
+    let list = test_cluster.cluster.client(observer).send(ListMinions).await?.value;
     let here = list.minions.into_iter().filter(|view| view.presence == Presence::Connected);
     Ok(here
         .filter(|view| view.master.as_ref() == Some(name))

@@ -4,6 +4,8 @@
 
 use anyhow::{Context, ensure};
 use saltern_api_types::AuditPage;
+use saltern_api_types::endpoints::{Endpoint, ListAudit};
+use saltern_api_types::query::AuditQuery;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::tls::TlsMesh;
@@ -158,10 +160,11 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
     // An ordinary command is applied, but audited under the real sender's id.
     let set = SettingsCommand::Set { name: "job_ttl_ms".into(), value: 4321.into() };
     forward(&hostile, Command::Settings(set)).await??;
-    let path = format!("/v1/audit?via={}", hostile.master);
+    let query = AuditQuery { via: Some(hostile.master.0), ..AuditQuery::default() };
+    let call = ListAudit.query(&query);
     let is_audited =
         |page: &AuditPage| page.entries.iter().any(|entry| entry.target == "job_ttl_ms = 4321");
-    test_cluster.cluster.wait(0, "the setting to be audited", &path, is_audited).await?;
+    test_cluster.cluster.wait(0, "the setting to be audited", call, is_audited).await?;
     Ok(())
 }
 

@@ -6,7 +6,9 @@
 use crate::security::ca_key_shares::wait_for_ca_key_shares;
 use crate::support::shell::Shell;
 use anyhow::{Context, Result, ensure};
-use saltern_api_types::member::SecretsView;
+use saltern_api_types::endpoints::{
+    Endpoint, JoinCluster, RotateClusterSecrets, ShowClusterSecrets, ShowClusterStatus,
+};
 use saltern_api_types::{JoinRequest, JoinSecret, Joiner};
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::files::{FilesCall, FilesRequest};
@@ -29,7 +31,7 @@ use saltern_wire::feature_level::LEVEL;
 use saltern_wire::files::TreeKind;
 use saltern_wire::io::Link;
 use saltern_wire::opaque::Opaque;
-use saltern_wire::{LogicalTime, MasterId, Ordinal, Value};
+use saltern_wire::{LogicalTime, MasterId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -281,12 +283,8 @@ fn ensure_every_kind(requests: &[Request]) -> Result<()> {
 /// is pending and no master lacks it. Returns that key from the first master's disk.
 async fn settled_secret(test_cluster: &RealCluster) -> Result<[u8; 32]> {
     eventually(async || {
-        let view = test_cluster
-            .cluster
-            .client(0)
-            .get::<SecretsView>("/v1/cluster/secrets", "consistent=true")
-            .await?
-            .value;
+        let view =
+            test_cluster.cluster.client(0).send(ShowClusterSecrets.consistent()).await?.value;
         ensure!(view.epoch == view.wanted && view.missing.is_empty(), "{view:?}");
         Ok(*load_credentials(test_cluster, 0)?.state_secret)
     })
@@ -399,13 +397,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     for (name, seed) in [("newcomer", 3), ("sleeper", 1)] {
         let (joiner, identity) = thief.machine(name, seed);
         let request = JoinRequest::new(JoinSecret(OWN_TOKEN.into()), joiner, &identity);
-        if test_cluster
-            .cluster
-            .client(0)
-            .post::<_, Value>("/v1/cluster/join", &request)
-            .await
-            .is_ok()
-        {
+        if test_cluster.cluster.client(0).send(JoinCluster.body(&request)).await.is_ok() {
             gains.push(format!("its machine {name} joined, and was given the state secret"));
         }
     }
@@ -470,14 +462,8 @@ async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
 
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
 
-    eventually(async || {
-        Ok(test_cluster
-            .cluster
-            .client(0)
-            .post::<_, Value>("/v1/cluster/rotate-secrets", &())
-            .await?)
-    })
-    .await?;
+    eventually(async || Ok(test_cluster.cluster.client(0).send(RotateClusterSecrets).await?))
+        .await?;
 
     settled_secret(&test_cluster).await?;
     test_cluster.cluster.join_token(1).await?;
@@ -582,7 +568,7 @@ async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result
             let status = test_cluster
                 .cluster
                 .client(number)
-                .get::<Value>("/v1/cluster/status", "")
+                .send(ShowClusterStatus.undecoded())
                 .await?
                 .value;
             ensure!(

@@ -2,7 +2,9 @@
 //! through the join route on the API port (4511).
 
 use anyhow::Context;
-use saltern_api_types::{AuditPage, ClusterStatus, JoinRequest, JoinSecret, Joiner};
+use saltern_api_types::endpoints::{Endpoint, ListAudit, ShowClusterStatus};
+use saltern_api_types::query::AuditQuery;
+use saltern_api_types::{ClusterStatus, JoinRequest, JoinSecret, Joiner};
 use saltern_client::tls::{Trust, client};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
@@ -109,8 +111,7 @@ async fn joins_forged_with_a_masters_name_and_public_key_are_refused_and_audited
         .iter()
         .map(|master| (master.name.clone(), (master.address, port).into()))
         .collect();
-    let before =
-        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let before = test_cluster.cluster.client(0).send(ShowClusterStatus).await?.value;
 
     // Read each master's public key from its certificate, and send the forgeries to all masters.
     for (name, address) in &masters {
@@ -146,10 +147,13 @@ async fn joins_forged_with_a_masters_name_and_public_key_are_refused_and_audited
     assert_eq!(pinged.returns.len(), 1);
 
     // The refusals are in the audit log, under the stranger's address.
-    let audit = client
-        .get::<AuditPage>("/v1/audit", "action=cluster.join&refused=true&limit=1000")
-        .await?
-        .value;
+    let query = AuditQuery {
+        action: Some("cluster.join".into()),
+        refused: true,
+        limit: Some(1000),
+        ..AuditQuery::default()
+    };
+    let audit = client.send(ListAudit.query(&query)).await?.value;
     let from_stranger =
         audit.entries.iter().filter(|entry| entry.actor.starts_with("127.")).count();
     assert!(from_stranger > 0, "it was not recorded: {audit:?}");
@@ -173,10 +177,11 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
 
     // Both logs contain the name, but only in truncated form.
     let log = std::fs::read_to_string(master.dir.join("log"))?;
+    let query = AuditQuery { action: Some("cluster.join".into()), ..AuditQuery::default() };
     let audit = test_cluster
         .cluster
         .client(0)
-        .get::<Value>("/v1/audit", "action=cluster.join")
+        .send(ListAudit.query(&query).undecoded())
         .await?
         .value
         .to_string();

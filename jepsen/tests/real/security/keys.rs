@@ -1,6 +1,9 @@
 //! Minion keys are replicated state. A decision made at any master takes effect at all of them,
 //! including a master that was offline at the time.
 
+use saltern_api_types::endpoints::{
+    AcceptKeys, DeleteKeys, Endpoint, ListKeys, ListMinions, RejectKeys,
+};
 use saltern_api_types::{KeyChanges, KeyDecision, KeySelection, KeyView, MinionList};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
@@ -27,7 +30,7 @@ async fn wait_for_key(
         let current = keys.iter().find(|key| key.minion == id && key.state != KeyState::Denied);
         current.map(|key| key.state) == state
     };
-    test_cluster.cluster.wait(master, &what, "/v1/keys", condition).await?;
+    test_cluster.cluster.wait(master, &what, ListKeys, condition).await?;
     Ok(())
 }
 
@@ -47,7 +50,7 @@ async fn wait_until_forgotten(
         .wait(
             master,
             &format!("{minion} to be forgotten at master {}", master + 1),
-            "/v1/keys",
+            ListKeys,
             condition,
         )
         .await?;
@@ -61,13 +64,14 @@ async fn decide(
     decision: &str,
     minion: &str,
 ) -> anyhow::Result<KeyChanges> {
-    let path = format!("/v1/keys/{decision}");
-    Ok(test_cluster
-        .cluster
-        .client(master)
-        .post::<_, KeyChanges>(&path, &decision_for(minion))
-        .await?
-        .value)
+    let body = decision_for(minion);
+    let call = match decision {
+        "accept" => AcceptKeys.body(&body),
+        "reject" => RejectKeys.body(&body),
+        "delete" => DeleteKeys.body(&body),
+        other => anyhow::bail!("unknown decision {other}"),
+    };
+    Ok(test_cluster.cluster.client(master).send(call).await?.value)
 }
 
 /// Pings the glob `target` through the given master, and returns the ids of the minions that
@@ -142,7 +146,7 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
 
     for master in [leader, follower] {
         let others = |list: &MinionList| list.minions.len() == 2;
-        test_cluster.cluster.wait(master, "two accepted minions", "/v1/minions", others).await?;
+        test_cluster.cluster.wait(master, "two accepted minions", ListMinions, others).await?;
         assert_eq!(
             ping(&test_cluster, master, "*").await?,
             ["minion-3", "minion-4"],
@@ -209,7 +213,7 @@ async fn an_impersonator_and_a_minion_that_pins_another_ca_get_nothing() -> anyh
     std::fs::write(&config, &text)?;
     test_cluster.cluster.fleet.start_minion(1)?;
     let denied = |keys: &Vec<KeyView>| keys.iter().any(|key| key.state == KeyState::Denied);
-    test_cluster.cluster.wait(0, "the impersonator's key to be denied", "/v1/keys", denied).await?;
+    test_cluster.cluster.wait(0, "the impersonator's key to be denied", ListKeys, denied).await?;
 
     let view = {
         let mut client = test_cluster.cluster.client(0);
@@ -265,9 +269,7 @@ async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> a
         let entropy = std::sync::Arc::new(saltern_system::clock::SystemEntropy);
         saltern_client::Client::new(vec![server], entropy, Some(request))
     };
-    let first = client_with_same_id()
-        .post::<_, KeyChanges>("/v1/keys/accept", &decision_for("minion-1"))
-        .await;
+    let first = client_with_same_id().send(AcceptKeys.body(&decision_for("minion-1"))).await;
     let refused = first.expect_err("there is no such key yet").to_string();
     assert!(refused.contains("matches no"), "{refused}");
 
@@ -276,9 +278,7 @@ async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> a
     test_cluster.cluster.fleet.write_minion_config(0, &ca_fingerprint)?;
     test_cluster.cluster.fleet.start_minion(0)?;
     wait_for_key(&mut test_cluster, 0, "minion-1", Some(KeyState::Pending)).await?;
-    let second = client_with_same_id()
-        .post::<_, KeyChanges>("/v1/keys/accept", &decision_for("minion-1"))
-        .await;
+    let second = client_with_same_id().send(AcceptKeys.body(&decision_for("minion-1"))).await;
     assert_eq!(second.expect_err("a retry is refused too").to_string(), refused);
 
     wait_for_key(&mut test_cluster, 0, "minion-1", Some(KeyState::Pending)).await?;

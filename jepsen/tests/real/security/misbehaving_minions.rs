@@ -9,6 +9,7 @@
 //! the machine thus affects both alike.
 
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::StreamJobEvents;
 use saltern_api_types::{JobEvent, SubmitJobRequest};
 use saltern_jepsen::attack::fleet::memory;
 use saltern_jepsen::real::{
@@ -282,9 +283,9 @@ async fn time_job(
             }
         };
 
-        let mut events = client.events(&format!("/v1/jobs/{jid}/events"), "", None).await?;
+        let mut events = client.events(StreamJobEvents { jid }, None).await?;
         loop {
-            match serde_json::from_str(&events.next().await?.data)? {
+            match events.next().await?.decode()? {
                 JobEvent::Return { view, .. } if view.success => returned += 1,
                 JobEvent::Done { .. } => return anyhow::Ok(()),
                 other @ (JobEvent::Return { .. } | JobEvent::Missing(_) | JobEvent::Batch(_)) => {

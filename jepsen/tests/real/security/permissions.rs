@@ -4,6 +4,7 @@
 use crate::cli::api::{saltern, text};
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{Endpoint, ShowJob};
 use saltern_api_types::{JobPage, JobState};
 use saltern_jepsen::attack::operators::RawTlsClient;
 use saltern_jepsen::attack::permissions::between;
@@ -174,7 +175,8 @@ async fn failed_jobs_are_listed_only_for_matching_and_readable_minions() -> anyh
     assert_eq!(failures(&as_eve(&["job", "list", "-o", "json", "--failed"])?)?, [1]);
 
     // The view of a single job counts in the same way.
-    let path = format!("/v1/jobs/{}?after=0", run["jid"].as_str().context("a jid")?);
+    let jid = run["jid"].as_str().context("a jid")?.parse()?;
+    let path = format!("{}?after=0", ShowJob { jid }.path());
     let head = format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {}", token.trim());
     let response = raw_http_request(&test_cluster, &head, "").await?;
     ensure!(response.contains(r#""returned":1,"failed":0"#), "{response}");

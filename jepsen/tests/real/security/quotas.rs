@@ -5,6 +5,7 @@ use super::misbehaving_minions::open_rogue_session;
 use crate::consensus::full_disk::{move_to_small_disk, rerun_in_namespace};
 use crate::support::shell::Shell;
 use anyhow::{bail, ensure};
+use saltern_api_types::endpoints::{Endpoint, SendEvent};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, eventually};
 use saltern_lab::fleet::jobs;
 use saltern_pubsub::call::Session;
@@ -225,7 +226,11 @@ async fn a_token_or_webhook_over_its_quota_is_refused_but_no_admin_is_locked_out
         )
     };
     for (offender, flood, other) in [
-        ("token ann", post("$(cat $LAB/ann)", "/v1/events"), post("$(cat $LAB/bob)", "/v1/events")),
+        (
+            "token ann",
+            post("$(cat $LAB/ann)", SendEvent::PATH),
+            post("$(cat $LAB/bob)", SendEvent::PATH),
+        ),
         ("webhook noisy", post(secret, "/hook/noisy"), post(secret, "/hook/quiet")),
     ] {
         let named = format!("{offender} has used up its quota");
@@ -244,6 +249,6 @@ async fn a_token_or_webhook_over_its_quota_is_refused_but_no_admin_is_locked_out
     );
     shell.run(&format!("{as_ann} token revoke bob"))?;
     shell.run(&format!("{as_ann} config set token_quota_bytes 100000000"))?;
-    shell.run(&post("$(cat $LAB/ann)", "/v1/events"))?;
+    shell.run(&post("$(cat $LAB/ann)", SendEvent::PATH))?;
     Ok(())
 }

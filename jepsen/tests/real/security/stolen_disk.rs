@@ -4,7 +4,7 @@
 
 use crate::support::backup_steps::{master_command, restore_backup, save_backup};
 use anyhow::{Context, ensure};
-use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_jepsen::attack::thief::Thief;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
@@ -120,8 +120,7 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
 
     // Recovering from the copy requires the root key, and the root key of another cluster is
     // refused.
-    let status =
-        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status = test_cluster.cluster.client(0).send(ShowClusterStatus).await?.value;
     let dir = stolen_dir.display().to_string();
     let foreign_root_key = test_cluster.dir.path().join("own.key").display().to_string();
     let cluster = status.cluster.to_string();
@@ -174,8 +173,7 @@ async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<(
 
     // Minion-2 is offline during the recovery, so it does not learn of it.
     test_cluster.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
-    let status =
-        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status = test_cluster.cluster.client(0).send(ShowClusterStatus).await?.value;
     for number in 0..3 {
         test_cluster.kill_master(number)?;
     }

@@ -5,6 +5,7 @@ use crate::support::minion_builds::upload_static_minion;
 use crate::support::shell::Shell;
 use crate::support::ssh_host;
 use saltern_api::download::CONNECTIONS_MAX;
+use saltern_api_types::endpoints::{Endpoint, ListBinaries};
 use saltern_jepsen::real::RealCluster;
 use saltern_lab::ssh::System;
 use std::fs;
@@ -98,7 +99,7 @@ async fn a_stranger_gets_only_binaries_and_only_half_of_the_connections() -> any
     let curl = format!("curl -fsS --noproxy '*' http://{address}");
     let download = format!("{curl}/minion/$(sha256sum < /bin/sh | cut -c -64)");
 
-    for path in ["/v1/binaries", "/livez", "/minion/base", &format!("/minion/{:064}", 0)] {
+    for path in [ListBinaries::PATH, "/livez", "/minion/base", &format!("/minion/{:064}", 0)] {
         shell.check_output(&format!("{curl}{path}"), 22, &["404"])?;
     }
 

@@ -3,6 +3,9 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{
+    DownloadInventoryCsv, DownloadInventoryJson, Endpoint, ListDrift, ListHosts, ListStateRuns,
+};
 use saltern_api_types::host::{HostPage, HostView};
 use saltern_jepsen::real::RealCluster;
 
@@ -79,7 +82,7 @@ impl HealthScenario {
         let runs = ["state.single", "1 of 2 states failed", "check (cmd.run)"];
         self.shell.check_output("saltern minion runs minion-1", 0, &runs)?;
         ensure!(self.get("/metrics")?.contains("saltern_states_failed_total 1\n"));
-        ensure!(self.get("/v1/drift")?.contains("minion-2.conf"));
+        ensure!(self.get(ListDrift::PATH)?.contains("minion-2.conf"));
         Ok(())
     }
 
@@ -88,7 +91,7 @@ impl HealthScenario {
         assert_eq!(self.inventory("--search 'ROLE=db minion'")?, ["minion-2"]);
         assert_eq!(self.inventory("-C 'not minion-1' --sort condition")?, ["minion-3", "minion-2"]);
 
-        let page = parse_page(&self.get("/v1/hosts?limit=1&offset=1")?)?;
+        let page = parse_page(&self.get(&format!("{}?limit=1&offset=1", ListHosts::PATH))?)?;
         assert_eq!((page.hosts[0].id.as_str(), page.matching, page.next), ("minion-2", 3, Some(2)));
 
         self.shell.run("saltern run minion-2 -t 120 grains.setval rack '=1+1'")?;
@@ -96,10 +99,11 @@ impl HealthScenario {
         let csv = self.shell.run("saltern minion inventory minion-2 --grains rack --csv")?;
         ensure!(csv.contains(",grains.rack\nminion-2,") && csv.ends_with(",'=1+1"), "{csv}");
 
-        let exported: Vec<HostView> = serde_json::from_str(&self.get("/v1/inventory.json")?)?;
+        let exported: Vec<HostView> =
+            serde_json::from_str(&self.get(DownloadInventoryJson::PATH)?)?;
         assert_eq!(exported.len(), 3);
 
-        let refusal = self.get("/v1/hosts?limit=1001")?;
+        let refusal = self.get(&format!("{}?limit=1001", ListHosts::PATH))?;
         ensure!(refusal.contains("hosts per page, and use `offset`"), "{refusal}");
         let two_formats = "saltern minion inventory --csv -o json";
         self.shell.check_output(two_formats, 64, &["--csv is an output format of its own"])?;
@@ -110,11 +114,14 @@ impl HealthScenario {
         let token = self.shell.run("saltern token create eve --role viewer --target minion-2")?;
         let get = |path: &str| self.curl(&format!("-H 'Authorization: Bearer {token}'"), path);
 
-        let counts = parse_page(&get("/v1/hosts?target=minion-*")?)?.counts;
+        let counts = parse_page(&get(&format!("{}?target=minion-*", ListHosts::PATH))?)?.counts;
         assert_eq!((counts.all, counts.failed, counts.drifted), (1, 0, 1));
-        let csv = get("/v1/inventory.csv")?;
+        let csv = get(DownloadInventoryCsv::PATH)?;
         ensure!(csv.contains("minion-2") && !csv.contains("minion-1"), "{csv}");
-        ensure!(get("/v1/hosts/minion-1/state-runs")?.contains("is not allowed to read"));
+        ensure!(
+            get(&ListStateRuns { id: "minion-1".parse()? }.path())?
+                .contains("is not allowed to read")
+        );
         Ok(())
     }
 
@@ -137,9 +144,9 @@ impl HealthScenario {
         self.shell.run("rm $LAB/minion-1.broken")?;
         self.shell.run("saltern run 'minion-[12]' -t 120 state.apply")?;
 
-        let counts = parse_page(&self.get("/v1/hosts?limit=0")?)?.counts;
+        let counts = parse_page(&self.get(&format!("{}?limit=0", ListHosts::PATH))?)?.counts;
         assert_eq!((counts.all, counts.failed, counts.drifted), (3, 0, 0));
-        ensure!(!self.get("/v1/drift")?.contains("minion-2.conf"));
+        ensure!(!self.get(ListDrift::PATH)?.contains("minion-2.conf"));
         Ok(())
     }
 

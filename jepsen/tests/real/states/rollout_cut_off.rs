@@ -9,6 +9,8 @@
 use crate::support::shell::Shell;
 use crate::support::{namespace, packet_filter};
 use anyhow::{Context, ensure};
+use saltern_api_types::KeyView;
+use saltern_api_types::endpoints::ListKeys;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_lab::fleet::process::Process;
 use saltern_lab::namespaces::tool;
@@ -123,8 +125,8 @@ async fn start_cluster() -> anyhow::Result<RealCluster> {
         )?);
     }
 
-    let all_pending = |keys: &Vec<serde_json::Value>| keys.len() == MINIONS;
-    cluster.wait(0, "the key of every minion", "/v1/keys", all_pending).await?;
+    let all_pending = |keys: &Vec<KeyView>| keys.len() == MINIONS;
+    cluster.wait(0, "the key of every minion", ListKeys, all_pending).await?;
     cluster.accept_all(0).await?;
     cluster.wait_for_connected(0, MINIONS).await?;
     Ok(test_cluster)

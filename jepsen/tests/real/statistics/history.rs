@@ -4,7 +4,8 @@
 use crate::support::shell::Shell;
 use crate::support::{namespace, packet_filter};
 use anyhow::{Context, ensure};
-use saltern_api_types::statistics::HostStatistics;
+use saltern_api_types::endpoints::{Endpoint, ShowHostStatistics};
+use saltern_api_types::query::HostGraphQuery;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
@@ -114,8 +115,13 @@ async fn wait_for_history(
     for master in masters {
         eventually(async || {
             let mut client = test_cluster.cluster.client(*master);
-            let path = "/v1/minions/minion-1/statistics";
-            let host = client.get::<HostStatistics>(path, "series=node_load1&last=15m").await?;
+            let query = HostGraphQuery {
+                series: Some("node_load1".into()),
+                last: Some("15m".into()),
+                ..HostGraphQuery::default()
+            };
+            let host =
+                client.send(ShowHostStatistics { id: "minion-1".parse()? }.query(&query)).await?;
             let graph = host.value.graphs.first().context("there is no graph")?;
             ensure!(graph.step_ms == 10_000, "each step has one sample: {graph:?}");
 

@@ -3,6 +3,7 @@
 use crate::support::prometheus::start_prometheus;
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{Endpoint, ListScrapeTargets};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_wire::Value;
 
@@ -83,7 +84,7 @@ async fn a_token_discovers_and_scrapes_only_the_hosts_that_it_may_read() -> anyh
         shell.check_output(&line, 0, parts)
     };
 
-    let listed = get("/v1/discovery", &["/metrics/hosts/minion-1", "[\"m1:4511\"]"])?;
+    let listed = get(ListScrapeTargets::PATH, &["/metrics/hosts/minion-1", "[\"m1:4511\"]"])?;
     ensure!(!listed.contains("minion-2"), "{listed}");
     get("/metrics/hosts/minion-1", &["# TYPE node_load1 gauge"])?;
     ensure!(get("/metrics/hosts/minion-2", &[])?.ends_with(" 403"));

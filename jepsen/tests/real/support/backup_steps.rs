@@ -4,7 +4,8 @@
 #![allow(dead_code, reason = "each test uses its part")]
 
 use anyhow::{Context, ensure};
-use saltern_api_types::{MinionList, Presence, SubmitJobRequest, SubmittedJob};
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ListMinions, SubmitJob};
+use saltern_api_types::{Presence, SubmitJobRequest};
 use saltern_client::Client;
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::faults::FAULTS;
@@ -119,7 +120,7 @@ async fn write_until_stopped(
     while !stop.load(Ordering::Relaxed) {
         value += 1;
         let upto = client
-            .put::<_, Value>("/v1/config/job_ttl_ms", &serde_json::json!(value))
+            .send(ChangeSetting { name: "job_ttl_ms".into() }.body(&serde_json::json!(value)))
             .await?
             .revision
             .0;
@@ -127,7 +128,7 @@ async fn write_until_stopped(
         after = upto;
 
         if with_jobs && value.is_multiple_of(4) {
-            let submitted = client.post::<_, SubmittedJob>("/v1/jobs", &ping).await?;
+            let submitted = client.send(SubmitJob.body(&ping)).await?;
             let upto = submitted.revision.0;
             all.jobs.push(AcknowledgedWrite { after, upto, value: submitted.value.jid });
             after = upto;
@@ -272,7 +273,7 @@ pub async fn check_former_masters_are_refused(
             .with_context(|| format!("minion {number} refuses no master"))??;
     }
 
-    let list = test_cluster.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
+    let list = test_cluster.cluster.client(0).send(ListMinions).await?.value;
     let connected =
         list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
     ensure!(connected == 0, "{list:?} with masters of the former cluster");

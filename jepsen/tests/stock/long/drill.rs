@@ -2,6 +2,7 @@
 
 use crate::fleet::StockFleet;
 use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_lab::stock::Release;
 use serde_json::json;
 
@@ -11,7 +12,7 @@ async fn a_drill_passes_with_a_stock_minion_as_its_canary() -> anyhow::Result<()
     let _minion = fleet.add_minion("web", Release::V3008, json!({"recon_max": 1000})).await?;
     crate::reports::wait_for_masters(&fleet, "web", 3).await?;
     fleet.shell.retry("saltern config set drills_allowed true")?;
-    let status: ClusterStatus = fleet.client().get("/v1/cluster/status", "").await?.value;
+    let status: ClusterStatus = fleet.client().send(ShowClusterStatus).await?.value;
 
     // The command fails if a job is lost or runs twice.
     let report = fleet.shell.run(&format!(

@@ -4,6 +4,7 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document, nested};
+use saltern_api_types::endpoints::{Endpoint, ReplaceAccess, ShowAccess};
 use saltern_model::access::{AccessRules, Grant, Identity, Provider};
 use saltern_wire::Value;
 use saltern_wire::text::plural;
@@ -56,7 +57,7 @@ struct GrantPage(Grant);
 pub async fn run(command: AccessCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         AccessCommand::Push { file } => {
-            let response = session.client.post("/v1/access", &read_rules(&file)?).await?;
+            let response = session.client.send(ReplaceAccess.body(&read_rules(&file)?)).await?;
             let stored: AccessRules = session.unwrap_response(response)?;
             let count = plural(stored.rules.len(), "access rule");
             session.screen.note(&format!("The cluster now has {count}."))?;
@@ -89,7 +90,7 @@ pub async fn run(command: AccessCommand, session: &mut Session) -> Result<u8, Cl
 }
 
 async fn fetch_rules(session: &mut Session) -> Result<AccessRules, CliError> {
-    let response = session.client.get("/v1/access", "").await?;
+    let response = session.client.send(ShowAccess).await?;
     session.unwrap_response(response)
 }
 

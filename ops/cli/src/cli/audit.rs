@@ -4,8 +4,9 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::endpoints::{Endpoint, ListAudit, ShowClusterStatus};
+use saltern_api_types::query::AuditQuery;
 use saltern_api_types::{AuditPage, ClusterStatus};
-use saltern_client::query;
 use saltern_model::audit::{AuditEntry, AuditHead, ChainError, ChainVerifier};
 use saltern_wire::cast;
 use saltern_wire::{Decoder, Map, MasterId, Value};
@@ -16,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The number of entries requested per page when verifying the audit log.
-const VERIFY_PAGE_SIZE: &str = "1000";
+const VERIFY_PAGE_SIZE: usize = 1000;
 
 /// The exit code when the audit log fails verification.
 const EXIT_BROKEN: u8 = super::EXIT_DATA;
@@ -86,14 +87,16 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
         None => None,
     };
 
-    let mut filters = Vec::new();
-    filters.extend(arguments.actor.map(|actor| ("actor", actor)));
-    filters.extend(arguments.action.map(|action| ("action", action)));
-    filters.extend(arguments.refused.then(|| ("refused", "true".to_owned())));
-    filters.extend(via.map(|master| ("via", master.to_string())));
-    filters.extend(arguments.since.map(|since| ("within_ms", cast::millis(since).to_string())));
-
-    let entries = fetch_entries(&filters, arguments.before, arguments.limit, session).await?;
+    let filters = AuditQuery {
+        before: arguments.before,
+        actor: arguments.actor,
+        action: arguments.action,
+        via: via.map(|master| master.0),
+        within_ms: arguments.since.map(cast::millis),
+        refused: arguments.refused,
+        ..AuditQuery::default()
+    };
+    let entries = fetch_entries(filters, arguments.limit, session).await?;
     session.screen.show_list(&Entries(entries), "No audit entries found.")?;
     Ok(0)
 }
@@ -105,8 +108,12 @@ pub(super) async fn show_via(
     since: Duration,
     session: &mut Session,
 ) -> Result<(), CliError> {
-    let filters = [("via", master.to_string()), ("within_ms", cast::millis(since).to_string())];
-    let mut entries = fetch_entries(&filters, None, u64::MAX, session).await?;
+    let filters = AuditQuery {
+        via: Some(master.0),
+        within_ms: Some(cast::millis(since)),
+        ..AuditQuery::default()
+    };
+    let mut entries = fetch_entries(filters, u64::MAX, session).await?;
     entries.retain(|entry| !entry.action.starts_with("job."));
     Ok(session.screen.show(&Entries(entries))?)
 }
@@ -118,7 +125,7 @@ async fn resolve_master_id(master: &str, session: &mut Session) -> Result<Master
         return Ok(MasterId(number));
     }
 
-    let answer = session.client.get("/v1/cluster/status", "").await?;
+    let answer = session.client.send(ShowClusterStatus).await?;
     let status: ClusterStatus = session.unwrap_response(answer)?;
     status.members.iter().find(|member| member.name == master).map(|member| member.id).ok_or_else(
         || {
@@ -130,27 +137,22 @@ async fn resolve_master_id(master: &str, session: &mut Session) -> Result<Master
     )
 }
 
-/// Fetches up to `limit` audit entries that match all `filters`, newest first. If `before` is set,
-/// only entries with a smaller number are fetched.
+/// Fetches up to `limit` audit entries that match `query`, newest first.
 async fn fetch_entries(
-    filters: &[(&str, String)],
-    mut before: Option<u64>,
+    mut query: AuditQuery,
     limit: u64,
     session: &mut Session,
 ) -> Result<Vec<AuditEntry>, CliError> {
     let mut entries: Vec<AuditEntry> = Vec::new();
     loop {
         let page_size = limit.saturating_sub(entries.len() as u64).min(1000);
-        let mut parameters = vec![("limit", page_size.to_string())];
-        parameters.extend(before.map(|before| ("before", before.to_string())));
-        let parameters =
-            parameters.iter().chain(filters).map(|(name, value)| (*name, value.as_str()));
-        let answer =
-            session.client.get("/v1/audit", &query(&parameters.collect::<Vec<_>>())).await?;
+        query.limit = Some(cast::saturating(page_size));
+
+        let answer = session.client.send(ListAudit.query(&query)).await?;
         let page: AuditPage = session.unwrap_response(answer)?;
         entries.extend(page.entries);
-        before = page.next;
-        if before.is_none() || entries.len() as u64 >= limit {
+        query.before = page.next;
+        if query.before.is_none() || entries.len() as u64 >= limit {
             return Ok(entries);
         }
     }
@@ -168,11 +170,12 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
 
     // Feed the entries into the chain page by page, until it breaks or reaches the head.
     let verdict = loop {
-        let cursor = after.to_string();
-        let answer = session
-            .client
-            .get("/v1/audit", &query(&[("after", &cursor), ("limit", VERIFY_PAGE_SIZE)]))
-            .await?;
+        let query = AuditQuery {
+            after: Some(after),
+            limit: Some(VERIFY_PAGE_SIZE),
+            ..AuditQuery::default()
+        };
+        let answer = session.client.send(ListAudit.query(&query)).await?;
         let page: AuditPage = session.unwrap_response(answer)?;
         let head = *head.get_or_insert(page.head);
 
@@ -214,7 +217,8 @@ async fn show_export(file: &Path, session: &mut Session) -> Result<u8, CliError>
 
     // The chain has no key, so it proves nothing unless its end is also in the cluster's log.
     let last = exported.last().map_or(0, |entry| entry.number);
-    let in_cluster = fetch_entries(&[], Some(last.saturating_add(1)), 1, session).await?;
+    let query = AuditQuery { before: Some(last.saturating_add(1)), ..AuditQuery::default() };
+    let in_cluster = fetch_entries(query, 1, session).await?;
     if let Err(error) = verify_export(&exported, in_cluster.first()) {
         session.screen.error(&format!("{}: {error}", file.display()))?;
         return Ok(EXIT_BROKEN);

@@ -5,20 +5,20 @@ use super::job::state_word;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_api_types::{JobState, JobSummary};
+use saltern_api_types::endpoints::Call;
+use saltern_api_types::{Answer, JobState, JobSummary};
 use saltern_model::batch::{BatchView, EndReason};
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 
-/// Pauses or resumes the batched job `jid` and prints its progress. `verb` is `"pause"` or
-/// `"resume"`.
+/// Pauses or resumes the batched job `jid` with `call`, and prints its progress.
 pub(super) async fn pause_or_resume(
     jid: JobId,
-    verb: &str,
+    call: Call<Answer<BatchView>>,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let answer = session.client.post(&format!("/v1/jobs/{jid}/{verb}"), &json!({})).await?;
+    let answer = session.client.send(call).await?;
     let batch: BatchView = session.unwrap_response(answer)?;
     session.screen.show(&BatchProgressPage { jid, batch })?;
     Ok(0)

@@ -4,7 +4,7 @@
 use super::{CliError, EXIT_USAGE, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, nested};
-use saltern_client::segment;
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ListSettings};
 use saltern_wire::value::from_word;
 use saltern_wire::{Map, Value};
 
@@ -34,8 +34,9 @@ pub enum ConfigCommand {
 pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         ConfigCommand::Get { name } => {
-            let answer = session.client.get("/v1/config", "").await?;
-            let settings: Map = session.unwrap_response(answer)?;
+            let answer = session.client.send(ListSettings.undecoded()).await?;
+            let settings =
+                session.unwrap_response(answer)?.as_object().cloned().unwrap_or_default();
 
             match name {
                 None => session.screen.show(&SettingsPage(settings))?,
@@ -54,10 +55,9 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
             }
         }
         ConfigCommand::Set { name, value } => {
-            let path = format!("/v1/config/{}", segment(&name));
             let value = from_word(&value).map_err(|error| CliError::Usage(error.to_string()))?;
-            let answer = session.client.put(&path, &value).await?;
-            let settings: Map = session.unwrap_response(answer)?;
+            let answer = session.client.send(ChangeSetting { name }.body(&value)).await?;
+            let settings = Map::from_iter(session.unwrap_response(answer)?);
             session.screen.show(&SettingsPage(settings))?;
         }
     }

@@ -8,10 +8,10 @@
 
 use super::{CliError, Session};
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::endpoints::StreamEvents;
 use saltern_client::ClientError;
-use saltern_client::sse::Events;
+use saltern_client::sse::EventStream;
 use saltern_model::event::Event;
-use saltern_wire::Decoder;
 use saltern_wire::event::Cursor;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -26,7 +26,7 @@ const ATTEMPTS_MAX: u32 = 60;
 /// An event stream that outlives the failure of masters.
 #[derive(Default)]
 pub(crate) struct EventFeed {
-    stream: Option<Events>,
+    stream: Option<EventStream<Event>>,
     was_opened: bool,
     /// The id after which the next stream starts.
     from: Option<String>,
@@ -67,7 +67,7 @@ impl EventFeed {
             if message.id.is_some() {
                 self.from.clone_from(&message.id);
             }
-            match Decoder::ANSWER.json::<Event>(&message.data) {
+            match message.decode() {
                 Ok(event) => {
                     if self.is_new(&event) {
                         return Ok(event);
@@ -87,10 +87,10 @@ impl EventFeed {
 
     /// Opens a stream. Only a feed that has been open before tries again, so that a wrong address
     /// fails at once.
-    async fn open(&mut self, session: &mut Session) -> Result<Events, CliError> {
+    async fn open(&mut self, session: &mut Session) -> Result<EventStream<Event>, CliError> {
         let mut failures = 0;
         loop {
-            let error = match session.client.events("/v1/events", "", self.from.clone()).await {
+            let error = match session.client.events(StreamEvents, self.from.clone()).await {
                 Ok(stream) => {
                     self.was_opened = true;
                     return Ok(stream);

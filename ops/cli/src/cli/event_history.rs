@@ -4,8 +4,9 @@ use super::{CliError, Session};
 use crate::output::style::{self, KEY};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{Endpoint, ListEvents, SendEvent};
 use saltern_api_types::event::{EventHistory, EventReceipt, HISTORY_EVENTS_MAX, SendEventRequest};
-use saltern_client::query;
+use saltern_api_types::query::EventHistoryQuery;
 use saltern_model::event::{Event, STAMP_FIELD};
 use saltern_wire::event::Cursor;
 use saltern_wire::function::Invocation;
@@ -55,7 +56,7 @@ struct Events(Vec<Event>);
 /// Fails if the data is malformed, the request fails, or output cannot be written.
 pub(super) async fn send(arguments: SendArguments, session: &mut Session) -> Result<u8, CliError> {
     let request = SendEventRequest { data: parse_data(&arguments.data)?, tag: arguments.tag };
-    let response = session.client.post("/v1/events", &request).await?;
+    let response = session.client.send(SendEvent.body(&request)).await?;
     let receipt = session.unwrap_response(response)?;
     session.screen.show(&Sent(receipt))?;
     Ok(0)
@@ -66,19 +67,20 @@ pub(super) async fn send(arguments: SendArguments, session: &mut Session) -> Res
 /// Fails if a request fails or output cannot be written.
 pub(super) async fn list(arguments: ListArguments, session: &mut Session) -> Result<u8, CliError> {
     let ListArguments { tag, before, after, since, limit } = arguments;
-    let mut since_ms = since.map(|since| cast::millis(since).to_string());
-    let direction = if after.is_some() || since.is_some() { "after" } else { "before" };
+    let mut since_ms = since.map(cast::millis);
+    let is_forward = after.is_some() || since.is_some();
     let mut cursor = after.or(before);
     let mut events = Vec::new();
     while events.len() < limit as usize {
-        let missing = (limit as usize - events.len()).min(HISTORY_EVENTS_MAX).to_string();
-        let start = cursor.map(|cursor| cursor.to_string());
-        let age = since_ms.take();
-        let mut parameters = vec![("tag", tag.as_str()), ("limit", missing.as_str())];
-        parameters.extend(start.as_deref().map(|start| (direction, start)));
-        parameters.extend(age.as_deref().map(|age| ("since_ms", age)));
+        let query = EventHistoryQuery {
+            tag: Some(tag.clone()),
+            before: cursor.filter(|_| !is_forward),
+            after: cursor.filter(|_| is_forward),
+            since_ms: since_ms.take(),
+            limit: Some((limit as usize - events.len()).min(HISTORY_EVENTS_MAX)),
+        };
 
-        let response = session.client.get("/v1/event-history", &query(&parameters)).await?;
+        let response = session.client.send(ListEvents.query(&query)).await?;
         let page: EventHistory = session.unwrap_response(response)?;
         if page.gap {
             session.screen.warn(

@@ -13,11 +13,13 @@
 use super::tally::{Tally, TallyUpdate};
 use super::{CliError, Session};
 use crate::termination::{TerminationSignal, termination_signal};
+use saltern_api_types::endpoints::{Endpoint, ShowJob, StreamJobEvents};
+use saltern_api_types::query::ReturnsQuery;
 use saltern_api_types::waiting::{POLL_INTERVAL, Wait};
 use saltern_api_types::{Answer, ApiErrorCode, JobEvent, JobView};
-use saltern_client::sse::Events;
+use saltern_client::sse::EventStream;
 use saltern_system::clock::SystemClock;
-use saltern_wire::Decoder;
+use saltern_wire::Ordinal;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -46,9 +48,8 @@ pub enum FollowEvent {
 /// A reader of one job's event stream, with failover between masters, a timeout and signal
 /// handling.
 pub struct JobFollower {
-    path: String,
     /// The open event stream, or `None` if one must be opened.
-    events: Option<Events>,
+    events: Option<EventStream<JobEvent>>,
     wait: Wait,
     /// The clock whose monotonic time starts with the wait.
     clock: SystemClock,
@@ -66,7 +67,6 @@ impl JobFollower {
     /// handlers for Ctrl-C and other termination signals.
     pub fn new(tally: &Tally, timeout: Duration) -> Self {
         Self {
-            path: format!("/v1/jobs/{}/events", tally.jid),
             events: None,
             wait: Wait::new(tally.jid, &tally.function, timeout),
             clock: SystemClock::new(),
@@ -109,7 +109,7 @@ impl JobFollower {
         // Open the stream if necessary. Only a permission error is fatal.
         let Some(stream) = &mut self.events else {
             let opened = tokio::select! {
-                opened = session.client.events(&self.path, "", None) => {
+                opened = session.client.events(StreamJobEvents { jid: tally.jid }, None) => {
                     opened.map_err(CliError::from)
                 }
                 () = sleep(until_deadline) => return Ok(FollowEvent::Step(TallyUpdate::Ignored)),
@@ -136,7 +136,7 @@ impl JobFollower {
             Ok(event) => event,
             Err(error) => return Ok(self.handle_broken_stream(error.to_string(), session)),
         };
-        match Decoder::ANSWER.json::<JobEvent>(&event.data) {
+        match event.decode() {
             Ok(event) => Ok(FollowEvent::Step(self.apply_event(event, tally))),
             Err(error) => Ok(self.handle_broken_stream(
                 format!("the master sent a malformed event: {error}"),
@@ -158,10 +158,10 @@ impl JobFollower {
         session: &mut Session,
     ) -> Result<FollowEvent, CliError> {
         // No return has a higher ordinal, so the response contains only the missing minions.
-        let path = format!("/v1/jobs/{}", tally.jid);
-        let query = format!("after={}", u32::MAX);
+        let query = ReturnsQuery { after: Some(Ordinal(u32::MAX)) };
+        let call = ShowJob { jid: tally.jid }.query(&query);
         let response: Result<Answer<JobView>, CliError> = tokio::select! {
-            response = session.client.get(&path, &query) => response.map_err(CliError::from),
+            response = session.client.send(call) => response.map_err(CliError::from),
             code = &mut self.interrupt => return Ok(FollowEvent::Interrupted(code)),
         };
 

@@ -7,6 +7,7 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{Endpoint, FreezeMinions, ListFreezes, UnfreezeMinions};
 use saltern_api_types::freeze::{FreezeRequest, UnfreezeRequest};
 use saltern_model::freeze::{FreezeView, UnfreezeResult, name_some};
 use saltern_wire::{Value, cast};
@@ -67,13 +68,13 @@ pub async fn run(command: FreezeCommand, session: &mut Session) -> Result<u8, Cl
         FreezeCommand::Freeze { expression, reason, duration, target } => {
             let target = target.target(expression)?;
             let request = FreezeRequest { target, reason, duration_ms: duration.map(cast::millis) };
-            let response = session.client.post("/v1/freezes", &request).await?;
+            let response = session.client.send(FreezeMinions.body(&request)).await?;
             let freezes = FreezeList(session.unwrap_response(response)?);
             session.screen.show(&freezes)?;
         }
         FreezeCommand::Unfreeze { expression, force, target } => {
             let request = UnfreezeRequest { target: target.target(expression)?, force };
-            let response = session.client.post("/v1/freezes/lift", &request).await?;
+            let response = session.client.send(UnfreezeMinions.body(&request)).await?;
             let result: UnfreezeResult = session.unwrap_response(response)?;
             session.screen.show(&result)?;
 
@@ -87,7 +88,7 @@ pub async fn run(command: FreezeCommand, session: &mut Session) -> Result<u8, Cl
             return Ok(u8::from(!result.remaining.is_empty()));
         }
         FreezeCommand::Freezes => {
-            let response = session.client.get("/v1/freezes", "").await?;
+            let response = session.client.send(ListFreezes).await?;
             let freezes = FreezeList(session.unwrap_response(response)?);
             session.screen.show_list(&freezes, "No minion is frozen.")?;
         }

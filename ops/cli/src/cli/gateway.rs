@@ -4,6 +4,7 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{Endpoint, GenerateGatewayKey, RotateGatewayKeys, ShowGateway};
 use saltern_api_types::gateway::{
     GatewayKeyChange, GatewayKeyView, GatewayView, InitGateway, StockCounts,
 };
@@ -84,12 +85,12 @@ pub async fn run(command: GatewayCommand, session: &mut Session) -> Result<u8, C
                     .confirm("This locks out every stock minion that has pinned the old key.")?;
             }
             let response =
-                session.client.post("/v1/gateway/init", &InitGateway { replace }).await?;
+                session.client.send(GenerateGatewayKey.body(&InitGateway { replace })).await?;
             let change: GatewayKeyChange = session.unwrap_response(response)?;
             session.screen.show(&change)?;
         }
         GatewayCommand::Rotate => {
-            let response = session.client.post("/v1/gateway/rotate", &json!({})).await?;
+            let response = session.client.send(RotateGatewayKeys).await?;
             let _: GatewayKeyView = session.unwrap_response(response)?;
             session.screen.note("Renewed the symmetric keys. Stock minions sign in again.")?;
         }
@@ -104,7 +105,7 @@ pub async fn run(command: GatewayCommand, session: &mut Session) -> Result<u8, C
 }
 
 async fn fetch(session: &mut Session) -> Result<GatewayView, CliError> {
-    let response = session.client.get("/v1/gateway", "").await?;
+    let response = session.client.send(ShowGateway).await?;
     session.unwrap_response(response)
 }
 

@@ -6,8 +6,9 @@ use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, HEAD, KEY};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{Endpoint, ShowJobHistory};
+use saltern_api_types::query::JobHistoryQuery;
 use saltern_api_types::{ApiErrorCode, HistoryStepKind, JobHistory};
-use saltern_client::query;
 use saltern_wire::{JobId, MinionId, Value};
 
 /// Fetches and prints the history of job `jid` on `minion`. Returns the exit code, which is
@@ -17,13 +18,8 @@ pub(super) async fn run(
     minion: &MinionId,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let path = format!("/v1/jobs/{jid}/history");
-    let answer = match session
-        .client
-        .get(&path, &query(&[("minion", minion.as_str())]))
-        .await
-        .map_err(CliError::from)
-    {
+    let call = ShowJobHistory { jid }.query(&JobHistoryQuery { minion: minion.clone() });
+    let answer = match session.client.send(call).await.map_err(CliError::from) {
         Err(error) if error.api_error_code() == Some(ApiErrorCode::NoMatch) => {
             session.screen.error(&error.to_string())?;
             return Ok(EXIT_NO_MATCH);

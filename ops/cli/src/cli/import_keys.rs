@@ -9,6 +9,7 @@ use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::endpoints::{Endpoint, ImportMasterKey, ImportStockKeys};
 use saltern_api_types::gateway::{
     GatewayKeyChange, IMPORT_KEYS_MAX, ImportGatewayKey, ImportMinionKeys, KeyImportOutcome,
 };
@@ -74,7 +75,7 @@ pub(super) async fn run(
             dry_run: options.dry_run,
         };
         let outcomes: Vec<KeyImportOutcome> =
-            client.post("/v1/gateway/minion-keys", &request).await?.value;
+            client.send(ImportStockKeys.body(&request)).await?.value;
 
         for ((file, key), outcome) in batch.iter().zip(outcomes) {
             match outcome {
@@ -108,7 +109,7 @@ async fn send_master_key(
         dry_run: options.dry_run,
     };
 
-    match client.post("/v1/gateway/key", &request).await {
+    match client.send(ImportMasterKey.body(&request)).await {
         Ok(response) => Ok(response.value),
         Err(ClientError::Refused { failure })
             if matches!(failure.code, ApiErrorCode::Invalid | ApiErrorCode::Conflict) =>

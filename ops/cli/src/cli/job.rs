@@ -6,11 +6,13 @@ use crate::output::highstate::Highstate;
 use crate::output::style::{self, KEY};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
-use saltern_api_types::{
-    ClusterStatus, JobOutcome, JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion,
-    ReturnView,
+use saltern_api_types::endpoints::{
+    Endpoint, KillJob, ListJobs, PauseJob, ResumeJob, ShowClusterStatus,
 };
-use saltern_client::query;
+use saltern_api_types::query::JobListQuery;
+use saltern_api_types::{
+    JobOutcome, JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion, ReturnView,
+};
 use saltern_wire::job::Progress;
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, Map, MinionId, Value, cast, failure};
@@ -102,10 +104,8 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
             session,
         ),
         JobCommand::Active => {
-            let answer = session
-                .client
-                .get("/v1/jobs", &query(&[("active", "true"), ("limit", "1000")]))
-                .await?;
+            let query = JobListQuery { active: true, limit: Some(1000), ..JobListQuery::default() };
+            let answer = session.client.send(ListJobs.query(&query)).await?;
             print_job_list(session.unwrap_response(answer)?, session)
         }
         JobCommand::Show { jid } => {
@@ -116,13 +116,17 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
         JobCommand::Follow { jid } => super::live::run(jid, session).await,
         JobCommand::Why { jid, minion } => explain(jid, minion, session).await,
         JobCommand::Kill { jid } => {
-            let answer = session.client.post(&format!("/v1/jobs/{jid}/kill"), &json!({})).await?;
+            let answer = session.client.send(KillJob { jid }).await?;
             let killed: KillResult = session.unwrap_response(answer)?;
             session.screen.show(&KillResultPage(killed))?;
             Ok(0)
         }
-        JobCommand::Pause { jid } => batch::pause_or_resume(jid, "pause", session).await,
-        JobCommand::Resume { jid } => batch::pause_or_resume(jid, "resume", session).await,
+        JobCommand::Pause { jid } => {
+            batch::pause_or_resume(jid, PauseJob { jid }.into(), session).await
+        }
+        JobCommand::Resume { jid } => {
+            batch::pause_or_resume(jid, ResumeJob { jid }.into(), session).await
+        }
     }
 }
 
@@ -187,7 +191,7 @@ async fn explain(
 /// Names each master whose disk is at its reserve, because it may keep returns from being stored.
 /// Prints nothing if the cluster's status is not available.
 async fn warn_of_full_disks(session: &mut Session) -> Result<(), CliError> {
-    let status = session.client.get::<ClusterStatus>("/v1/cluster/status", "").await;
+    let status = session.client.send(ShowClusterStatus).await;
     let warnings = status.map(|status| status.value.warnings).unwrap_or_default();
     for disk in warnings.iter().filter(|warning| warning.check == "disk") {
         session.screen.warn(&format!("{}: {}; {}", disk.subject, disk.text, disk.remedy))?;

@@ -5,7 +5,8 @@ use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
-use saltern_api_types::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_api_types::endpoints::{AcceptKeys, Call, DeleteKeys, Endpoint, ListKeys, RejectKeys};
+use saltern_api_types::{Answer, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_model::key::KeyState;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::target::glob::Glob;
@@ -178,11 +179,11 @@ enum Decision {
 }
 
 impl Decision {
-    fn path(self) -> &'static str {
+    fn call(self, body: &KeyDecision) -> Call<Answer<KeyChanges>> {
         match self {
-            Self::Accept => "/v1/keys/accept",
-            Self::Reject => "/v1/keys/reject",
-            Self::Delete => "/v1/keys/delete",
+            Self::Accept => AcceptKeys.body(body),
+            Self::Reject => RejectKeys.body(body),
+            Self::Delete => DeleteKeys.body(body),
         }
     }
 
@@ -248,7 +249,7 @@ pub async fn run(command: KeyCommand, session: &mut Session) -> Result<u8, CliEr
 }
 
 async fn fetch_keys(session: &mut Session) -> Result<Vec<KeyView>, CliError> {
-    let answer = session.client.get("/v1/keys", "").await?;
+    let answer = session.client.send(ListKeys).await?;
     session.unwrap_response(answer)
 }
 
@@ -288,7 +289,7 @@ async fn decide(
     // Deleting always applies to keys in every state. The API's flag is only for accept and reject.
     let include = include_decided && decision != Decision::Delete;
     let body = KeyDecision { select: selection.select()?, include_decided: include };
-    let answer = match session.client.post(decision.path(), &body).await.map_err(CliError::from) {
+    let answer = match session.client.send(decision.call(&body)).await.map_err(CliError::from) {
         Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => {
             session.screen.error(&error.to_string())?;
             return Ok(EXIT_NO_MATCH);

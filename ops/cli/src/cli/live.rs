@@ -7,12 +7,13 @@ use super::{CliError, Session, lookup};
 use crate::output::{Format, Screen, ndjson, style};
 use crate::termination::termination_signal;
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::endpoints::StreamJobOutput;
 use saltern_api_types::live::OutputEvent;
 use saltern_client::Client;
-use saltern_client::sse::Events;
+use saltern_client::sse::EventStream;
 use saltern_wire::live::OutputSource;
 use saltern_wire::text::plural;
-use saltern_wire::{Decoder, JobId, MinionId};
+use saltern_wire::{JobId, MinionId};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -122,7 +123,7 @@ async fn stream(
         let mut events = open(jid, &mut client).await?;
         while let Ok(event) = events.next().await {
             // A newer master may send other kinds of events.
-            let Ok(event) = Decoder::ANSWER.json::<OutputEvent>(&event.data) else { continue };
+            let Ok(event) = event.decode() else { continue };
             if event == OutputEvent::Done {
                 return Ok(());
             }
@@ -138,11 +139,10 @@ async fn stream(
 }
 
 /// Opens the stream of the job's live output on any master, and retries while none responds.
-async fn open(jid: JobId, client: &mut Client) -> Result<Events, CliError> {
-    let path = format!("/v1/jobs/{jid}/output");
+async fn open(jid: JobId, client: &mut Client) -> Result<EventStream<OutputEvent>, CliError> {
     let mut failures = 0;
     loop {
-        let error = match client.events(&path, "", None).await {
+        let error = match client.events(StreamJobOutput { jid }, None).await {
             Ok(events) => return Ok(events),
             Err(error) => CliError::from(error),
         };

@@ -6,6 +6,9 @@
 use super::{CliError, GlobalOptions};
 use crate::output::Screen;
 use crate::output::style::sanitize;
+use saltern_api_types::endpoints::{
+    BeginDeviceLogin, Endpoint, ListLoginMethods, LogIn, LogOut, PollDeviceLogin,
+};
 use saltern_api_types::login::{
     EndedLogin, LoginMethods, LoginRequest, NewLogin, Password, PasswordProvider,
 };
@@ -77,12 +80,12 @@ pub async fn log_in(
         return Err(CliError::Usage(message.into()));
     };
 
-    let offered: LoginMethods = client.get("/v1/login", "").await?.value;
+    let offered: LoginMethods = client.send(ListLoginMethods).await?.value;
     let login = match choose_method(&arguments, &offered)? {
         Method::Device => confirm_in_browser(&mut client, screen).await?,
         Method::Password(provider) => {
             let request = read_credentials(provider, arguments.user, screen)?;
-            client.post_credentials("/v1/login", &request).await?.value
+            client.send_credentials(LogIn.body(&request)).await?.value
         }
     };
 
@@ -139,7 +142,7 @@ async fn end_login(
     global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
 ) -> Result<Option<EndedLogin>, CliError> {
-    match global.client_with(Some(token), entropy)?.post("/v1/logout", &()).await {
+    match global.client_with(Some(token), entropy)?.send(LogOut).await {
         Ok(ended) => Ok(Some(ended.value)),
         Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Denied => Ok(None),
         Err(error) => Err(error.into()),
@@ -221,7 +224,7 @@ async fn confirm_in_browser(
     client: &mut Client,
     screen: &mut Screen,
 ) -> Result<NewLogin, CliError> {
-    let device: DeviceLogin = client.post_credentials("/v1/login/device", &()).await?.value;
+    let device: DeviceLogin = client.send_credentials(BeginDeviceLogin).await?.value;
     let page = sanitize(&device.verification_uri_complete.unwrap_or(device.verification_uri));
     let code = sanitize(&device.user_code);
     screen.note(&format!("Open this page in a browser, and confirm the code {code}:\n  {page}"))?;
@@ -233,7 +236,7 @@ async fn confirm_in_browser(
         tokio::time::sleep(interval).await;
         remaining = remaining.saturating_sub(interval);
 
-        let response = client.post_credentials("/v1/login/device/poll", &request).await;
+        let response = client.send_credentials(PollDeviceLogin.body(&request)).await;
         match response.map(|response| response.value) {
             Ok(DevicePoll::Complete { login }) => return Ok(*login),
             Ok(DevicePoll::Pending) => {}

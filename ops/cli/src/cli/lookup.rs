@@ -7,10 +7,12 @@
 use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use saltern_api_types::endpoints::{Call, Download, Endpoint, ListJobs, ListKeys, ShowJob};
+use saltern_api_types::query::{JobListQuery, ReturnsQuery};
 use saltern_api_types::{
     ApiError, ApiErrorCode, JobOutcome, JobPage, JobSummary, JobView, KeyView, MissingMinion,
 };
-use saltern_client::{ClientError, query};
+use saltern_client::ClientError;
 use saltern_model::key::KeyState;
 use saltern_wire::cast;
 use saltern_wire::target::{Budget, Target, TargetError};
@@ -75,16 +77,16 @@ pub enum TimeBound {
 }
 
 impl TimeBound {
-    /// Returns the time in microseconds since the Unix epoch, or `None` for a duration.
-    fn at_micros(self) -> Option<String> {
+    /// Returns the time, or `None` for a duration.
+    fn at(self) -> Option<LogicalTime> {
         let Self::At(time) = self else { return None };
-        Some(time.unix_micros().to_string())
+        Some(time)
     }
 
     /// Returns the duration in milliseconds, or `None` for a date or a time.
-    fn ago_ms(self) -> Option<String> {
+    fn ago_ms(self) -> Option<u64> {
         let Self::Ago(duration) = self else { return None };
-        Some(cast::millis(duration).to_string())
+        Some(cast::millis(duration))
     }
 }
 
@@ -127,27 +129,23 @@ pub async fn fetch_jobs(
 
     let mut listed = JobPage { jobs: Vec::new(), next: filter.before, omits_scheduled: false };
     while listed.jobs.len() < count {
-        let parameters = [
-            ("limit", Some((count - listed.jobs.len()).min(PAGE_MAX).to_string())),
-            ("before", listed.next.map(|jid| jid.to_string())),
-            ("failed", filter.failed.then(|| "true".to_owned())),
-            ("outcome", filter.outcome.map(|outcome| outcome.as_str().to_owned())),
-            ("minion", filter.minion.clone()),
-            ("function", filter.function.clone()),
-            ("user", filter.user.clone()),
-            ("scheduled", scheduled.map(|wanted| wanted.to_string())),
-            ("since", filter.since.and_then(TimeBound::at_micros)),
-            ("since_ms", filter.since.and_then(TimeBound::ago_ms)),
-            ("until", filter.until.and_then(TimeBound::at_micros)),
-            ("until_ms", filter.until.and_then(TimeBound::ago_ms)),
-        ];
+        let query = JobListQuery {
+            limit: Some((count - listed.jobs.len()).min(PAGE_MAX)),
+            before: listed.next,
+            active: false,
+            failed: filter.failed,
+            outcome: filter.outcome,
+            minion: filter.minion.clone(),
+            function: filter.function.clone(),
+            user: filter.user.clone(),
+            scheduled,
+            since: filter.since.and_then(TimeBound::at),
+            until: filter.until.and_then(TimeBound::at),
+            since_ms: filter.since.and_then(TimeBound::ago_ms),
+            until_ms: filter.until.and_then(TimeBound::ago_ms),
+        };
 
-        let present: Vec<_> = parameters
-            .iter()
-            .filter_map(|(name, value)| Some((*name, value.as_deref()?)))
-            .collect();
-
-        let response = session.client.get("/v1/jobs", &query(&present)).await?;
+        let response = session.client.send(ListJobs.query(&query)).await?;
         let page: JobPage = session.unwrap_response(response)?;
 
         listed.jobs.extend(page.jobs.into_iter().filter(&predicate));
@@ -161,11 +159,14 @@ pub async fn fetch_jobs(
     Ok(listed)
 }
 
-/// Streams the file at the API's `path` to standard output.
+/// Streams the file that answers `call` to standard output.
 ///
 /// Fails if the request fails, and with `Busy` if the download breaks off or stalls.
-pub async fn print_download(path: &str, session: &mut Session) -> Result<(), CliError> {
-    let mut reply = session.client.download(path).await?;
+pub async fn print_download<F>(
+    call: Call<Download<F>>,
+    session: &mut Session,
+) -> Result<(), CliError> {
+    let mut reply = session.client.download(call).await?;
     loop {
         match tokio::time::timeout(CHUNK_TIMEOUT, reply.chunk()).await {
             Ok(Some(Ok(chunk))) => session.screen.write_bytes(&chunk)?,
@@ -215,8 +216,8 @@ async fn fetch_job_page(
     after: Ordinal,
     session: &mut Session,
 ) -> Result<JobView, CliError> {
-    let response =
-        session.client.get(&format!("/v1/jobs/{jid}"), &format!("after={}", after.0)).await?;
+    let query = ReturnsQuery { after: Some(after) };
+    let response = session.client.send(ShowJob { jid }.query(&query)).await?;
     session.unwrap_response(response)
 }
 
@@ -253,7 +254,7 @@ pub async fn find_unmatched_ids(
         return Ok(Vec::new());
     }
 
-    let response = session.client.get("/v1/keys", "").await?;
+    let response = session.client.send(ListKeys).await?;
     let keys: Vec<KeyView> = session.unwrap_response(response)?;
 
     let state = |id: &MinionId| {

@@ -1,9 +1,11 @@
 //! `saltern mine get`: shows the values that minions have published to the mine.
 
-use super::target::{TargetOptions, mine_query};
+use super::target::TargetOptions;
 use super::{CliError, EXIT_NO_MATCH, Session, lookup};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::endpoints::{Endpoint, ListMine};
+use saltern_api_types::query::MineQuery;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{Map, Value};
 
@@ -33,8 +35,8 @@ pub enum MineCommand {
 pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliError> {
     let MineCommand::Get { expression, function, target } = command;
     let target = target.target(expression)?;
-    let parameters = mine_query(&target, &function);
-    let response = session.client.get("/v1/mine", &parameters).await?;
+    let query = MineQuery::new(target.clone(), &function);
+    let response = session.client.send(ListMine.query(&query)).await?;
     let entries: Vec<MineEntry> = session.unwrap_response(response)?;
 
     let has_values = !entries.is_empty();

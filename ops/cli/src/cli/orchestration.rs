@@ -10,7 +10,13 @@ use crate::output::progress::{Frame, Mark, Row};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document};
+use saltern_api_types::Answer;
+use saltern_api_types::endpoints::{
+    Call, CallRunner, Endpoint, KillOrchestration, ListOrchestrations, PauseOrchestration,
+    ResumeOrchestration, ShowOrchestration, ShowOrchestrationResult,
+};
 use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_api_types::query::{OrchestrationListQuery, OrchestrationQuery};
 use saltern_model::automation::orchestration::{
     ORCHESTRATE, OrchestrationStatus, OrchestrationStep, OrchestrationSummary, OrchestrationView,
     StepStatus, WaitsFor,
@@ -161,7 +167,7 @@ pub async fn run(command: OrchestrationCommand, session: &mut Session) -> Result
             list(active, limit, before, session).await
         }
         OrchestrationCommand::Show(Id { jid }) => {
-            let response = session.client.get(&path(jid), "").await?;
+            let response = session.client.send(ShowOrchestration { jid }).await?;
             let now = response.as_of;
             let view = session.unwrap_response(response)?;
             session.screen.show(&ViewPage { view, now })?;
@@ -169,9 +175,15 @@ pub async fn run(command: OrchestrationCommand, session: &mut Session) -> Result
         }
         OrchestrationCommand::Follow(Id { jid }) => follow(jid, session).await,
         OrchestrationCommand::Result(Id { jid }) => print_result(jid, session).await,
-        OrchestrationCommand::Pause(Id { jid }) => change(jid, "pause", session).await,
-        OrchestrationCommand::Resume(Id { jid }) => change(jid, "resume", session).await,
-        OrchestrationCommand::Kill(Id { jid }) => change(jid, "kill", session).await,
+        OrchestrationCommand::Pause(Id { jid }) => {
+            change(PauseOrchestration { jid }.into(), session).await
+        }
+        OrchestrationCommand::Resume(Id { jid }) => {
+            change(ResumeOrchestration { jid }.into(), session).await
+        }
+        OrchestrationCommand::Kill(Id { jid }) => {
+            change(KillOrchestration { jid }.into(), session).await
+        }
     }
 }
 
@@ -206,7 +218,8 @@ pub fn result_text(value: &Value) -> String {
 async fn start(arguments: StartArguments, session: &mut Session) -> Result<u8, CliError> {
     let is_async = arguments.is_async;
     let request = Some(session.client.next_request_id());
-    let response = session.client.call("/v1/runners", &arguments.into_call(), request).await?;
+    let response =
+        session.client.send_with_id(CallRunner.body(&arguments.into_call()), request).await?;
     let response: RunnerResponse = session.unwrap_response(response)?;
 
     session.show_notices(&response.warnings)?;
@@ -249,7 +262,7 @@ async fn show_progress(
         "This command no longer follows the orchestration, which does not end it.\nTo follow it \
          again, run: saltern orchestration follow {jid}"
     );
-    progress::follow(&path(jid), &hint, is_quiet, session).await
+    progress::follow(jid, &hint, is_quiet, session).await
 }
 
 async fn list(
@@ -258,12 +271,8 @@ async fn list(
     before: Option<JobId>,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let mut parameters = format!("active={active}&limit={limit}");
-    if let Some(jid) = before {
-        parameters.push_str(&format!("&before={jid}"));
-    }
-
-    let response = session.client.get("/v1/orchestrations", &parameters).await?;
+    let query = OrchestrationListQuery { limit: Some(limit as usize), before, active };
+    let response = session.client.send(ListOrchestrations.query(&query)).await?;
     let page = ListPage(session.unwrap_response(response)?);
     session.screen.show_list(&page, "No orchestrations found.")?;
     if let Some(next) = page.0.next {
@@ -293,23 +302,26 @@ async fn print_result(jid: JobId, session: &mut Session) -> Result<u8, CliError>
 }
 
 async fn fetch_result(jid: JobId, session: &mut Session) -> Result<RunnerResponse, CliError> {
-    let response = session.client.get(&format!("{}/result", path(jid)), "").await?;
+    let response = session.client.send(ShowOrchestrationResult { jid }).await?;
     session.unwrap_response(response)
 }
 
-/// Pauses, resumes or kills orchestration `jid`, and prints its new status.
-async fn change(jid: JobId, verb: &str, session: &mut Session) -> Result<u8, CliError> {
-    let response = session.client.post(&format!("{}/{verb}", path(jid)), &json!({})).await?;
+/// Pauses, resumes or kills an orchestration with `call`, and prints its new status.
+async fn change(
+    call: Call<Answer<OrchestrationSummary>>,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    let response = session.client.send(call).await?;
     let page = ChangePage(session.unwrap_response(response)?);
     session.screen.show(&page)?;
     Ok(0)
 }
 
-fn path(jid: JobId) -> String {
-    format!("/v1/orchestrations/{jid}")
-}
-
 impl Followed for OrchestrationView {
+    fn next_view(jid: JobId) -> Call<Answer<Self>> {
+        ShowOrchestration { jid }.query(&OrchestrationQuery { wait: true })
+    }
+
     fn frame(&self, now: LogicalTime) -> Frame {
         let summary = &self.summary;
         let title = format!(

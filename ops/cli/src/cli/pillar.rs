@@ -5,8 +5,10 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::endpoints::{Endpoint, ShowPillar};
 use saltern_api_types::pillar::{PillarOrigin, PillarView};
-use saltern_client::{query, segment};
+use saltern_api_types::query::PillarQuery;
+use saltern_wire::files::Environment;
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 
@@ -50,15 +52,11 @@ pub async fn run(command: PillarCommand, session: &mut Session) -> Result<u8, Cl
         PillarCommand::Explain { whose: selection, key } => (selection, Some(key)),
     };
 
-    let parameters = [("key", &key), ("pillarenv", &pillarenv)];
-    let present: Vec<_> = parameters
-        .into_iter()
-        .filter_map(|(name, value)| Some((name, value.as_deref()?)))
-        .collect();
-    let response = session
-        .client
-        .get(&format!("/v1/minions/{}/pillar", segment(minion.as_str())), &query(&present))
-        .await?;
+    let pillarenv = pillarenv.map(|name| name.parse::<Environment>()).transpose();
+    let pillarenv = pillarenv.map_err(|error| CliError::Usage(error.to_string()))?;
+    let query = PillarQuery { key: key.clone(), pillarenv };
+
+    let response = session.client.send(ShowPillar { id: minion.clone() }.query(&query)).await?;
     let view: PillarView = session.unwrap_response(response)?;
 
     match key {

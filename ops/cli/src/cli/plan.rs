@@ -11,6 +11,7 @@ use super::target::TargetOptions;
 use super::{CliError, EXIT_MISSING, Session, lookup};
 use crate::output::style::sanitize;
 use saltern_api_types::changes::JobChanges;
+use saltern_api_types::endpoints::{Endpoint, ShowJobChanges, SubmitJob};
 use saltern_api_types::{SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
@@ -177,7 +178,7 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
         PlanCommand::Deploy(selection) => (selection.to_request(DEPLOY)?, selection.waiting),
     };
 
-    let response = session.client.post("/v1/jobs", &submit).await?;
+    let response = session.client.send(SubmitJob.body(&submit)).await?;
     let submitted: SubmittedJob = session.unwrap_response(response)?;
     let jid = submitted.jid;
 
@@ -268,7 +269,7 @@ async fn show_changes(
     id: PlanId,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let response = session.client.get(&format!("/v1/jobs/{id}/changes"), "").await?;
+    let response = session.client.send(ShowJobChanges { jid: id }).await?;
     let mut report: JobChanges = session.unwrap_response(response)?;
     let is_drift = matches!(command, PlanCommand::Drift(_));
     if is_drift {

@@ -6,11 +6,12 @@
 use super::{CliError, Session};
 use crate::output::progress::{Frame, ProgressDisplay};
 use crate::termination::termination_signal;
+use saltern_api_types::endpoints::Call;
 use saltern_api_types::{Answer, ApiErrorCode};
 use saltern_client::ClientError;
 use saltern_system::clock::SystemClock;
-use saltern_wire::LogicalTime;
 use saltern_wire::io::Clock;
+use saltern_wire::{JobId, LogicalTime};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -28,6 +29,9 @@ const OUTAGE_NOTE: &str = "No master with a quorum responds; waiting up to 10 mi
 
 /// A view of work that runs on the masters.
 pub trait Followed: DeserializeOwned {
+    /// Returns the call for the view of the work `jid`, which a master holds until there is news.
+    fn next_view(jid: JobId) -> Call<Answer<Self>>;
+
     /// Returns the rows to display at the cluster time `now`.
     fn frame(&self, now: LogicalTime) -> Frame;
     /// Returns whether there is nothing more to follow.
@@ -43,20 +47,20 @@ pub enum Ending<T> {
     Detached(u8),
 }
 
-/// Requests `GET path?wait=true` until the work has ended, and shows its progress on stderr unless
+/// Requests the view of the work `jid` until it has ended, and shows its progress on stderr unless
 /// `is_quiet` is set. If following stops before that, prints `hint`, which says how to go on.
 ///
 /// Fails if a master refuses the request, if no master responds for ten minutes, or if stderr
 /// cannot be written.
 pub async fn follow<T: Followed>(
-    path: &str,
+    jid: JobId,
     hint: &str,
     is_quiet: bool,
     session: &mut Session,
 ) -> Result<Ending<T>, CliError> {
     let mut has_begun = false;
     let ending = tokio::select! {
-        view = show_until_end(path, is_quiet, &mut has_begun, session) => view.map(Ending::Ended),
+        view = show_until_end(jid, is_quiet, &mut has_begun, session) => view.map(Ending::Ended),
         code = termination_signal() => Ok(Ending::Detached(code)),
     };
 
@@ -71,19 +75,19 @@ pub async fn follow<T: Followed>(
     ending
 }
 
-/// Waits until the work at `path` has ended, and returns its last view. Unlike [`follow`], it
+/// Waits until the work `jid` has ended, and returns its last view. Unlike [`follow`], it
 /// installs no signal handlers, so Ctrl-C still works at a later prompt.
 ///
 /// Fails if a master refuses the request, or if no master responds for ten minutes.
-pub async fn wait<T: Followed>(path: &str, session: &mut Session) -> Result<T, CliError> {
+pub async fn wait<T: Followed>(jid: JobId, session: &mut Session) -> Result<T, CliError> {
     let is_quiet = true;
-    show_until_end(path, is_quiet, &mut false, session).await
+    show_until_end(jid, is_quiet, &mut false, session).await
 }
 
 /// Shows each new view until the work has ended, and returns the last one. Sets `has_begun` once a
 /// master has sent a view.
 async fn show_until_end<T: Followed>(
-    path: &str,
+    jid: JobId,
     is_quiet: bool,
     has_begun: &mut bool,
     session: &mut Session,
@@ -97,7 +101,7 @@ async fn show_until_end<T: Followed>(
     let has_had_contact = session.client.has_had_response();
     loop {
         let asked_at = clock.monotonic();
-        let response = session.client.get::<T>(path, "wait=true").await;
+        let response = session.client.send(T::next_view(jid)).await;
         let silence = clock.monotonic().saturating_sub(last_contact);
 
         match response {

@@ -15,6 +15,7 @@ use super::{CliError, EXIT_NO_MATCH, Session, batch, live, lookup};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, ndjson, nested};
+use saltern_api_types::endpoints::{Endpoint, SubmitJob};
 use saltern_api_types::{ApiErrorCode, MissingMinion, SubmitJobRequest, SubmittedJob};
 use saltern_salt_cli::salt_call::bridge_hint;
 use saltern_wire::batch::{Batch, BatchSize};
@@ -238,7 +239,8 @@ async fn submit_and_report(
 ) -> Result<u8, CliError> {
     session.client.set_deadline(Duration::from_secs(arguments.timeout));
 
-    let response = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
+    let response = match session.client.send(SubmitJob.body(&submit)).await.map_err(CliError::from)
+    {
         Err(error) if error.api_error_code() == Some(ApiErrorCode::NoMatch) => {
             session
                 .screen

@@ -6,12 +6,11 @@ use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, nested};
 use crate::termination::termination_signal;
+use saltern_api_types::endpoints::{CallRunner, Endpoint};
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::runner::catalog::{Callee, RUNNERS, Work, classify};
 use saltern_wire::{RequestId, Value};
-
-const ROUTE: &str = "/v1/runners";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -159,7 +158,7 @@ async fn send(
     request: Option<RequestId>,
     session: &mut Session,
 ) -> Result<RunnerResponse, CliError> {
-    let response = session.client.call(ROUTE, call, request).await?;
+    let response = session.client.send_with_id(CallRunner.body(call), request).await?;
     session.unwrap_response(response)
 }
 

@@ -8,7 +8,9 @@ use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_api_types::SubmitJobRequest;
-use saltern_client::segment;
+use saltern_api_types::endpoints::{
+    DeleteCommand, Endpoint, ListCommands, SaveCommand, ShowCommand,
+};
 use saltern_model::saved_command::{SaveCommandRequest, SavedCommand};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::{Value, cast};
@@ -106,12 +108,12 @@ struct SavedCommands(Vec<SavedCommand>);
 pub async fn run(action: SavedCommandAction, session: &mut Session) -> Result<u8, CliError> {
     match action {
         SavedCommandAction::Save(arguments) => {
-            let response = session.client.post("/v1/commands", &arguments.to_request()?).await?;
+            let response = session.client.send(SaveCommand.body(&arguments.to_request()?)).await?;
             let name: String = session.unwrap_response(response)?;
             session.screen.note(&format!("Saved. To run it, use: saltern command run {name}"))?;
         }
         SavedCommandAction::List => {
-            let response = session.client.get("/v1/commands", "").await?;
+            let response = session.client.send(ListCommands).await?;
             let commands = SavedCommands(session.unwrap_response(response)?);
             let if_empty = "No saved commands found. Save one with `saltern command save`.";
             session.screen.show_list(&commands, if_empty)?;
@@ -119,7 +121,7 @@ pub async fn run(action: SavedCommandAction, session: &mut Session) -> Result<u8
         SavedCommandAction::Run { name, no_wait, timeout } => {
             // A master that lags behind must not supply a command that has been replaced.
             session.client.set_consistent(true);
-            let response = session.client.get(&path(&name), "").await?;
+            let response = session.client.send(ShowCommand { name }).await?;
             session.client.set_consistent(false);
             let command: SavedCommand = session.unwrap_response(response)?;
 
@@ -132,7 +134,7 @@ pub async fn run(action: SavedCommandAction, session: &mut Session) -> Result<u8
             if !yes {
                 session.confirm(&format!("This permanently deletes the saved command {name}."))?;
             }
-            let response = session.client.delete(&path(&name)).await?;
+            let response = session.client.send(DeleteCommand { name }).await?;
             let name: String = session.unwrap_response(response)?;
             session.screen.note(&format!("Deleted saved command {name}."))?;
         }
@@ -203,9 +205,4 @@ impl Printable for SavedCommands {
         }
         table
     }
-}
-
-/// Returns the API's path of the saved command `name`.
-fn path(name: &str) -> String {
-    format!("/v1/commands/{}", segment(name))
 }

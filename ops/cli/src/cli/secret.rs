@@ -6,6 +6,7 @@ use super::minion::label::parse_label;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::endpoints::{DeleteSecret, Endpoint, ListSecrets, StoreSecret};
 use saltern_api_types::pillar::{SecretName, SetSecret};
 use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_system::terminal::prompt_secret;
@@ -104,7 +105,7 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
                 .await?;
         }
         SecretCommand::List => {
-            let response = session.client.get("/v1/secrets", "").await?;
+            let response = session.client.send(ListSecrets).await?;
             let secrets = session.unwrap_response(response)?;
             let if_empty = "There are no secrets. Store one with `saltern secret set`.";
             session.screen.show_list(&Secrets(secrets), if_empty)?;
@@ -113,7 +114,7 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
             if !yes {
                 session.confirm(&format!("This permanently deletes the secret {name}."))?;
             }
-            let response = session.client.post("/v1/secrets/delete", &SecretName { name }).await?;
+            let response = session.client.send(DeleteSecret.body(&SecretName { name })).await?;
             let SecretName { name } = session.unwrap_response(response)?;
             session.screen.note(&format!("Deleted secret {name}."))?;
         }
@@ -124,7 +125,7 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
 
 /// Sends a change of a secret to a master and prints the updated record.
 async fn update_secret(request: SetSecret, session: &mut Session) -> Result<(), CliError> {
-    let response = session.client.post("/v1/secrets", &request).await?;
+    let response = session.client.send(StoreSecret.body(&request)).await?;
     let secret = session.unwrap_response(response)?;
     Ok(session.screen.show(&Secrets(vec![secret]))?)
 }

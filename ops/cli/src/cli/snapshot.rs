@@ -11,6 +11,7 @@ use super::{CliError, GlobalOptions};
 use crate::output::table::Table;
 use crate::output::{Format, Printable, Screen, document, style};
 use crate::termination::termination_signal;
+use saltern_api_types::endpoints::DownloadSnapshot;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
@@ -98,7 +99,7 @@ pub async fn run(
                 return Err(CliError::Usage(message));
             }
 
-            let reply = client.download("/v1/snapshot").await?;
+            let reply = client.download(DownloadSnapshot).await?;
             let server = client.server();
             let verified = save_archive(reply, &file, &server).await?;
 

@@ -85,22 +85,3 @@ pub fn build(
     target.precheck(&mut Budget::full()).map_err(|error| CliError::Usage(error.to_string()))?;
     Ok(target)
 }
-
-/// Returns the query string of `GET /v1/mine` for the values of `function` from `target`.
-pub fn mine_query(target: &Target, function: &str) -> String {
-    target_query(target, &[("function", function)])
-}
-
-/// Returns a query string with the parameters that describe `target`, and the `others`.
-pub fn target_query(target: &Target, others: &[(&str, &str)]) -> String {
-    let kind = kind_name(target.kind);
-    let mut parameters = vec![("kind", kind.as_str()), ("target", &target.expression)];
-    parameters.extend_from_slice(others);
-    parameters.extend(target.delimiter.as_deref().map(|delimiter| ("delimiter", delimiter)));
-    saltern_client::query(&parameters)
-}
-
-/// Returns the name of a target kind as it is written in an API query string.
-pub fn kind_name(kind: TargetKind) -> String {
-    crate::output::document(&kind).as_str().unwrap_or_default().to_owned()
-}

@@ -3,11 +3,10 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document, nested};
+use saltern_api_types::endpoints::{CreateToken, Endpoint, ListTokens, RevokeToken, ShowCaller};
 use saltern_api_types::{ClientToken, NewToken, TokenRequest, WhoAmI};
-use saltern_client::segment;
 use saltern_model::access::{ApiToken, CallPattern, Role, TokenRecord};
-use saltern_wire::Value;
-use saltern_wire::cast;
+use saltern_wire::{Value, cast};
 use std::time::Duration;
 
 /// The subcommands of `saltern token`.
@@ -130,7 +129,7 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
                 client_token,
             };
 
-            let response = session.client.post("/v1/tokens", &body).await?;
+            let response = session.client.send(CreateToken.body(&body)).await?;
             let created: NewToken = session.unwrap_response(response)?;
             let name = created.record.name.clone();
             let expires = created.record.expires;
@@ -146,20 +145,19 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             }
         }
         TokenCommand::List => {
-            let response = session.client.get("/v1/tokens", "").await?;
+            let response = session.client.send(ListTokens).await?;
             let tokens: Vec<TokenRecord> = session.unwrap_response(response)?;
             let if_empty = "There are no API tokens. Create one with `saltern token create`.";
             session.screen.show_list(&Tokens(tokens), if_empty)?;
         }
         TokenCommand::Revoke { token } => {
-            let response =
-                session.client.delete(&format!("/v1/tokens/{}", segment(&token))).await?;
+            let response = session.client.send(RevokeToken { id: token }).await?;
             let revoked: TokenRecord = session.unwrap_response(response)?;
             session.screen.note(&format!("Revoked token {} ({}).", revoked.name, revoked.id))?;
             session.screen.show(&Tokens(vec![revoked]))?;
         }
         TokenCommand::Whoami => {
-            let response = session.client.get("/v1/whoami", "").await?;
+            let response = session.client.send(ShowCaller).await?;
             let identity: WhoAmI = session.unwrap_response(response)?;
             session.screen.show(&WhoAmIOutput(identity))?;
         }

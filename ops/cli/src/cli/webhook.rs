@@ -5,8 +5,8 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::endpoints::{CreateWebhook, DeleteWebhook, Endpoint, ListWebhooks};
 use saltern_api_types::event::CreateWebhookRequest;
-use saltern_client::segment;
 use saltern_model::webhook::{Webhook, WebhookKind};
 use saltern_wire::Value;
 use schemars::JsonSchema;
@@ -80,13 +80,13 @@ pub async fn run(command: WebhookCommand, session: &mut Session) -> Result<u8, C
             };
 
             let request = CreateWebhookRequest { name, kind, secret, tag_prefix, replace };
-            let response = session.client.post("/v1/webhooks", &request).await?;
+            let response = session.client.send(CreateWebhook.body(&request)).await?;
             let webhook = session.unwrap_response(response)?;
             let secret = Some(request.secret).filter(|_| !secret_stdin);
             session.screen.show(&NewWebhook { webhook, secret })?;
         }
         WebhookCommand::List => {
-            let response = session.client.get("/v1/webhooks", "").await?;
+            let response = session.client.send(ListWebhooks).await?;
             let webhooks = session.unwrap_response(response)?;
             let if_empty = "There are no webhooks. Create one with `saltern webhook create`.";
             session.screen.show_list(&Webhooks(webhooks), if_empty)?;
@@ -95,8 +95,7 @@ pub async fn run(command: WebhookCommand, session: &mut Session) -> Result<u8, C
             if !yes {
                 session.confirm(&format!("This permanently deletes the webhook {name}."))?;
             }
-            let path = format!("/v1/webhooks/{}", segment(&name));
-            let response = session.client.delete(&path).await?;
+            let response = session.client.send(DeleteWebhook { name }).await?;
             let name: String = session.unwrap_response(response)?;
             session.screen.note(&format!("Deleted webhook {name}."))?;
         }

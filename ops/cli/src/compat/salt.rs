@@ -12,6 +12,7 @@ use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
 use crate::cli::tally::{Tally, TallyUpdate};
 use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
+use saltern_api_types::endpoints::{Endpoint, SubmitJob};
 use saltern_api_types::waiting::missing_text;
 use saltern_api_types::{ApiErrorCode, MissingMinion, ReturnView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
@@ -233,7 +234,8 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
     }
 
     let submit = arguments.to_request()?;
-    let response = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
+    let response = match session.client.send(SubmitJob.body(&submit)).await.map_err(CliError::from)
+    {
         Err(error) if error.api_error_code() == Some(ApiErrorCode::NoMatch) => {
             arguments.common.print_message(
                 "No minions matched the target. No command was sent, no jid was assigned.",

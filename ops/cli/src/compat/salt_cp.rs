@@ -14,6 +14,7 @@ use crate::cli::{CliError, Session, lookup};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use saltern_api_types::SubmitJobRequest;
+use saltern_api_types::endpoints::{Endpoint, SubmitJob};
 use saltern_lab::fleet::jobs;
 use saltern_repository::boundary::Boundary;
 use saltern_wire::target::{Target, TargetKind};
@@ -287,7 +288,7 @@ async fn send_chunk(
         ..jobs::job(target.kind, &target.expression, "cp.recv_chunked", &[])
     };
 
-    let response = session.client.post("/v1/jobs", &submit).await?;
+    let response = session.client.send(SubmitJob.body(&submit)).await?;
     let mut tally = Tally::new(submit.function, session.unwrap_response(response)?);
     let mut follow = JobFollower::new(&tally, Duration::from_secs(timeout_s));
     loop {

@@ -10,7 +10,8 @@ use super::{CommonOptions, SaltOutput, UnsupportedFlag};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use anstyle::Style;
-use saltern_api_types::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_api_types::endpoints::{AcceptKeys, Call, DeleteKeys, Endpoint, ListKeys, RejectKeys};
+use saltern_api_types::{Answer, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_model::key::KeyState;
 use saltern_wire::target::glob::Glob;
 use saltern_wire::text::plural;
@@ -181,12 +182,12 @@ enum KeyAction {
 }
 
 impl KeyAction {
-    /// Returns the API route that performs this action.
-    fn path(self) -> &'static str {
+    /// Returns the call that performs this action.
+    fn call(self, body: &KeyDecision) -> Call<Answer<KeyChanges>> {
         match self {
-            Self::Accept => "/v1/keys/accept",
-            Self::Reject => "/v1/keys/reject",
-            Self::Delete => "/v1/keys/delete",
+            Self::Accept => AcceptKeys.body(body),
+            Self::Reject => RejectKeys.body(body),
+            Self::Delete => DeleteKeys.body(body),
         }
     }
 
@@ -222,7 +223,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     }
 
     let keys: Vec<KeyView> = {
-        let response = session.client.get("/v1/keys", "").await?;
+        let response = session.client.send(ListKeys).await?;
         session.unwrap_response(response)?
     };
     match action {
@@ -392,7 +393,7 @@ async fn change_keys(
             include_decided: action != KeyAction::Delete && key.state != KeyState::Pending,
         };
 
-        match session.client.post(action.path(), &body).await.map_err(CliError::from) {
+        match session.client.send(action.call(&body)).await.map_err(CliError::from) {
             Ok(response) => {
                 let changes: KeyChanges = session.unwrap_response(response)?;
                 if !arguments.quiet {

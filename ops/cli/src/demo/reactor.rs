@@ -7,13 +7,15 @@
 use super::states::Terminal;
 use super::{DemoNarrator, schedule};
 use futures::future::try_join_all;
-use saltern_api_types::{JobPage, JobSummary};
+use saltern_api_types::JobSummary;
+use saltern_api_types::endpoints::{Endpoint, ListJobs, SendEvent};
+use saltern_api_types::event::SendEventRequest;
+use saltern_api_types::query::JobListQuery;
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_wire::Value;
+use saltern_wire::Map;
 use saltern_wire::event::Cause;
 use serde::Serialize;
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -100,8 +102,8 @@ impl ReactorDemo {
         narrator.print_line(&format!("Sending the events shop/order/1 to shop/order/{EVENTS}."));
         let requests = (1..=EVENTS).map(|number| {
             let mut client = client.clone();
-            let event = json!({ "tag": format!("shop/order/{number}"), "data": {} });
-            async move { client.post::<_, Value>("/v1/events", &event).await }
+            let event = SendEventRequest { tag: format!("shop/order/{number}"), data: Map::new() };
+            async move { client.send(SendEvent.body(&event)).await }
         });
 
         try_join_all(requests).await?;
@@ -125,7 +127,8 @@ impl ReactorDemo {
         }
 
         self.terminal.run("reactor list", 0, narrator).await?;
-        let jobs = client.get::<JobPage>("/v1/jobs", "limit=1000").await?.value.jobs;
+        let query = JobListQuery { limit: Some(1000), ..JobListQuery::default() };
+        let jobs = client.send(ListJobs.query(&query)).await?.value.jobs;
         if let Some(cause) = jobs.iter().find_map(cause_of_reaction) {
             self.terminal.run(&format!("event why {}", cause.event), 0, narrator).await?;
         }
@@ -137,7 +140,8 @@ impl ReactorDemo {
     async fn settle(&self, client: &mut Client) -> anyhow::Result<()> {
         loop {
             let is_complete = self.count().lost == 0;
-            let open = client.get::<JobPage>("/v1/jobs", "active=true&limit=1000").await?.value;
+            let query = JobListQuery { active: true, limit: Some(1000), ..JobListQuery::default() };
+            let open = client.send(ListJobs.query(&query)).await?.value;
             if is_complete && open.jobs.iter().all(|job| cause_of_reaction(job).is_none()) {
                 return Ok(());
             }

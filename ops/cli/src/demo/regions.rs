@@ -13,8 +13,10 @@
 
 use super::DemoNarrator;
 use anyhow::Context;
+use saltern_api_types::endpoints::{Endpoint, ShowClusterStatus, ShowForecast};
+use saltern_api_types::query::ForecastQuery;
 use saltern_api_types::{Answer, ClusterStatus, Forecast};
-use saltern_client::{ClientError, query};
+use saltern_client::ClientError;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::measure::{load, percentile};
 use saltern_lab::probe::{WriteProbe, write};
@@ -233,7 +235,7 @@ pub(crate) async fn demonstrate_region_loss(
 
     // Find the new leader and measure the write latency again.
     let status: Answer<ClusterStatus> =
-        cluster.client(survivors[0]).get("/v1/cluster/status", "consistent=true").await?;
+        cluster.client(survivors[0]).send(ShowClusterStatus.consistent()).await?;
     let leader_region_after = region_of_leader(cluster, &status.value)?;
     let write_ms_after = measure_write_latency(cluster, &survivors, clock, narrator).await?;
     Ok(RegionsReport {
@@ -255,13 +257,12 @@ async fn wait_until_links_are_measured(cluster: &Cluster) -> anyhow::Result<Clus
     let poll = async {
         loop {
             // Get the status and the leader's region. An error only means that it is too early.
-            let leader =
-                match cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await {
-                    Ok(status) => region_of_leader(cluster, &status.value)
-                        .ok()
-                        .map(|leader| (status.value, leader)),
-                    Err(_) => None,
-                };
+            let leader = match cluster.client(0).send(ShowClusterStatus).await {
+                Ok(status) => region_of_leader(cluster, &status.value)
+                    .ok()
+                    .map(|leader| (status.value, leader)),
+                Err(_) => None,
+            };
 
             // The forecast is complete once it has a commit latency for every possible next leader.
             if let Some((status, leader)) = leader
@@ -307,8 +308,8 @@ pub async fn forecast_region_loss(
     cluster: &Cluster,
     region: &str,
 ) -> Result<Forecast, ClientError> {
-    let parameters = query(&[("lose", &format!("region:{region}"))]);
-    let response = cluster.client(0).get("/v1/cluster/forecast", &parameters).await?;
+    let query = ForecastQuery { lose: format!("region:{region}") };
+    let response = cluster.client(0).send(ShowForecast.query(&query)).await?;
     Ok(response.value)
 }
 

@@ -7,9 +7,10 @@
 use super::DemoNarrator;
 use super::states::{CONFIG_FILE, DESIRED_CONFIG, ROOT, Terminal, wait_and_print_output};
 use anyhow::Context;
+use saltern_api_types::endpoints::{Endpoint, ListRollouts};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::probe::leader_of;
-use saltern_model::automation::rollout::{RolloutStatus, RolloutSummary};
+use saltern_model::automation::rollout::RolloutStatus;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -117,7 +118,7 @@ pub(crate) async fn demonstrate(
 
     let masters: Vec<usize> = (0..cluster.fleet.masters.len()).collect();
     let mut client = cluster.client_of(&masters);
-    let rollouts = client.get::<Vec<RolloutSummary>>("/v1/rollouts", "consistent=true").await?;
+    let rollouts = client.send(ListRollouts.consistent()).await?;
     let summary = rollouts.value.first().context("the demo's rollout is gone; this is a bug")?;
     terminal.run(&format!("rollout show {}", summary.id), 0, narrator).await?;
 

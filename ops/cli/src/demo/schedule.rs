@@ -3,7 +3,8 @@
 
 use super::DemoNarrator;
 use super::states::Terminal;
-use saltern_api_types::JobPage;
+use saltern_api_types::endpoints::{Endpoint, ListJobs};
+use saltern_api_types::query::JobListQuery;
 use saltern_client::Client;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -45,7 +46,8 @@ pub(super) async fn finish(
 ) -> anyhow::Result<ScheduleReport> {
     terminal.run("schedule pause heartbeat", 0, narrator).await?;
 
-    let jobs = client.get::<JobPage>("/v1/jobs", "limit=1000").await?.value.jobs;
+    let query = JobListQuery { limit: Some(1000), ..JobListQuery::default() };
+    let jobs = client.send(ListJobs.query(&query)).await?.value.jobs;
     let due_times: Vec<u64> = jobs.iter().filter_map(|job| job.cause.as_ref()?.due_ms).collect();
     Ok(count(&due_times))
 }

@@ -4,6 +4,7 @@
 use super::DemoNarrator;
 use super::states::Terminal;
 use anyhow::Context;
+use saltern_api_types::endpoints::ShowHostStatistics;
 use saltern_api_types::statistics::HostStatistics;
 use saltern_lab::fleet::bring_up::Cluster;
 
@@ -24,8 +25,8 @@ pub(super) async fn demonstrate(
         masters.filter(|(_, master)| master.process.is_some()).map(|(index, _)| index).collect();
     let has_graph = |host: &HostStatistics| host.graphs.iter().any(|graph| graph.name == "cpu");
     for index in running {
-        let path = "/v1/minions/minion-1/statistics";
-        cluster.wait(index, "the graphs of minion-1", path, has_graph).await?;
+        let call = ShowHostStatistics { id: "minion-1".parse()? };
+        cluster.wait(index, "the graphs of minion-1", call, has_graph).await?;
     }
 
     narrator.print_line("");

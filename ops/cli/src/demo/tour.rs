@@ -2,12 +2,14 @@
 
 use super::DemoNarrator;
 use anyhow::Context;
+use saltern_api_types::endpoints::{Endpoint, ListKeys, ListMine};
+use saltern_api_types::query::MineQuery;
 use saltern_api_types::{JobView, KeyView};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::jobs;
 use saltern_model::key::KeyState;
 use saltern_wire::mine::MineEntry;
-use saltern_wire::target::TargetKind;
+use saltern_wire::target::{Target, TargetKind};
 use std::time::Duration;
 
 /// The maximum time that one job of the tour may take.
@@ -41,7 +43,7 @@ async fn show_keys(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> anyhow
             keys.iter().filter(|key| key.state == KeyState::Accepted).count() == minions
         };
         let listed = cluster
-            .wait(master_index, &format!("{name} to have every key"), "/v1/keys", all_accepted)
+            .wait(master_index, &format!("{name} to have every key"), ListKeys, all_accepted)
             .await?;
         narrator.print_line(&format!("  {name}: {} accepted", listed.len()));
     }
@@ -91,10 +93,10 @@ async fn show_mine(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> anyhow
 
     let minions = cluster.fleet.minions.len();
     let master_index = second_master_index(cluster);
-    let path = "/v1/mine?kind=glob&target=%2A&function=network.ip_addrs";
+    let call = ListMine.query(&MineQuery::new(Target::glob("*"), "network.ip_addrs"));
     let is_complete = move |entries: &Vec<MineEntry>| entries.len() == minions;
     let entries =
-        cluster.wait(master_index, "the mine data of every minion", path, is_complete).await?;
+        cluster.wait(master_index, "the mine data of every minion", call, is_complete).await?;
 
     for entry in entries.iter().take(2) {
         narrator.print_line(&format!("{}:\n    {}", entry.minion, entry.value));

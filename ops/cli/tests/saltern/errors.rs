@@ -4,6 +4,7 @@
 use crate::fake_master::{FakeMaster, Reply, StreamEnding, error_reply, ok_reply};
 use crate::shell::{saltern, saltern_with_env};
 use crate::waiting::{job_handler, return_event};
+use saltern_api_types::endpoints::{Endpoint, ListEnvironments, ListFreezes, ListMinions};
 use serde_json::json;
 use std::process::Stdio;
 
@@ -153,10 +154,11 @@ async fn doctor_reports_and_counts_problems() {
     });
     let minions = json!({"minions": [], "masters_heard": 1, "masters_all": 1});
     let script = move |request: &crate::fake_master::RecordedRequest| {
-        if request.line.contains("/v1/freezes") || request.line.contains("/v1/files/environments") {
+        if request.line.contains(ListFreezes::PATH) || request.line.contains(ListEnvironments::PATH)
+        {
             return ok_reply(json!([]));
         }
-        ok_reply(if request.line.contains("/v1/minions") { &minions } else { &status }.clone())
+        ok_reply(if request.line.contains(ListMinions::PATH) { &minions } else { &status }.clone())
     };
     let master = FakeMaster::start(dir.path(), "m1", script);
 

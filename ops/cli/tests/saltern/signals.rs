@@ -4,6 +4,7 @@
 use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
 use crate::waiting::{JID, job_handler, return_event};
 use rustix::process::{Pid, Signal, kill_process};
+use saltern_api_types::endpoints::{Endpoint, StreamEvents};
 use serde_json::json;
 use std::path::Path;
 use std::process::Stdio;
@@ -97,7 +98,7 @@ async fn watch_commands_exit_with_0_on_a_signal() {
         "time": 1_795_392_398_296_430_u64, "data": {},
     });
     let master = FakeMaster::start(dir.path(), "m1", move |request| {
-        match request.line.contains("/v1/events") {
+        match request.line.contains(StreamEvents::PATH) {
             true => Reply::Events(vec![event.clone()], StreamEnding::Silence),
             false => ok_reply(json!([])),
         }

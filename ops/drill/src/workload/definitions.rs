@@ -5,7 +5,11 @@ use super::{GRACE_PERIOD, REQUEST_TIMEOUT, Workload, value_of};
 use crate::clients::with_request_timeout;
 use crate::note::{OperationOutcome, Task, WorkloadOutcome};
 use crate::probe::outcome_of_error;
-use saltern_api_types::event::{EventReceipt, SendEventRequest};
+use saltern_api_types::endpoints::{
+    Endpoint, ExportAutomations, ListReactions, PauseAutomation, PushAutomations, SendEvent,
+};
+use saltern_api_types::event::SendEventRequest;
+use saltern_api_types::query::ReactionsQuery;
 use saltern_api_types::reactor::{AutomationChanges, PushAutomationsRequest};
 use saltern_lab::fleet::jobs;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
@@ -20,7 +24,7 @@ const EVENT_INTERVAL: Duration = Duration::from_millis(200);
 const SCHEDULE_INTERVAL_S: u64 = 1;
 
 /// The query for all records of the rule or the schedule. A workload is too short to have more.
-const WHOLE_HISTORY: &str = "limit=1000&consistent=true";
+const WHOLE_HISTORY: ReactionsQuery = ReactionsQuery { before: None, limit: Some(1000) };
 
 impl Workload {
     /// Defines a rule that logs the number of each event with the drill's own tag.
@@ -77,7 +81,7 @@ impl Workload {
     /// Returns the cluster's definitions, in the format of a push.
     async fn current_definitions(&self) -> Result<Value, String> {
         let mut client = self.context.clients.any();
-        value_of(client.get("/v1/reactor/config", "consistent=true")).await
+        value_of(client.send(ExportAutomations.consistent())).await
     }
 
     /// Pushes `config`, which has the cluster's definitions and the workload's own.
@@ -87,7 +91,8 @@ impl Workload {
         // `force` keeps a broken reaction file of the operator's from preventing the drill.
         let trial = PushAutomationsRequest { config, dry_run: true, based_on: None, force: true };
         let mut client = self.context.clients.any();
-        let preview: AutomationChanges = value_of(client.post("/v1/automations", &trial)).await?;
+        let preview: AutomationChanges =
+            value_of(client.send(PushAutomations.body(&trial))).await?;
         if let Some(other) = preview.changes.iter().find(|other| other.id.0 != self.name.as_str()) {
             return Err(format!(
                 "the drill would change the definition {}, which may just have been pushed; repeat \
@@ -98,7 +103,7 @@ impl Workload {
 
         let based_on = Some(preview.version);
         let push = PushAutomationsRequest { dry_run: false, based_on, ..trial };
-        value_of(client.post::<_, AutomationChanges>("/v1/automations", &push)).await.map(drop)
+        value_of(client.send(PushAutomations.body(&push))).await.map(drop)
     }
 
     /// Sends numbered events for the workload's duration, and waits for the reactions. Each event
@@ -113,7 +118,7 @@ impl Workload {
             let data = Map::from_iter([("number".to_owned(), Value::from(number))]);
             let event = SendEventRequest { tag: self.name.to_string(), data };
             let mut client = self.context.clients.any();
-            let request = client.post::<_, EventReceipt>("/v1/events", &event);
+            let request = client.send(SendEvent.body(&event));
             let sent = with_request_timeout(REQUEST_TIMEOUT, request).await;
 
             let outcome = sent.as_ref().map_or_else(outcome_of_error, |_| OperationOutcome::Done);
@@ -163,14 +168,13 @@ impl Workload {
         &self,
         is_done: impl Fn(&[ReactionRecord]) -> bool,
     ) -> Result<Vec<ReactionRecord>, String> {
-        let history = format!("/v1/automations/{}/reactions", self.name);
-        self.poll(&history, WHOLE_HISTORY, |records: &Vec<ReactionRecord>| is_done(records))
-            .await?;
+        let history =
+            ListReactions { id: self.name.to_string() }.query(&WHOLE_HISTORY).consistent();
+        self.poll(history.clone(), |records: &Vec<ReactionRecord>| is_done(records)).await?;
 
         let mut client = self.context.clients.any();
-        let pause = format!("/v1/automations/{}/pause", self.name);
-        value_of(client.post::<_, Value>(&pause, &json!({}))).await?;
-        let records: Vec<ReactionRecord> = value_of(client.get(&history, WHOLE_HISTORY)).await?;
+        value_of(client.send(PauseAutomation { id: self.name.to_string() })).await?;
+        let records: Vec<ReactionRecord> = value_of(client.send(history)).await?;
 
         // The minion's log will show whether a job that is still open has run.
         let jids: Vec<JobId> = records.iter().flat_map(jobs_of).collect();

@@ -18,14 +18,16 @@ use crate::note::Note;
 use crate::probe::{ProbeContext, execution_log_path};
 use crate::scenario::WorkloadKind;
 use saltern_api_types::Answer;
-use saltern_api_types::files::{PushNeeds, PushOffer, PushResult};
-use saltern_client::{ClientError, query};
+use saltern_api_types::endpoints::{Call, Endpoint, OfferFiles, PushFiles};
+use saltern_api_types::files::{PushNeeds, PushOffer};
+use saltern_api_types::query::PushQuery;
+use saltern_client::ClientError;
 use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::Directory;
 use saltern_wire::JobId;
+use saltern_wire::cast;
 use saltern_wire::files::{Environment, TreeKind};
 use serde::de::DeserializeOwned;
-use serde_json::json;
 use std::time::Duration;
 
 /// The timeout for one request. It includes the client's retries during an election.
@@ -140,45 +142,42 @@ impl Workload {
             .map_err(|error| error.to_string())?;
 
         let tree = TreeKind::Files;
-        let offer = json!(PushOffer { tree, environment: self.name.clone(), ids: hashed.ids() });
+        let offer = PushOffer { tree, environment: self.name.clone(), ids: hashed.ids() };
         let mut client = self.context.clients.any();
-        let needs: PushNeeds = value_of(client.query("/v1/files/offer", &offer)).await?;
+        let needs: PushNeeds = value_of(client.query(OfferFiles.body(&offer))).await?;
         let mut objects: Vec<u8> = Vec::new();
         directory
             .write_objects(&hashed, &needs.missing, &mut objects)
             .map_err(|error| error.to_string())?;
 
-        let mut parameters = query(&[
-            ("tree", tree.as_str()),
-            ("environment", self.name.as_str()),
-            ("files", &hashed.root.files.to_string()),
-            ("count", &needs.missing.len().to_string()),
-            ("subject", "temporary files of saltern drill"),
-        ]);
-        if let Some(modes) = hashed.root.modes {
-            parameters = format!("{parameters}&modes={modes}");
-        }
-        let target = format!("/v1/files/push?{parameters}");
-        value_of(client.upload::<PushResult>(&target, std::io::Cursor::new(objects)))
+        let query = PushQuery {
+            tree,
+            environment: self.name.clone(),
+            files: hashed.root.files,
+            modes: hashed.root.modes,
+            count: cast::saturating(needs.missing.len()),
+            replaces: None,
+            subject: "temporary files of saltern drill".into(),
+        };
+        value_of(client.upload(PushFiles.query(&query), std::io::Cursor::new(objects)))
             .await
             .map(drop)
     }
 
-    /// Reads `path` with the query `parameters` until `is_done` holds for the response, or until
-    /// the workload is overdue. Returns the last response in both cases.
+    /// Repeats `call` until `is_done` holds for the response, or until the workload is overdue.
+    /// Returns the last response in both cases.
     ///
     /// Fails if no master has responded at the end.
     async fn poll<T: DeserializeOwned>(
         &self,
-        path: &str,
-        parameters: &str,
+        call: Call<Answer<T>>,
         is_done: impl Fn(&T) -> bool,
     ) -> Result<T, String> {
         let began_ms = self.context.elapsed_ms();
         let patience = Duration::from_millis(self.for_ms) + GRACE_PERIOD;
         loop {
             let mut client = self.context.clients.any();
-            let response: Result<T, String> = value_of(client.get(path, parameters)).await;
+            let response: Result<T, String> = value_of(client.send(call.clone())).await;
             let waited = Duration::from_millis(self.context.elapsed_ms().saturating_sub(began_ms));
             if response.as_ref().is_ok_and(&is_done) || waited > patience {
                 return response;

@@ -3,6 +3,7 @@
 
 use super::{GRACE_PERIOD, Workload, value_of};
 use crate::note::{Task, WorkloadOutcome};
+use saltern_api_types::endpoints::{CallRunner, Endpoint, ShowOrchestration};
 use saltern_model::automation::orchestration::{
     ORCHESTRATE, OrchestrationStatus, OrchestrationView,
 };
@@ -40,7 +41,7 @@ impl Workload {
             ..RunnerCall::default()
         };
         let mut client = self.context.clients.any();
-        let response: RunnerResponse = value_of(client.post("/v1/runners", &call)).await?;
+        let response: RunnerResponse = value_of(client.send(CallRunner.body(&call))).await?;
         let jid = response.jid.ok_or_else(|| response.errors.join("; "))?;
 
         let has_job =
@@ -85,6 +86,6 @@ impl Workload {
         is_ready: impl Fn(&OrchestrationView) -> bool,
     ) -> Result<OrchestrationView, String> {
         let is_done = |view: &OrchestrationView| is_ready(view) || view.summary.status.has_ended();
-        self.poll(&format!("/v1/orchestrations/{jid}"), "consistent=true", is_done).await
+        self.poll(ShowOrchestration { jid }.consistent(), is_done).await
     }
 }

@@ -6,6 +6,7 @@
 use super::{GRACE_PERIOD, REQUEST_TIMEOUT, Workload, value_of};
 use crate::clients::with_request_timeout;
 use crate::note::{Task, WorkloadOutcome};
+use saltern_api_types::endpoints::{Endpoint, PreviewRollout, ShowRollout, StartRollout};
 use saltern_lab::fleet::jobs;
 use saltern_model::automation::rollout::{
     RolloutPreview, RolloutRequest, RolloutStatus, RolloutView, StopReason,
@@ -41,8 +42,7 @@ impl Workload {
         };
 
         // A rollout puts a minion last if it is frozen or offline, or if its plan has failed.
-        let preview: RolloutPreview =
-            value_of(client.post("/v1/rollouts/preview", &request)).await?;
+        let preview: RolloutPreview = value_of(client.send(PreviewRollout.body(&request))).await?;
         let waves: Vec<Vec<String>> = (preview.waves.iter())
             .map(|wave| wave.iter().map(ToString::to_string).collect())
             .collect();
@@ -53,7 +53,7 @@ impl Workload {
             ));
         }
 
-        let view: RolloutView = value_of(client.post("/v1/rollouts", &request)).await?;
+        let view: RolloutView = value_of(client.send(StartRollout.body(&request))).await?;
         Ok(view.summary.id)
     }
 
@@ -63,8 +63,7 @@ impl Workload {
     /// Fails if a canary was skipped or has failed by itself. The rollout then proves nothing.
     pub(super) async fn follow_rollout(&self, jid: JobId) -> Result<WorkloadOutcome, String> {
         let has_ended = |view: &RolloutView| view.summary.status.has_ended();
-        let path = format!("/v1/rollouts/{jid}");
-        let view: RolloutView = self.poll(&path, "consistent=true", has_ended).await?;
+        let view: RolloutView = self.poll(ShowRollout { jid }.consistent(), has_ended).await?;
 
         let first_wave = view.waves.first().map(|wave| wave.minions.as_slice()).unwrap_or_default();
         if view.summary.skipped > 0 || first_wave.iter().any(|minion| minion.failed) {

@@ -7,6 +7,7 @@
 use super::figure::{Figure, Goal, LimitKind};
 use super::{Output, peer};
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::ShowPillar;
 use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::swarm::Swarm;
@@ -250,9 +251,7 @@ impl<'a> Testbed<'a> {
         let mut times = Vec::new();
         for _ in 0..101 {
             let began = clock.monotonic();
-            let view = client
-                .get::<saltern_api_types::pillar::PillarView>("/v1/minions/minion-1/pillar", "")
-                .await?;
+            let view = client.send(ShowPillar { id: "minion-1".parse()? }).await?;
             times.push(clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3);
             ensure_occurrences(&view.value.value.to_string(), "minion-1", names.len())?;
         }

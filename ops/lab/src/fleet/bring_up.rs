@@ -5,14 +5,19 @@
 //! with its log, or the condition that never became true.
 
 use crate::fleet::{Fleet, FleetError, FleetPlan};
+use saltern_api_types::endpoints::{
+    AcceptKeys, Call, CreateJoinToken, Endpoint, ListKeys, ListMinions, ShowClusterStatus,
+    ShowMinion,
+};
 use saltern_api_types::{
-    ClusterStatus, JoinTokenRequest, JoinTokenView, KeyChanges, KeyDecision, KeySelection, KeyView,
+    Answer, ClusterStatus, JoinTokenRequest, KeyChanges, KeyDecision, KeySelection, KeyView,
     MinionList, Presence,
 };
 use saltern_client::Client;
 use saltern_client::server::Server;
 use saltern_model::key::KeyState;
 use saltern_system::clock::SystemEntropy;
+use saltern_wire::MinionId;
 use saltern_wire::cast;
 use saltern_wire::master::MasterState;
 use std::sync::Arc;
@@ -133,7 +138,7 @@ impl Cluster {
         }
 
         progress("waiting for the minions to submit their keys");
-        self.wait(0, "every minion's key to be pending", "/v1/keys", move |keys: &Vec<KeyView>| {
+        self.wait(0, "every minion's key to be pending", ListKeys, move |keys: &Vec<KeyView>| {
             keys.iter().filter(|key| key.state == KeyState::Pending).count() == count
         })
         .await?;
@@ -165,8 +170,7 @@ impl Cluster {
     /// Fails with `Refused` if the request to the first master fails.
     pub async fn join_token(&self, uses: u32) -> Result<String, BringUpError> {
         let request = JoinTokenRequest { ttl_ms: 600_000, uses };
-        let response =
-            self.client(0).post::<_, JoinTokenView>("/v1/cluster/join-token", &request).await;
+        let response = self.client(0).send(CreateJoinToken.body(&request)).await;
         let refused = |error: saltern_client::ClientError| BringUpError::Refused {
             what: "create a join token".into(),
             cause: error.to_string(),
@@ -183,8 +187,7 @@ impl Cluster {
         let all = 0..self.fleet.masters.len();
         let numbers: Vec<usize> =
             std::iter::once(number).chain(all.filter(|other| *other != number)).collect();
-        let response =
-            self.client_of(&numbers).post::<_, KeyChanges>("/v1/keys/accept", &decision).await;
+        let response = self.client_of(&numbers).send(AcceptKeys.body(&decision)).await;
         response.map(|response| response.value).map_err(|error| BringUpError::Refused {
             what: "accept the minions' keys".into(),
             cause: error.to_string(),
@@ -209,12 +212,10 @@ impl Cluster {
             if self.fleet.masters[number].process.is_some() {
                 let what =
                     format!("the number of voters to reach {count} on master {}", number + 1);
-                let wait = self.wait(
-                    number,
-                    &what,
-                    "/v1/cluster/status",
-                    move |status: &ClusterStatus| has_all_voters(status) && status.quorum,
-                );
+                let wait =
+                    self.wait(number, &what, ShowClusterStatus, move |status: &ClusterStatus| {
+                        has_all_voters(status) && status.quorum
+                    });
                 wait.await?;
             }
         }
@@ -250,11 +251,7 @@ impl Cluster {
 
                 // A consistent read only succeeds once a majority has confirmed that the master is
                 // up to date.
-                match self
-                    .client(number)
-                    .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
-                    .await
-                {
+                match self.client(number).send(ShowClusterStatus.consistent()).await {
                     Ok(response) if response.value.quorum && response.stale_ms.is_none() => {
                         return Ok(response.value);
                     }
@@ -289,7 +286,7 @@ impl Cluster {
             list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count()
                 == count
         };
-        self.wait(number, &what, "/v1/minions", all).await.map(drop)
+        self.wait(number, &what, ListMinions, all).await.map(drop)
     }
 
     /// Waits until the master with index `number` has the grains of every minion.
@@ -297,14 +294,18 @@ impl Cluster {
     /// Fails if a process exits or the wait times out.
     pub async fn wait_for_grains(&mut self, number: usize) -> Result<(), BringUpError> {
         for minion in 0..self.fleet.minions.len() {
-            let id = self.fleet.minions[minion].id.clone();
+            let name = &self.fleet.minions[minion].id;
+            let id = MinionId::new(name).map_err(|error| BringUpError::Refused {
+                what: format!("ask for minion {name}"),
+                cause: error.to_string(),
+            })?;
             let known = |view: &saltern_api_types::MinionView| {
                 view.grains.as_ref().is_some_and(|map| map.contains_key("os"))
             };
             self.wait(
                 number,
                 &format!("minion {id} to report its grains"),
-                &format!("/v1/minions/{id}"),
+                ShowMinion { id },
                 known,
             )
             .await?;
@@ -317,10 +318,10 @@ impl Cluster {
         what: &str,
         condition: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<(), BringUpError> {
-        self.wait(0, what, "/v1/cluster/status", condition).await.map(drop)
+        self.wait(0, what, ShowClusterStatus, condition).await.map(drop)
     }
 
-    /// Polls the API `path` of the master with index `number` until the response meets `condition`,
+    /// Sends `call` to the master with index `number` until the response meets `condition`,
     /// and returns that response. `what` describes the condition for error messages.
     ///
     /// Fails if any process of the cluster exits, or after two minutes.
@@ -328,12 +329,13 @@ impl Cluster {
         &mut self,
         number: usize,
         what: &str,
-        path: &str,
+        call: impl Into<Call<Answer<T>>>,
         condition: impl Fn(&T) -> bool,
     ) -> Result<T, BringUpError>
     where
         T: serde::de::DeserializeOwned + std::fmt::Debug,
     {
+        let call = call.into();
         let mut last_seen = String::from("nothing");
         let poll = async {
             loop {
@@ -343,7 +345,7 @@ impl Cluster {
 
                 // Use a new client for each poll. A starting master is unreachable at first, and a
                 // client that has failed to connect backs off.
-                match self.client(number).get::<T>(path, "").await {
+                match self.client(number).send(call.clone()).await {
                     Ok(response) if condition(&response.value) => return Ok(response.value),
                     Ok(response) => last_seen = format!("{:?}", response.value),
                     Err(error) => last_seen = error.to_string(),

@@ -1,6 +1,7 @@
 //! Helpers that submit jobs to a [`Cluster`](super::bring_up::Cluster), wait for them and look them
 //! up.
 
+use saltern_api_types::endpoints::{Endpoint, ShowJob, SubmitJob};
 use saltern_api_types::{JobState, JobView, SubmitJobRequest, SubmittedJob};
 use saltern_client::{Client, ClientError};
 use saltern_wire::target::{Target, TargetKind};
@@ -44,14 +45,14 @@ pub async fn submit(
     client: &mut Client,
     job: &SubmitJobRequest,
 ) -> Result<SubmittedJob, ClientError> {
-    client.post("/v1/jobs", job).await.map(|response| response.value)
+    client.send(SubmitJob.body(job)).await.map(|response| response.value)
 }
 
 /// Fetches the job `jid` with the returns that it has so far.
 ///
 /// Fails if no master responds or the job is unknown.
 pub async fn look_up(client: &mut Client, jid: JobId) -> Result<JobView, ClientError> {
-    client.get(&format!("/v1/jobs/{jid}"), "").await.map(|response| response.value)
+    client.send(ShowJob { jid }).await.map(|response| response.value)
 }
 
 /// Waits until the job `jid` is done, but no longer than `within`, and returns the job. After a

@@ -10,6 +10,7 @@ use axum::routing::post;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
+use saltern_api_types::endpoints::{Endpoint, JoinCluster};
 use saltern_api_types::{
     Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret,
     JoinTokenRequest, Joiner, REQUEST_HEADER,
@@ -235,7 +236,7 @@ pub(super) async fn serve(
     let port = listener.local_addr().expect("an address").port();
 
     let router = Router::new()
-        .route("/v1/cluster/join", post(handle_join))
+        .route(JoinCluster::PATH, post(handle_join))
         .with_state(Arc::clone(first_master));
     let config = Arc::new(tls::api_server(&first_master.credentials).expect("TLS"));
     let acceptor = tokio_rustls::TlsAcceptor::from(config);

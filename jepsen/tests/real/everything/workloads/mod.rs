@@ -16,6 +16,8 @@ use super::fleet::{Fleet, Kind};
 use super::hosts::{self, Essential};
 use super::operator::Operator;
 use async_trait::async_trait;
+use saltern_api_types::endpoints::{Endpoint, PushAutomations};
+use saltern_api_types::reactor::PushAutomationsRequest;
 use saltern_jepsen::real::workload::pushes::push_directory;
 use saltern_wire::Map;
 use serde_json::{Value, json};
@@ -113,8 +115,13 @@ impl Definitions {
         }
         push_directory(&testbed.context, 0, "base", &tree).await?;
 
-        let push = json!({"config": self.automation});
-        testbed.client().post::<_, Value>("/v1/automations", &push).await?;
+        let push = PushAutomationsRequest {
+            config: json!(self.automation),
+            dry_run: false,
+            based_on: None,
+            force: false,
+        };
+        testbed.client().send(PushAutomations.body(&push)).await?;
         Ok(())
     }
 }

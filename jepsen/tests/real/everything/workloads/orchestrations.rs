@@ -8,8 +8,8 @@ use crate::everything::operator::{Operator, Outcome, TTL_SECONDS};
 use anyhow::Context;
 use async_trait::async_trait;
 use rand::seq::IndexedRandom;
+use saltern_api_types::endpoints::{CallRunner, Endpoint, ShowOrchestration};
 use saltern_model::automation::orchestration::OrchestrationView;
-use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_wire::job::Progress;
 use serde::Serialize;
 use serde_json::json;
@@ -76,11 +76,11 @@ impl Workload for Orchestrations {
             "arguments": ["steps"],
             "keywords": {"pillar": {"steps": steps}},
         });
-        let outcome = operator.write::<_, RunnerResponse>("/v1/runners", &call).await;
+        let outcome = operator.write(CallRunner.raw_body(&call)).await;
         if let Outcome::Acknowledged(response) = &outcome {
             let jid = response.jid.with_context(|| format!("no id in {response:?}"))?;
             let has_ended = |view: &OrchestrationView| view.summary.status.has_ended();
-            operator.wait_for(&format!("/v1/orchestrations/{jid}"), has_ended).await?;
+            operator.wait_for(ShowOrchestration { jid }.into(), has_ended).await?;
         }
 
         self.started.push(Orchestration { steps, outcome: outcome.map(drop) });

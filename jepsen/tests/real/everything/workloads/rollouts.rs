@@ -11,6 +11,7 @@ use crate::everything::operator::{END_TIMEOUT, Operator, Outcome};
 use anyhow::ensure;
 use async_trait::async_trait;
 use rand::RngExt;
+use saltern_api_types::endpoints::{DismissRollout, Endpoint, ShowRollout, StartRollout};
 use saltern_jepsen::real::{describe_output, eventually_within};
 use saltern_model::automation::rollout::{MinionState, RolloutStatus, RolloutView};
 use saltern_wire::job::Progress;
@@ -73,7 +74,7 @@ impl Workload for Rollouts {
         let mut outcome = Outcome::Refused;
         if let Some(plan) = printed["plan"].as_str() {
             let body = json!({"plan": plan, "waves": ["1", "100%"], "budget": budget.to_string()});
-            outcome = operator.write::<_, RolloutView>("/v1/rollouts", &body).await;
+            outcome = operator.write(StartRollout.raw_body(&body)).await;
         } else {
             tracing::info!("{token} has no plan: {:.300}", describe_output(&output));
         }
@@ -97,13 +98,13 @@ impl Workload for Rollouts {
 
 /// Waits for the end of the rollout `started`, releases its minions, and returns its final view.
 async fn finish(operator: &mut Operator, started: &RolloutView) -> anyhow::Result<RolloutView> {
-    let path = format!("/v1/rollouts/{}", started.summary.id);
+    let jid = started.summary.id;
     let has_ended = |view: &RolloutView| view.summary.status.has_ended();
-    let view = operator.wait_for(&path, has_ended).await?;
+    let view = operator.wait_for(ShowRollout { jid }.into(), has_ended).await?;
 
     if view.summary.status != RolloutStatus::Succeeded {
         eventually_within(END_TIMEOUT, async || {
-            let outcome = operator.write::<_, Value>(&format!("{path}/dismiss"), &json!({})).await;
+            let outcome = operator.write(DismissRollout { jid }.into()).await;
             ensure!(matches!(outcome, Outcome::Acknowledged(_)), "the dismissal is {outcome:?}");
             Ok(())
         })

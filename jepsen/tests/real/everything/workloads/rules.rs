@@ -8,8 +8,11 @@ use crate::everything::evidence::{Evidence, JobResult, assert_violation};
 use crate::everything::fleet::{Kind, MINIONS, STOCK};
 use crate::everything::operator::{END_TIMEOUT, Operator, Outcome, TTL_SECONDS, job};
 use async_trait::async_trait;
+use saltern_api_types::endpoints::{Endpoint, SendEvent};
+use saltern_api_types::event::SendEventRequest;
+use saltern_wire::Map;
 use saltern_wire::job::Progress;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -82,8 +85,8 @@ impl Workload for Rules {
                 Sending::Job(sender, outcome.map(|jid| jid.to_string()))
             }
             None => {
-                let event = json!({"tag": tag, "data": {}});
-                Sending::Posted(operator.write::<_, Value>("/v1/events", &event).await.map(drop))
+                let event = SendEventRequest { tag: tag.to_string(), data: Map::new() };
+                Sending::Posted(operator.write(SendEvent.body(&event)).await.map(drop))
             }
         };
 

@@ -11,6 +11,7 @@ use crate::everything::operator::{END_TIMEOUT, Operator, Outcome, TTL_SECONDS, j
 use anyhow::{bail, ensure};
 use async_trait::async_trait;
 use saltern_api_types::SubmittedJob;
+use saltern_api_types::endpoints::{Endpoint, PauseAutomation, SubmitJob};
 use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
@@ -74,8 +75,7 @@ impl Workload for ClusterSchedule {
     async fn end(&mut self, operator: &mut Operator) -> anyhow::Result<()> {
         self.active.until_ms = catch_up(operator, OF_CLUSTER, &MINIONS).await?;
 
-        let path = format!("/v1/automations/{OF_CLUSTER}/pause");
-        let outcome = operator.insist::<_, Value>(&path, &json!({})).await;
+        let outcome = operator.insist(PauseAutomation { id: OF_CLUSTER.into() }.into()).await;
         ensure!(matches!(outcome, Outcome::Acknowledged(_)), "the pause is {outcome:?}");
         Ok(())
     }
@@ -132,7 +132,7 @@ async fn change_schedule(
 ) -> anyhow::Result<()> {
     let mut job = job(minions, function, OF_MINION);
     job.keywords = serde_json::from_value(keywords.clone())?;
-    let outcome = operator.insist::<_, SubmittedJob>("/v1/jobs", &job).await;
+    let outcome = operator.insist(SubmitJob.body(&job)).await;
     let Outcome::Acknowledged(SubmittedJob { jid, .. }) = outcome else {
         bail!("{function} was not acknowledged");
     };

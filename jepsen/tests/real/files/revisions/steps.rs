@@ -5,7 +5,8 @@
 
 use anyhow::{Context, ensure};
 use rand::{Rng, SeedableRng};
-use saltern_api_types::files::{EnvironmentView, PushResult};
+use saltern_api_types::endpoints::{DownloadMetrics, Endpoint, ListEnvironments};
+use saltern_api_types::files::PushResult;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
 use saltern_wire::files::ObjectId;
 use std::fs;
@@ -69,11 +70,7 @@ pub async fn current_commit(
     test_cluster: &RealCluster,
     at: usize,
 ) -> anyhow::Result<Option<ObjectId>> {
-    let all = test_cluster
-        .cluster
-        .client(at)
-        .get::<Vec<EnvironmentView>>("/v1/files/environments", "consistent=true")
-        .await?;
+    let all = test_cluster.cluster.client(at).send(ListEnvironments.consistent()).await?;
     Ok(all.value.first().map(|view| view.current.commit))
 }
 
@@ -147,7 +144,7 @@ pub async fn files_metric(
     at: usize,
     name: &str,
 ) -> anyhow::Result<u64> {
-    let reply = test_cluster.cluster.client(at).download("/metrics").await?;
+    let reply = test_cluster.cluster.client(at).download(DownloadMetrics).await?;
     let text =
         reply.bytes(1 << 22, SETTLE_TIMEOUT).await.map_err(|error| anyhow::anyhow!("{error:?}"))?;
     let text = String::from_utf8_lossy(&text);

@@ -17,7 +17,8 @@ use crate::support::packet_filter;
 use crate::support::packet_filter::Direction;
 use anyhow::{Context, ensure};
 use listeners::{ListenerBehavior, MuteListener};
-use saltern_api_types::{KeyChanges, KeyDecision, KeySelection, MinionList, Presence};
+use saltern_api_types::endpoints::{Endpoint, ListMinions, RejectKeys};
+use saltern_api_types::{KeyDecision, KeySelection, MinionList, Presence};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact};
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
@@ -210,7 +211,7 @@ async fn freeze_and_wake(test_cluster: &mut RealCluster, observer: usize) -> any
         let gone = |list: &MinionList| list.minions.iter().all(|view| view.id.as_str() != victim);
         test_cluster
             .cluster
-            .wait(observer, "the rejected minion to be gone", "/v1/minions", gone)
+            .wait(observer, "the rejected minion to be gone", ListMinions, gone)
             .await?;
     }
 
@@ -287,12 +288,7 @@ async fn attached_to(test_cluster: &RealCluster, number: usize) -> anyhow::Resul
     let poll = async {
         loop {
             for observer in others_of(number) {
-                let list = test_cluster
-                    .cluster
-                    .client(observer)
-                    .get::<MinionList>("/v1/minions", "")
-                    .await?
-                    .value;
+                let list = test_cluster.cluster.client(observer).send(ListMinions).await?.value;
                 let here =
                     list.minions.into_iter().filter(|view| view.presence == Presence::Connected);
                 let here = here.filter(|view| view.master.as_ref() == Some(name));
@@ -387,11 +383,7 @@ fn print_failover_times(fault: &str, times: &BTreeMap<String, Duration>, attache
 /// Rejects the key of `minion` at the masters `through`, and checks that exactly one key changed.
 async fn reject(test_cluster: &RealCluster, through: &[usize], minion: &str) -> anyhow::Result<()> {
     let decision = KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true };
-    let response = test_cluster
-        .cluster
-        .client_of(through)
-        .post::<_, KeyChanges>("/v1/keys/reject", &decision)
-        .await?;
+    let response = test_cluster.cluster.client_of(through).send(RejectKeys.body(&decision)).await?;
     ensure!(
         response.value.changed.iter().all(|key| key.state == KeyState::Rejected),
         "{:?}",

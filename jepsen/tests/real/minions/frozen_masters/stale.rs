@@ -2,7 +2,8 @@
 //! master does not mark as stale must include the changes that were committed while it was frozen.
 
 use anyhow::{Context, ensure};
-use saltern_api_types::{Answer, JobPage, KeyView};
+use saltern_api_types::Answer;
+use saltern_api_types::endpoints::{Endpoint, ListJobs, ListKeys};
 use saltern_client::Client;
 use saltern_client::server::Server;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
@@ -94,13 +95,15 @@ async fn query_repeatedly(
         // as its last reply, which would hide stale replies.
         let client =
             || Client::new(vec![Server::Unix(socket.clone())], Arc::new(SystemEntropy), None);
-        let keys = client().get::<Vec<KeyView>>("/v1/keys", query).await.ok();
+        let call = if query.is_empty() { ListKeys.into() } else { ListKeys.consistent() };
+        let keys = client().send(call).await.ok();
         let took = clock.monotonic() - began;
         tally.record(keys, query, took, |keys| {
             keys.iter()
                 .any(|key| key.minion.as_str() == rejected && key.state == KeyState::Rejected)
         });
-        let jobs = client().get::<JobPage>("/v1/jobs", query).await.ok();
+        let call = if query.is_empty() { ListJobs.into() } else { ListJobs.consistent() };
+        let jobs = client().send(call).await.ok();
         let took = clock.monotonic() - began;
         tally.record(jobs, query, took, |page| page.jobs.iter().any(|job| job.jid == jid));
     }

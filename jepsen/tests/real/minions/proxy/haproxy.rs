@@ -9,6 +9,7 @@ use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::KeyView;
+use saltern_api_types::endpoints::ListKeys;
 use saltern_jepsen::real::net::grudge::Grudge;
 use saltern_jepsen::real::net::{self, LinkKind, Net};
 use saltern_jepsen::real::{RealCluster, SLOW_ELECTIONS, assert_exact, eventually};
@@ -189,9 +190,7 @@ impl ProxiedCluster {
             cluster.fleet.start_minion(number)?;
         }
 
-        cluster
-            .wait(0, "every key", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == MINIONS)
-            .await?;
+        cluster.wait(0, "every key", ListKeys, |keys: &Vec<KeyView>| keys.len() == MINIONS).await?;
         cluster.accept_all(0).await?;
         self.wait_for_metric(&[0, 1, 2], "saltern_sessions_standby", MINIONS).await
     }

@@ -7,6 +7,7 @@ use super::PillarLab;
 use super::secrets::save_rows;
 use crate::support::backup_steps::restore_backup;
 use anyhow::{Context, Result, ensure};
+use saltern_api_types::endpoints::{Endpoint, ListAutomations, ListEvents};
 use saltern_jepsen::real::{RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_wire::Value;
 
@@ -253,14 +254,14 @@ fn read_as_a_viewer(lab: &PillarLab) -> Result<()> {
     ))?;
 
     let document: Value = serde_json::from_str(&lab.run(&format!("{curl}/v1/openapi.json"))?)?;
-    let mut paths = vec!["/v1/event-history?limit=1000".to_owned()];
+    let mut paths = vec![format!("{}?limit=1000", ListEvents::PATH)];
     for (path, methods) in document["paths"].as_object().context("the API has no paths")? {
         // A stream of events does not end. The history has the same events.
         if methods.get("get").is_none() || path.ends_with("/events") {
             continue;
         }
 
-        let id = if path.starts_with("/v1/automations") { "nightly" } else { "minion-1" };
+        let id = if path.starts_with(ListAutomations::PATH) { "nightly" } else { "minion-1" };
         let path = path.replace("{id}", id).replace("{name}", "deploy");
         if path.contains("{jid}") {
             paths.extend(jids.lines().map(|jid| path.replace("{jid}", jid)));

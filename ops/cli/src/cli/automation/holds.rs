@@ -3,6 +3,7 @@
 use super::pages::ListPage;
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
+use saltern_api_types::endpoints::ListHolds;
 use saltern_model::automation::window::seconds_text;
 use saltern_model::hold::HoldView;
 
@@ -10,7 +11,7 @@ use saltern_model::hold::HoldView;
 ///
 /// Fails if the request fails, or output cannot be written.
 pub async fn run(session: &mut Session) -> Result<u8, CliError> {
-    let response = session.client.get("/v1/holds", "").await?;
+    let response = session.client.send(ListHolds).await?;
     let holds: Vec<HoldView> = session.unwrap_response(response)?;
 
     let mut table = Table::new(&["MINION", "ROLLOUT", "BY", "SINCE"]);

@@ -11,6 +11,7 @@ use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session, lookup};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
+use saltern_api_types::endpoints::{Endpoint, SubmitJob};
 use saltern_api_types::wording::{
     field_text, millis_text, minion_schedule_state, minion_schedule_timing,
 };
@@ -128,7 +129,7 @@ async fn submit(target: Target, function: &str, session: &mut Session) -> Result
         returners: Vec::new(),
     };
 
-    let response = session.client.post("/v1/jobs", &request).await?;
+    let response = session.client.send(SubmitJob.body(&request)).await?;
     let submitted: SubmittedJob = session.unwrap_response(response)?;
     Ok(Tally::new(function.to_owned(), submitted))
 }

@@ -17,17 +17,20 @@ use crate::output::style::sanitize;
 use crate::output::{Format, text};
 use pages::{AutomationPage, AutomationsPage, ConfigPage, HistoryPage, TrialsPage};
 use saltern_api_types::automation::Trial;
-use saltern_api_types::reactor::{
-    AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
-    RetryReactionRequest, TryRuleRequest, is_rule, kind_word,
+use saltern_api_types::endpoints::{
+    Call, Endpoint, ExplainEvent, ExportAutomations, ListAutomations, ListReactions,
+    PauseAutomation, PushAutomations, ResumeAutomation, RetryReaction, ShowAutomation, TryRule,
 };
-use saltern_client::{query, segment};
+use saltern_api_types::query::ReactionsQuery;
+use saltern_api_types::reactor::{
+    AutomationChanges, AutomationView, EventReport, PushAutomationsRequest, RetryReactionRequest,
+    TryRuleRequest, is_rule, kind_word,
+};
 use saltern_model::automation::AutomationId;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::event::Cursor;
 use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, Value};
-use serde_json::json;
 use std::path::{Path, PathBuf};
 
 /// The subcommands of `saltern automation`.
@@ -178,7 +181,7 @@ pub async fn run(command: AutomationCommand, session: &mut Session) -> Result<u8
     match command {
         AutomationCommand::Push(arguments) => push(arguments, session).await?,
         AutomationCommand::Export => {
-            let response = session.client.get("/v1/reactor/config", "").await?;
+            let response = session.client.send(ExportAutomations).await?;
             let config = ConfigPage(session.unwrap_response(response)?);
             session.screen.show(&config)?;
         }
@@ -223,7 +226,7 @@ pub async fn run_reactor(command: ReactorCommand, session: &mut Session) -> Resu
         }
         ReactorCommand::Retry { rule, event } => {
             let request = RetryReactionRequest { event };
-            let response = session.client.post(&path(&rule, "/retry"), &request).await?;
+            let response = session.client.send(RetryReaction { id: rule }.body(&request)).await?;
             let record: ReactionRecord = session.unwrap_response(response)?;
             session.screen.show(&record)?;
 
@@ -238,7 +241,7 @@ pub async fn run_reactor(command: ReactorCommand, session: &mut Session) -> Resu
 ///
 /// Fails if the event does not exist, the request fails, or output cannot be written.
 pub async fn explain_event(id: Cursor, session: &mut Session) -> Result<u8, CliError> {
-    let response = session.client.get(&format!("/v1/events/{id}"), "").await?;
+    let response = session.client.send(ExplainEvent { id }).await?;
     let report: EventReport = session.unwrap_response(response)?;
     session.screen.show(&report)?;
 
@@ -253,21 +256,16 @@ pub async fn explain_event(id: Cursor, session: &mut Session) -> Result<u8, CliE
 /// The note for a cluster without rules.
 const NO_RULES: &str = "There are no rules. Define some with `saltern automation push`.";
 
-/// Returns the API path of the automation `name`, followed by `suffix`.
-fn path(name: &str, suffix: &str) -> String {
-    format!("/v1/automations/{}{suffix}", segment(name))
-}
-
 /// Fetches all automations, sorted by name, and the cluster time at which they were read.
 async fn fetch_all(session: &mut Session) -> Result<(Vec<AutomationView>, LogicalTime), CliError> {
-    let response = session.client.get::<AutomationList>("/v1/automations", "").await?;
+    let response = session.client.send(ListAutomations).await?;
     let now = response.as_of;
     Ok((session.unwrap_response(response)?.automations, now))
 }
 
 /// Fetches the automation `name`.
 async fn fetch(name: &str, session: &mut Session) -> Result<AutomationPage, CliError> {
-    let response = session.client.get(&path(name, ""), "").await?;
+    let response = session.client.send(ShowAutomation { id: name.into() }).await?;
     let now = response.as_of;
     Ok(AutomationPage(session.unwrap_response(response)?, now))
 }
@@ -299,12 +297,8 @@ async fn fetch_history(
     limit: usize,
     session: &mut Session,
 ) -> Result<Vec<ReactionRecord>, CliError> {
-    let limit = limit.to_string();
-    let before = before.map(|event| event.to_string());
-    let mut parameters = vec![("limit", limit.as_str())];
-    parameters.extend(before.as_deref().map(|event| ("before", event)));
-
-    let response = session.client.get(&path(name, "/reactions"), &query(&parameters)).await?;
+    let query = ReactionsQuery { before, limit: Some(limit) };
+    let response = session.client.send(ListReactions { id: name.into() }.query(&query)).await?;
     session.unwrap_response(response)
 }
 
@@ -335,7 +329,7 @@ async fn push(arguments: PushArguments, session: &mut Session) -> Result<(), Cli
 
     // A dry run must not use up the operator's --request-id.
     let request_id = yes.then(|| session.client.next_request_id());
-    let response = session.client.call("/v1/automations", &request, request_id).await?;
+    let response = session.client.send_with_id(PushAutomations.body(&request), request_id).await?;
     let changes: AutomationChanges = session.unwrap_response(response)?;
     session.screen.show(&changes)?;
     for problem in &changes.problems {
@@ -360,7 +354,7 @@ async fn push(arguments: PushArguments, session: &mut Session) -> Result<(), Cli
         // The version makes the push fail if it would no longer do what was shown.
         request.dry_run = false;
         request.based_on = Some(changes.version);
-        session.client.post::<_, AutomationChanges>("/v1/automations", &request).await?;
+        session.client.send(PushAutomations.body(&request)).await?;
     }
     Ok(session.screen.note(&format!("Changed {count}."))?)
 }
@@ -383,10 +377,11 @@ async fn set_paused(
         }
     }
 
-    let suffix = if paused { "/pause" } else { "/resume" };
     let mut changed = AutomationsPage(Vec::new(), LogicalTime::ZERO);
-    for name in names {
-        let response = session.client.post(&path(&name, suffix), &json!({})).await?;
+    for id in names {
+        let call: Call<_> =
+            if paused { PauseAutomation { id }.into() } else { ResumeAutomation { id }.into() };
+        let response = session.client.send(call).await?;
         changed.1 = response.as_of;
         changed.0.push(session.unwrap_response(response)?);
     }
@@ -418,7 +413,7 @@ async fn history(
 
 /// Prints what a rule would do about past events, and returns the exit code.
 async fn try_rule(request: &TryRuleRequest, session: &mut Session) -> Result<u8, CliError> {
-    let response = session.client.call("/v1/reactor/try", request, None).await?;
+    let response = session.client.send_with_id(TryRule.body(request), None).await?;
     let trials: Vec<Trial> = session.unwrap_response(response)?;
     let would_fail =
         trials.iter().flat_map(|trial| &trial.actions).any(|action| action.error.is_some());

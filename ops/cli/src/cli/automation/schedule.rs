@@ -2,17 +2,20 @@
 //! resets those of the cluster.
 
 use super::pages::{ListPage, state_text};
-use super::{fetch_all, fetch_history, fetch_one, minions, path};
+use super::{fetch_all, fetch_history, fetch_one, minions};
 use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::Answer;
+use saltern_api_types::endpoints::{
+    Call, PauseAutomation, ResetSchedule, ResumeAutomation, RunSchedule,
+};
 use saltern_api_types::reactor::AutomationView;
 use saltern_api_types::wording::{due_text, millis_text, run_outcome_text, target_text};
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::event::Cursor;
 use saltern_wire::{LogicalTime, Value};
-use serde_json::json;
 
 /// The subcommands of `saltern schedule`.
 #[derive(Debug, clap::Subcommand)]
@@ -110,7 +113,7 @@ pub async fn run(command: ScheduleCommand, session: &mut Session) -> Result<u8, 
             history(&name, before, usize::from(limit), session).await?;
         }
         ScheduleCommand::Run(Name { name }) => {
-            let response = session.client.post(&path(&name, "/run"), &json!({})).await?;
+            let response = session.client.send(RunSchedule { id: name }).await?;
             let run = RunPage(session.unwrap_response(response)?);
             session.screen.show(&run)?;
 
@@ -119,9 +122,15 @@ pub async fn run(command: ScheduleCommand, session: &mut Session) -> Result<u8, 
                 outcomes.any(|outcome| matches!(outcome, ActionOutcome::Failed(_))),
             ));
         }
-        ScheduleCommand::Pause(Name { name }) => change(&name, "/pause", session).await?,
-        ScheduleCommand::Resume(Name { name }) => change(&name, "/resume", session).await?,
-        ScheduleCommand::Reset(Name { name }) => change(&name, "/reset", session).await?,
+        ScheduleCommand::Pause(Name { name }) => {
+            change(&name, PauseAutomation { id: name.clone() }.into(), session).await?
+        }
+        ScheduleCommand::Resume(Name { name }) => {
+            change(&name, ResumeAutomation { id: name.clone() }.into(), session).await?
+        }
+        ScheduleCommand::Reset(Name { name }) => {
+            change(&name, ResetSchedule { id: name.clone() }.into(), session).await?
+        }
     }
     Ok(0)
 }
@@ -160,14 +169,18 @@ async fn history(
     Ok(())
 }
 
-/// Posts to the route `suffix` of the schedule `name`, and prints the schedule as it is afterwards.
-async fn change(name: &str, suffix: &str, session: &mut Session) -> Result<(), CliError> {
+/// Sends `call` for the schedule `name`, and prints the schedule as it is afterwards.
+async fn change(
+    name: &str,
+    call: Call<Answer<AutomationView>>,
+    session: &mut Session,
+) -> Result<(), CliError> {
     // The routes that pause and resume accept every kind of automation. A master that lags could
     // lack a schedule that has just been pushed.
     session.client.set_consistent(true);
     fetch_one(name, "schedule", session).await?;
 
-    let response = session.client.post(&path(name, suffix), &json!({})).await?;
+    let response = session.client.send(call).await?;
     let now = response.as_of;
     let view: AutomationView = session.unwrap_response(response)?;
     Ok(session.screen.show(&schedules_page(&[view], now))?)

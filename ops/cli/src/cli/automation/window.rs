@@ -3,6 +3,7 @@
 use super::pages::ListPage;
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
+use saltern_api_types::endpoints::ListWindows;
 use saltern_model::automation::window::WindowView;
 use saltern_model::freeze::name_some;
 
@@ -22,7 +23,7 @@ pub enum WindowCommand {
 /// Fails if the request fails, or output cannot be written.
 pub async fn run(command: WindowCommand, session: &mut Session) -> Result<u8, CliError> {
     let WindowCommand::List = command;
-    let response = session.client.get("/v1/windows", "").await?;
+    let response = session.client.send(ListWindows).await?;
     let windows: Vec<WindowView> = session.unwrap_response(response)?;
 
     let mut table = Table::new(&["NAME", "WHEN", "STATE", "USED BY"]);

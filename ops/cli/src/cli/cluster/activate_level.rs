@@ -3,6 +3,7 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{ActivateLevel, Endpoint};
 use saltern_api_types::member::{LevelChange, LevelRequest};
 use saltern_wire::Value;
 
@@ -26,7 +27,7 @@ pub(super) async fn run(level: u32, yes: bool, session: &mut Session) -> Result<
 }
 
 async fn send(request: LevelRequest, session: &mut Session) -> Result<LevelChange, CliError> {
-    let response = session.client.post("/v1/cluster/activate-level", &request).await?;
+    let response = session.client.send(ActivateLevel.body(&request)).await?;
     session.unwrap_response(response)
 }
 

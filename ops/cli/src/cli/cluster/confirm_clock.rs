@@ -5,6 +5,7 @@ use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_api_types::ClusterStatus;
 use saltern_api_types::clock::{ClockStatus, ConfirmClockRequest};
+use saltern_api_types::endpoints::{ConfirmClock, Endpoint, ShowClusterStatus};
 use saltern_wire::Value;
 use saltern_wire::time::human_millis;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use std::time::Duration;
 ///
 /// Unless `yes` is set, first asks the operator. Fails if no jump waits for a confirmation.
 pub(super) async fn run(yes: bool, session: &mut Session) -> Result<u8, CliError> {
-    let response = session.client.get("/v1/cluster/status", "").await?;
+    let response = session.client.send(ShowClusterStatus).await?;
     let status: ClusterStatus = session.unwrap_response(response)?;
     let Some(ClockStatus { time, jump_ms: Some(jump_ms), .. }) = status.clock else {
         let message = "no jump of the masters' clocks waits for a confirmation; check the clocks \
@@ -31,7 +32,7 @@ pub(super) async fn run(yes: bool, session: &mut Session) -> Result<u8, CliError
     }
 
     let request = ConfirmClockRequest { jump_ms };
-    let response = session.client.post("/v1/cluster/confirm-clock", &request).await?;
+    let response = session.client.send(ConfirmClock.body(&request)).await?;
     let confirmed: ClockStatus = session.unwrap_response(response)?;
     session.screen.show(&confirmed)?;
     Ok(0)

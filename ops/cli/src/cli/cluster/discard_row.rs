@@ -3,6 +3,7 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{DiscardBadRow, Endpoint};
 use saltern_api_types::member::DiscardRow;
 use saltern_wire::Value;
 
@@ -14,7 +15,7 @@ pub(super) async fn run(row: String, yes: bool, session: &mut Session) -> Result
         ))?;
     }
 
-    let response = session.client.post("/v1/cluster/discard-row", &DiscardRow { row }).await?;
+    let response = session.client.send(DiscardBadRow.body(&DiscardRow { row })).await?;
     let discarded: DiscardRow = session.unwrap_response(response)?;
     session.screen.show(&discarded)?;
     Ok(0)

@@ -5,8 +5,9 @@ use super::{CliError, Session};
 use crate::output::style::{self, BAD, HEAD, TEXT};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::endpoints::{Endpoint, ShowForecast};
+use saltern_api_types::query::ForecastQuery;
 use saltern_api_types::{Forecast, LeaderCandidate, Outlook};
-use saltern_client::query;
 use saltern_wire::time::latency;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -15,8 +16,8 @@ use serde_json::json;
 ///
 /// Returns the exit code 0 if the cluster would still accept writes, and 1 if not.
 pub(super) async fn run(lose: &[String], session: &mut Session) -> Result<u8, CliError> {
-    let parameters = query(&[("lose", &lose.join(","))]);
-    let response = session.client.get("/v1/cluster/forecast", &parameters).await?;
+    let query = ForecastQuery { lose: lose.join(",") };
+    let response = session.client.send(ShowForecast.query(&query)).await?;
     let forecast: Forecast = session.unwrap_response(response)?;
     let keeps_quorum = forecast.after.quorum;
     session.screen.show(&ForecastPage(forecast))?;

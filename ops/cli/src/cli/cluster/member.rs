@@ -9,15 +9,13 @@ use super::{CliError, Session};
 use crate::output::Printable;
 use crate::output::table::Table;
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::endpoints::{ChangeMember, Endpoint};
 use saltern_api_types::member::{MemberChange, MemberPlan, MemberRequest, MemberResponse};
 use saltern_wire::Value;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::Duration;
-
-/// The API route for membership changes.
-const PATH: &str = "/v1/cluster/members";
 
 /// The interval between two polls of a membership change that is in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -211,7 +209,7 @@ async fn send_member_request(
     request: &MemberRequest,
     session: &mut Session,
 ) -> Result<MemberResponse, CliError> {
-    let response = session.client.post(PATH, request).await?;
+    let response = session.client.send(ChangeMember.body(request)).await?;
     session.unwrap_response(response)
 }
 

@@ -4,6 +4,7 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{RotateClusterSecrets, ShowClusterSecrets};
 use saltern_api_types::member::{SecretsView, WrongDealer};
 use saltern_wire::Value;
 
@@ -14,7 +15,7 @@ use saltern_wire::Value;
 /// Returns the exit code 75 if the requested rotation is still in progress, and otherwise 0.
 pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<u8, CliError> {
     if show {
-        let response = session.client.get("/v1/cluster/secrets", "").await?;
+        let response = session.client.send(ShowClusterSecrets).await?;
         let view: SecretsView = session.unwrap_response(response)?;
         session.screen.show(&RotationOutput(view))?;
         return Ok(0);
@@ -26,8 +27,7 @@ pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<
         session.confirm(question)?;
     }
 
-    let response =
-        session.client.post("/v1/cluster/rotate-secrets", &serde_json::json!({})).await?;
+    let response = session.client.send(RotateClusterSecrets).await?;
     let view: SecretsView = session.unwrap_response(response)?;
     let in_progress = view.wanted > view.epoch;
     session.screen.show(&RotationOutput(view))?;

@@ -5,6 +5,7 @@ use super::{CliError, Session};
 use crate::output::style::{self, BAD, HEAD, TEXT};
 use crate::output::table::Table;
 use crate::output::{Printable, nested};
+use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_api_types::{BackupStatus, ClusterStatus, MemberStatus, TimingStatus};
 use saltern_wire::Value;
 use saltern_wire::master::MasterState;
@@ -15,7 +16,7 @@ use serde_json::json;
 
 /// Fetches and prints the cluster status, followed by any warnings. Returns the exit code 0.
 pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
-    let response = session.client.get("/v1/cluster/status", "").await?;
+    let response = session.client.send(ShowClusterStatus).await?;
     let master = response.master.clone();
     let status: ClusterStatus = session.unwrap_response(response)?;
 

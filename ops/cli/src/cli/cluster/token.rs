@@ -3,6 +3,7 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document};
+use saltern_api_types::endpoints::{CreateJoinToken, Endpoint};
 use saltern_api_types::{JoinTokenRequest, JoinTokenView};
 use saltern_wire::Value;
 use saltern_wire::cast;
@@ -12,7 +13,7 @@ use std::time::Duration;
 /// Returns the exit code 0.
 pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Result<u8, CliError> {
     let body = JoinTokenRequest { ttl_ms: cast::millis(ttl), uses };
-    let response = session.client.post("/v1/cluster/join-token", &body).await?;
+    let response = session.client.send(CreateJoinToken.body(&body)).await?;
     let token: JoinTokenView = session.unwrap_response(response)?;
     let expires = token.expires;
     session.screen.show(&JoinTokenOutput(token))?;

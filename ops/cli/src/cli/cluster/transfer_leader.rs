@@ -3,6 +3,7 @@
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{Endpoint, TransferLeader};
 use saltern_api_types::member::{TransferRequest, TransferResponse};
 use saltern_wire::Value;
 
@@ -37,7 +38,7 @@ async fn request_transfer(
     request: &TransferRequest,
     session: &mut Session,
 ) -> Result<TransferResponse, CliError> {
-    let response = session.client.post("/v1/cluster/transfer-leader", request).await?;
+    let response = session.client.send(TransferLeader.body(request)).await?;
     session.unwrap_response(response)
 }
 

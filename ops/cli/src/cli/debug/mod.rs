@@ -18,9 +18,14 @@ use super::{CliError, GlobalOptions};
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document, json as json_format, nested};
 use redact::{redact_text, redact_value};
+use saltern_api_types::endpoints::{
+    Call, CheckReadiness, Download, DownloadMetrics, Endpoint, ListAutomations, ListJobs,
+    ListMinions, ListOrchestrations, ListRollouts, ListSettings, ShowClusterStatus, Text,
+};
 use saltern_api_types::orchestration::OrchestrationPage;
+use saltern_api_types::query::{JobListQuery, ReadinessQuery};
 use saltern_api_types::reactor::{AutomationList, AutomationView, kind_word};
-use saltern_api_types::{ClusterStatus, JobPage, MinionList, Presence};
+use saltern_api_types::{JobPage, MinionList, Presence};
 use saltern_client::Client;
 use saltern_model::automation::orchestration::OrchestrationSummary;
 use saltern_model::automation::rollout::RolloutSummary;
@@ -43,7 +48,7 @@ const TEXT_BYTES_MAX: usize = 16 * 1024 * 1024;
 const TEXT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// The number of recent jobs listed in a debug bundle, without their arguments.
-const JOBS_LIMIT: &str = "200";
+const JOBS_LIMIT: usize = 200;
 
 /// The subcommands of `saltern debug`, which collect information for support.
 #[derive(Debug, clap::Subcommand)]
@@ -162,7 +167,7 @@ async fn collect_from_masters(
     parts: &mut Vec<(&'static str, BundlePart)>,
 ) -> Result<(), CliError> {
     screen.progress("collecting diagnostics from the masters …")?;
-    let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
+    let status = client.send(ShowClusterStatus).await?;
     let response_metadata = json!({
         "revision": status.revision,
         "as_of": status.as_of,
@@ -172,13 +177,13 @@ async fn collect_from_masters(
     parts.push(("status.json", Ok(document(&status.value))));
     parts.push(("answer.json", Ok(response_metadata)));
 
-    let settings = client.get::<Value>("/v1/config", "").await;
+    let settings = client.send(ListSettings.undecoded()).await;
     parts.push((
         "settings.json",
         settings.map(|response| response.value).map_err(|error| error.to_string()),
     ));
 
-    let minions = client.get::<MinionList>("/v1/minions", "").await;
+    let minions = client.send(ListMinions).await;
     parts.push((
         "minions.json",
         minions
@@ -186,14 +191,15 @@ async fn collect_from_masters(
             .map_err(|error| error.to_string()),
     ));
 
-    let jobs = client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS_LIMIT}")).await;
+    let query = JobListQuery { limit: Some(JOBS_LIMIT), ..JobListQuery::default() };
+    let jobs = client.send(ListJobs.query(&query)).await;
     parts.push((
         "jobs.json",
         jobs.map(|response| jobs_without_arguments(&response.value))
             .map_err(|error| error.to_string()),
     ));
 
-    let automations = client.get::<AutomationList>("/v1/automations", "").await;
+    let automations = client.send(ListAutomations).await;
     parts.push((
         "automations.json",
         automations
@@ -201,7 +207,7 @@ async fn collect_from_masters(
             .map_err(|error| error.to_string()),
     ));
 
-    let orchestrations = client.get::<OrchestrationPage>("/v1/orchestrations", "").await;
+    let orchestrations = client.send(ListOrchestrations).await;
     parts.push((
         "orchestrations.json",
         orchestrations
@@ -209,7 +215,7 @@ async fn collect_from_masters(
             .map_err(|error| error.to_string()),
     ));
 
-    let rollouts = client.get::<Vec<RolloutSummary>>("/v1/rollouts", "").await;
+    let rollouts = client.send(ListRollouts).await;
     parts.push((
         "rollouts.json",
         rollouts
@@ -217,17 +223,17 @@ async fn collect_from_masters(
             .map_err(|error| error.to_string()),
     ));
 
-    for (name, path) in [("metrics.txt", "/metrics"), ("readyz.txt", "/readyz?verbose")] {
-        parts.push((name, download_text(client, path).await));
-    }
+    let readiness = CheckReadiness.query(&ReadinessQuery { verbose: true });
+    parts.push(("metrics.txt", download_text(client, DownloadMetrics.into()).await));
+    parts.push(("readyz.txt", download_text(client, readiness).await));
 
     screen.progress("")?;
     Ok(())
 }
 
-/// Downloads the plain-text API resource at `path`.
-async fn download_text(client: &mut Client, path: &str) -> BundlePart {
-    let reply = client.download(path).await.map_err(|error| error.to_string())?;
+/// Downloads the plain-text response to `call`.
+async fn download_text(client: &mut Client, call: Call<Download<Text>>) -> BundlePart {
+    let reply = client.download(call).await.map_err(|error| error.to_string())?;
     let bytes =
         reply.bytes(TEXT_BYTES_MAX, TEXT_TIMEOUT).await.map_err(|error| format!("{error:?}"))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned().into())

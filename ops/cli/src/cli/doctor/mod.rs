@@ -28,16 +28,21 @@ use super::{CliError, GlobalOptions};
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
-use saltern_api_types::orchestration::OrchestrationPage;
-use saltern_wire::Value;
+use judge::{judge_cluster, judge_local, judge_probes};
+use saltern_api_types::endpoints::{
+    Endpoint, ListAutomations, ListEnvironments, ListFreezes, ListJobs, ListMachines, ListMinions,
+    ListOrchestrations, ListRuleWarnings, RankHosts, ShowClusterSecrets, ShowClusterStatus,
+    ShowPillarReport,
+};
+use saltern_api_types::query::{JobListQuery, OrchestrationListQuery, TopQuery};
+use saltern_api_types::statistics::RankBy;
 use saltern_wire::io::Entropy;
 use saltern_wire::text::plural;
+use saltern_wire::{Value, cast};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
-
-use judge::{judge_cluster, judge_local, judge_probes};
 
 /// The data directory of a master whose configuration specifies no other.
 const DEFAULT_DATA_DIR: &str = "/var/lib/saltern/master";
@@ -177,12 +182,11 @@ pub(super) async fn examine(
 ) -> Result<Vec<Finding>, CliError> {
     screen.progress("fetching the cluster status …")?;
     let mut client = global.client(entropy)?;
-    let response = client.get::<saltern_api_types::ClusterStatus>("/v1/cluster/status", "").await?;
+    let response = client.send(ShowClusterStatus).await?;
     let status = response.value;
     let mut findings = judge_cluster(&status, &response.master, env!("CARGO_PKG_VERSION"));
 
-    let minions =
-        client.get::<saltern_api_types::MinionList>("/v1/minions", "").await?.value.minions;
+    let minions = client.send(ListMinions).await?.value.minions;
     findings.extend(minions.iter().filter_map(judge::judge_minion));
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(minion_events::judge(&minions));
@@ -191,60 +195,63 @@ pub(super) async fn examine(
     findings.extend(congestion::judge(&status.members, &minions));
 
     // The cluster works without statistics, so their failure must not end the examination.
-    let query = format!("by=forecast&limit={}", disks::WARNINGS_MAX);
-    match client.get("/v1/statistics/top", &query).await {
+    let query = TopQuery {
+        by: RankBy::Forecast,
+        limit: Some(cast::saturating(disks::WARNINGS_MAX)),
+        ..TopQuery::default()
+    };
+    match client.send(RankHosts.query(&query)).await {
         Ok(ranking) => findings.extend(disks::judge(&ranking.value)),
         Err(error) => findings.push(disks::unchecked(&error)),
     }
 
-    let freezes: Vec<saltern_model::freeze::FreezeView> =
-        client.get("/v1/freezes", "").await?.value;
+    let freezes: Vec<saltern_model::freeze::FreezeView> = client.send(ListFreezes).await?.value;
     findings.extend(freezes.iter().map(holds::judge_freeze));
     let environments: Vec<saltern_api_types::files::EnvironmentView> =
-        client.get("/v1/files/environments", "").await?.value;
+        client.send(ListEnvironments).await?.value;
     findings.extend(environments.iter().filter_map(holds::judge_hold));
 
     // An error is ignored, because a token that is limited to some minions may not read the rules.
-    let rules = client.get::<saltern_api_types::reactor::AutomationList>("/v1/automations", "");
+    let rules = client.send(ListAutomations);
     if let Ok(rules) = rules.await {
         let views = rules.value.automations;
         findings.extend(views.iter().filter_map(reactor::judge_lag));
         findings.extend(views.iter().filter_map(reactor::judge_last_job));
 
         // Only the runs of minions' own schedules can name a returner that is not defined.
-        let query = format!("user={}", saltern_wire::run_report::USER);
-        if let Ok(runs) = client.get::<saltern_api_types::JobPage>("/v1/jobs", &query).await {
+        let user = Some(saltern_wire::run_report::USER.into());
+        let query = JobListQuery { user, ..JobListQuery::default() };
+        if let Ok(runs) = client.send(ListJobs.query(&query)).await {
             findings.extend(reactor::judge_returners(&runs.value.jobs, &views));
         }
     }
 
     // An error is ignored, because only admins may learn what the reaction files do.
-    let warnings = client.get::<Vec<saltern_api_types::ClusterWarning>>("/v1/reactor/warnings", "");
+    let warnings = client.send(ListRuleWarnings);
     if let Ok(warnings) = warnings.await {
         findings.extend(warnings.value.iter().map(judge::judge_warning));
     }
 
     // An error is ignored, because an older master has no orchestrations.
-    let newest = client.get::<OrchestrationPage>("/v1/orchestrations", "limit=1000");
+    let query = OrchestrationListQuery { limit: Some(1000), ..OrchestrationListQuery::default() };
+    let newest = client.send(ListOrchestrations.query(&query));
     if let Ok(newest) = newest.await {
         findings.extend(orchestrations::judge(&newest.value.orchestrations, newest.as_of));
     }
 
     // An error is ignored, because an older master has no machines.
-    if let Ok(list) = client.get("/v1/machines", "").await {
+    if let Ok(list) = client.send(ListMachines).await {
         findings.extend(machines::judge(&list.value, list.as_of));
     }
 
     // Report masters that handed out a wrong share of the CA's key. An error is ignored.
-    if let Ok(secrets) =
-        client.get::<saltern_api_types::member::SecretsView>("/v1/cluster/secrets", "").await
-    {
+    if let Ok(secrets) = client.send(ShowClusterSecrets).await {
         findings.extend(secrets.value.wrong_dealers.iter().map(ca_shares::judge_dealer));
     }
 
     // An error is ignored here. Only admins may read this report, and a master that cannot render
     // at the moment shows up in other findings.
-    if let Ok(report) = client.get("/v1/pillar", "").await {
+    if let Ok(report) = client.send(ShowPillarReport).await {
         findings.extend(pillar::judge_pillar(&report.value, &report.master));
     }
 

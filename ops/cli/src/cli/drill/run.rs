@@ -9,9 +9,9 @@ use super::{EXIT_GUARDRAIL, load_scenario, pages, reports_dir};
 use crate::cli::{CliError, GlobalOptions};
 use crate::output::Screen;
 use crate::termination::{TerminationSignal, termination_signal};
-use saltern_api_types::drill_reports::ReportSummary;
-use saltern_api_types::{ClusterStatus, Forecast, MinionList, Presence};
-use saltern_client::query;
+use saltern_api_types::endpoints::{Endpoint, ListMinions, ShowForecast, StoreDrillReport};
+use saltern_api_types::query::ForecastQuery;
+use saltern_api_types::{ClusterStatus, Forecast, Presence};
 use saltern_drill::clients::{Discovery, MasterClients, REQUEST_TIMEOUT, with_request_timeout};
 use saltern_drill::judge::judge;
 use saltern_drill::note::Note;
@@ -155,7 +155,7 @@ async fn prepare(
     }
 
     // Check the minions that the arguments name.
-    let minions = clients.any().get::<MinionList>("/v1/minions", "").await?.value;
+    let minions = clients.any().send(ListMinions).await?.value;
     let connected: Vec<String> = minions
         .minions
         .iter()
@@ -185,13 +185,8 @@ async fn prepare(
         None
     } else {
         let lose = plan.offline.iter().cloned().collect::<Vec<_>>().join(",");
-        let parameters = query(&[("lose", &lose)]);
-        clients
-            .any()
-            .get::<Forecast>("/v1/cluster/forecast", &parameters)
-            .await
-            .ok()
-            .map(|response| response.value)
+        let query = ForecastQuery { lose };
+        clients.any().send(ShowForecast.query(&query)).await.ok().map(|response| response.value)
     };
 
     let mut versions: BTreeMap<String, String> = status
@@ -391,14 +386,10 @@ async fn run_drill(
 /// A failed upload only causes a warning, because the report is also written to the local
 /// directory.
 async fn upload_report(clients: &MasterClients, report: &Report, screen: &mut Screen) {
-    let path = format!("/v1/drills/{}", report.name());
-    let summary = report.summary_json();
+    let call = StoreDrillReport { name: report.name() }.body(&report.summary_json());
     for name in clients.names() {
         let mut client = clients.client(&name);
-        if let Err(error) =
-            with_request_timeout(REQUEST_TIMEOUT, client.post::<_, ReportSummary>(&path, &summary))
-                .await
-        {
+        if let Err(error) = with_request_timeout(REQUEST_TIMEOUT, client.send(call.clone())).await {
             // Stderr may be closed.
             let _ = screen.warn(&format!(
                 "cannot store the drill report on {name}: {error}; the local copy is not affected"

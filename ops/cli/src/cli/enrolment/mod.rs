@@ -9,6 +9,7 @@ use super::duration::parse as parse_duration;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{AddEnrolments, Endpoint, ListEnrolments, RevokeEnrolment};
 use saltern_api_types::{ApiErrorCode, KeyView};
 use saltern_client::Client;
 use saltern_model::enrolment::{Enrolment, EnrolmentRequest, SECRETS_PER_REQUEST_MAX};
@@ -23,8 +24,6 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use user_data::UserDataArgs;
-
-const PATH: &str = "/v1/enrolments";
 
 /// The lifetime of a [`MinionToken`]. It is issued just before its minion starts, and this limits
 /// the harm if the command is killed before it can revoke the token.
@@ -129,7 +128,7 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
 
             for chunk in keys.chunks(SECRETS_PER_REQUEST_MAX) {
                 let request = EnrolmentRequest { keys: chunk.into(), ..template.clone() };
-                session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
+                session.client.send(AddEnrolments.body(&request)).await?;
             }
 
             // Print the new enrolments in the order of the file.
@@ -143,7 +142,7 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
             session.screen.show(&all)?;
         }
         EnrolmentCommand::Revoke { id } => {
-            session.client.delete::<TokenId>(&format!("{PATH}/{id}")).await?;
+            session.client.send(RevokeEnrolment { id }).await?;
             session
                 .screen
                 .note(&format!("Revoked {id}. New minions can no longer enrol with it."))?;
@@ -174,8 +173,8 @@ impl MinionToken {
 
     /// Revokes the token, unless it has been used or has expired. Fails if the request fails.
     pub(super) async fn revoke_if_unused(&self, client: &mut Client) -> Result<(), CliError> {
-        let path = format!("{PATH}/{}", secret_id_of(&self.0.public_key()));
-        match client.delete::<TokenId>(&path).await.map_err(CliError::from) {
+        let id = secret_id_of(&self.0.public_key());
+        match client.send(RevokeEnrolment { id }).await.map_err(CliError::from) {
             Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => Ok(()),
             other => other.map(drop),
         }
@@ -239,12 +238,12 @@ async fn register_token(
     let keys = vec![token.public_key()];
     let ttl_ms = Some(cast::millis(ttl));
     let request = EnrolmentRequest { keys, grain: None, minions, uses: Some(uses), ttl_ms };
-    client.post::<_, Vec<TokenId>>(PATH, &request).await?;
+    client.send(AddEnrolments.body(&request)).await?;
     Ok(())
 }
 
 async fn list(session: &mut Session) -> Result<Enrolments, CliError> {
-    let answer = session.client.get(PATH, "").await?;
+    let answer = session.client.send(ListEnrolments).await?;
     session.unwrap_response(answer).map(Enrolments)
 }
 

@@ -10,8 +10,13 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pages::{Environments, FileDiffOutput, FileListOutput, FileLogOutput};
+use saltern_api_types::Answer;
+use saltern_api_types::endpoints::{
+    Call, DiffRevisions, DownloadFile, Endpoint, ListEnvironments, ListFiles, ListRevisions,
+    RemoveFiles, UpdateFiles,
+};
 use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult, RemoveSources};
-use saltern_client::query;
+use saltern_api_types::query::{DiffQuery, EnvironmentQuery, FileListQuery, FileQuery};
 use saltern_model::environment::FileRevision;
 use saltern_model::rollback::hold_notice;
 use saltern_wire::files::{Environment, SourceKind, TreeKind};
@@ -160,13 +165,9 @@ impl EnvironmentOptions {
         }
     }
 
-    /// Returns the query string that selects this tree and environment, plus those parameters in
-    /// `more` that have a value.
-    fn query(&self, more: &[(&str, Option<String>)]) -> String {
-        let mut parameters =
-            vec![("tree", self.tree().as_str()), ("environment", self.environment.as_str())];
-        parameters.extend(more.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
-        query(&parameters)
+    /// Returns the query that selects this tree and environment.
+    fn query(&self) -> EnvironmentQuery {
+        EnvironmentQuery { tree: self.tree(), environment: self.environment.clone() }
     }
 }
 
@@ -195,27 +196,23 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             session.screen.show(&page)?;
         }
         FilesCommand::List { path, at, which } => {
-            let at = resolve_revision(&which.query(&[]), at, session).await?;
-            let parameters = which.query(&[("path", path.map(strip_scheme)), ("at", Some(at))]);
-            let files = read_pages("list", &parameters, |file: &FileView| &file.path, session);
-            let page = FileListOutput(files.await?);
+            let at = resolve_revision(&which.query(), at, session).await?;
+            let path = path.map(strip_scheme).unwrap_or_default();
+            let page = FileListOutput(fetch_files(which.query(), Some(at), path, session).await?);
             session.screen.show(&page)?;
         }
         FilesCommand::Show { path, at, which } => {
-            print_file(&which.query(&[("path", Some(strip_scheme(path))), ("at", at)]), session)
-                .await?
+            let EnvironmentQuery { tree, environment } = which.query();
+            let query = FileQuery { tree, environment, at, path: strip_scheme(path) };
+            super::lookup::print_download(DownloadFile.query(&query), session).await?
         }
         FilesCommand::Diff { from, to, which } => {
-            let to = resolve_revision(&which.query(&[]), to, session).await?;
-            let parameters = which.query(&[("from", from), ("to", Some(to))]);
-            let page = FileDiffOutput(
-                read_pages("diff", &parameters, |change: &FileChange| &change.path, session)
-                    .await?,
-            );
+            let to = resolve_revision(&which.query(), to, session).await?;
+            let page = FileDiffOutput(fetch_diff(which.query(), from, to, session).await?);
             session.screen.show(&page)?;
         }
         FilesCommand::Log(which) => {
-            let page = FileLogOutput(get_files_resource("log", &which.query(&[]), session).await?);
+            let page = FileLogOutput(fetch_log(&which.query(), session).await?);
             session.screen.show(&page)?;
         }
         FilesCommand::Rollback { to, yes, which } => {
@@ -242,7 +239,7 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
                 ))?;
             }
 
-            let response = session.client.post("/v1/files/remove", &request).await?;
+            let response = session.client.send(RemoveFiles.body(&request)).await?;
             show_push_result(&session.unwrap_response(response)?, session)?;
         }
     }
@@ -254,7 +251,8 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
 pub(crate) async fn fetch_environments(
     session: &mut Session,
 ) -> Result<Vec<EnvironmentView>, CliError> {
-    get_files_resource("environments", "", session).await
+    let response = session.client.send(ListEnvironments).await?;
+    session.unwrap_response(response)
 }
 
 /// Makes a master reread the sources of its state and pillar files, such as directories and Git
@@ -281,8 +279,7 @@ pub(crate) async fn update_sources(session: &mut Session) -> Result<bool, CliErr
 ///
 /// Fails if the request fails or output cannot be written.
 async fn reread_sources(session: &mut Session) -> Result<bool, CliError> {
-    let problems: Vec<String> =
-        session.client.upload("/v1/files/update", tokio::io::empty()).await?.value;
+    let problems: Vec<String> = session.client.upload(UpdateFiles, tokio::io::empty()).await?.value;
     for problem in &problems {
         session.screen.error(&sanitize(problem))?;
     }
@@ -294,51 +291,69 @@ async fn reread_sources(session: &mut Session) -> Result<bool, CliError> {
 ///
 /// Callers use the result for all pages of a listing, so that the pages come from one commit.
 async fn resolve_revision(
-    parameters: &str,
+    query: &EnvironmentQuery,
     revision: Option<String>,
     session: &mut Session,
 ) -> Result<String, CliError> {
     if let Some(revision) = revision {
         return Ok(revision);
     }
-    let log: Vec<FileRevision> = get_files_resource("log", parameters, session).await?;
+    let log = fetch_log(query, session).await?;
     Ok(log.first().map(|current| current.commit.to_string()).unwrap_or_default())
 }
 
-/// Fetches all pages of `/v1/files/{resource}`. `path_of` returns an entry's path, and the last
-/// path of a page is the cursor for the next.
-pub(super) async fn read_pages<T: DeserializeOwned>(
-    resource: &str,
-    parameters: &str,
+/// Fetches the revisions of an environment, newest first. Fails if the request fails.
+pub(super) async fn fetch_log(
+    query: &EnvironmentQuery,
+    session: &mut Session,
+) -> Result<Vec<FileRevision>, CliError> {
+    let response = session.client.send(ListRevisions.query(query)).await?;
+    session.unwrap_response(response)
+}
+
+/// Fetches all files under `path` in the revision `at`, or in the current one. Fails if a request
+/// fails.
+pub(super) async fn fetch_files(
+    EnvironmentQuery { tree, environment }: EnvironmentQuery,
+    at: Option<String>,
+    path: String,
+    session: &mut Session,
+) -> Result<Vec<FileView>, CliError> {
+    let query = FileListQuery { tree, environment, at, path, after: String::new() };
+    let page_after = |after| ListFiles.query(&FileListQuery { after, ..query.clone() });
+    read_pages(page_after, |file| &file.path, session).await
+}
+
+/// Fetches all differences between the revisions `from` and `to`. Fails if a request fails.
+async fn fetch_diff(
+    EnvironmentQuery { tree, environment }: EnvironmentQuery,
+    from: Option<String>,
+    to: String,
+    session: &mut Session,
+) -> Result<Vec<FileChange>, CliError> {
+    let query = DiffQuery { tree, environment, from, to: Some(to), after: String::new() };
+    let page_after = |after| DiffRevisions.query(&DiffQuery { after, ..query.clone() });
+    read_pages(page_after, |change| &change.path, session).await
+}
+
+/// Fetches all pages of a list. `path_of` returns an entry's path, and `page_after` returns the
+/// call for the page that follows a path.
+async fn read_pages<T: DeserializeOwned>(
+    page_after: impl Fn(String) -> Call<Answer<Vec<T>>>,
     path_of: fn(&T) -> &String,
     session: &mut Session,
 ) -> Result<Vec<T>, CliError> {
     let mut all: Vec<T> = Vec::new();
     loop {
-        let after = query(&[("after", all.last().map_or("", |last| path_of(last).as_str()))]);
-        let page: Vec<T> =
-            get_files_resource(resource, &format!("{parameters}&{after}"), session).await?;
+        let after = all.last().map(path_of).cloned().unwrap_or_default();
+        let response = session.client.send(page_after(after)).await?;
+        let page = session.unwrap_response(response)?;
         let is_last = page.len() < FULL_PAGE_MIN;
         all.extend(page);
         if is_last {
             return Ok(all);
         }
     }
-}
-
-/// Fetches `/v1/files/{resource}` with the query string `parameters`. Fails if the request fails.
-pub(crate) async fn get_files_resource<T: DeserializeOwned>(
-    resource: &str,
-    parameters: &str,
-    session: &mut Session,
-) -> Result<T, CliError> {
-    let response = session.client.get(&format!("/v1/files/{resource}"), parameters).await?;
-    session.unwrap_response(response)
-}
-
-/// Streams the file that the query string `parameters` selects to standard output.
-async fn print_file(parameters: &str, session: &mut Session) -> Result<(), CliError> {
-    super::lookup::print_download(&format!("/v1/files/content?{parameters}"), session).await
 }
 
 /// Prints the warnings and the result of pushing files to an environment or removing them from it.

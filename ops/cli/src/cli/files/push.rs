@@ -6,10 +6,13 @@
 use super::EnvironmentOptions;
 use crate::cli::{CliError, Session};
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::endpoints::{Endpoint, OfferFiles, PushFiles};
 use saltern_api_types::files::{PushNeeds, PushOffer, PushResult};
+use saltern_api_types::query::PushQuery;
 use saltern_repository::RepositoryError;
 use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::{Directory, Hashed};
+use saltern_wire::cast;
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
@@ -125,11 +128,7 @@ impl PreparedPush {
                 environment: self.which.environment.clone(),
                 ids: ids.into(),
             };
-            let part: PushNeeds = session
-                .client
-                .query("/v1/files/offer", &crate::output::document(&offer))
-                .await?
-                .value;
+            let part: PushNeeds = session.client.query(OfferFiles.body(&offer)).await?.value;
             needs.missing.extend(part.missing);
             needs.replaces = part.replaces;
         }
@@ -148,13 +147,15 @@ impl PreparedPush {
         replaces: Option<ObjectId>,
         session: &mut Session,
     ) -> Result<PushResult, CliError> {
-        let parameters = self.which.query(&[
-            ("files", Some(self.hashed.root.files.to_string())),
-            ("modes", self.hashed.root.modes.map(|id| id.to_string())),
-            ("count", Some(missing.len().to_string())),
-            ("replaces", replaces.map(|id| id.to_string())),
-            ("subject", Some(self.subject.clone())),
-        ]);
+        let query = PushQuery {
+            tree: self.which.tree(),
+            environment: self.which.environment.clone(),
+            files: self.hashed.root.files,
+            modes: self.hashed.root.modes,
+            count: cast::saturating(missing.len()),
+            replaces,
+            subject: self.subject.clone(),
+        };
 
         let kib = self.hashed.bytes_of(&missing).div_ceil(1024);
         session.screen.progress(&format!(
@@ -171,7 +172,7 @@ impl PreparedPush {
             drop(writer);
             written
         });
-        let response = session.client.upload(&format!("/v1/files/push?{parameters}"), body).await;
+        let response = session.client.upload(PushFiles.query(&query), body).await;
         session.screen.progress("")?;
 
         // If both sides failed, the local error is the cause and explains more.

@@ -2,14 +2,14 @@
 //! it follow its sources again.
 
 use super::pages::FileDiffOutput;
-use super::{EnvironmentOptions, get_files_resource, read_pages, reread_sources, show_push_result};
+use super::{EnvironmentOptions, fetch_diff, fetch_log, reread_sources, show_push_result};
 use crate::cli::{CliError, Session};
 use crate::output::Printable;
 use crate::output::style::sanitize;
-use saltern_api_types::files::{FileChange, PushResult, ResumeRequest, RollbackRequest};
+use saltern_api_types::endpoints::{Endpoint, ResumeFiles, RollBackFiles};
+use saltern_api_types::files::{PushResult, ResumeRequest, RollbackRequest};
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_client::ClientError;
-use saltern_model::environment::FileRevision;
 use saltern_model::rollback::History;
 
 /// Shows what restoring the revision `to` changes, asks for confirmation unless `yes` is set, and
@@ -26,7 +26,7 @@ pub(super) async fn roll_back(
     // The operator must be shown the revision that the masters would restore.
     session.client.set_consistent(true);
     let tree = which.tree();
-    let log: Vec<FileRevision> = get_files_resource("log", &which.query(&[]), session).await?;
+    let log = fetch_log(&which.query(), session).await?;
     let restored = History { tree, environment: &which.environment, revisions: &log }
         .rollback_target(to.as_deref())
         .map_err(|error| ClientError::Refused {
@@ -35,11 +35,8 @@ pub(super) async fn roll_back(
 
     // The changes go to stderr, because stdout carries the result.
     let current = &log[0];
-    let parameters = which.query(&[
-        ("from", Some(current.commit.to_string())),
-        ("to", Some(restored.commit.to_string())),
-    ]);
-    let changes = read_pages("diff", &parameters, |change: &FileChange| &change.path, session);
+    let from = Some(current.commit.to_string());
+    let changes = fetch_diff(which.query(), from, restored.commit.to_string(), session);
     let changes = FileDiffOutput(changes.await?).nested();
     session.screen.note(changes.trim_end())?;
 
@@ -58,7 +55,7 @@ pub(super) async fn roll_back(
         request.replaces = Some(current.version);
     }
 
-    let response = session.client.post("/v1/files/rollback", &request).await?;
+    let response = session.client.send(RollBackFiles.body(&request)).await?;
     let result: PushResult = session.unwrap_response(response)?;
     show_push_result(&result, session)?;
     Ok(session
@@ -84,9 +81,9 @@ pub(super) async fn resume(
         ))?;
     }
 
-    let before: Vec<FileRevision> = get_files_resource("log", &which.query(&[]), session).await?;
+    let before = fetch_log(&which.query(), session).await?;
     let request = ResumeRequest { tree, environment };
-    let response = session.client.post("/v1/files/resume", &request).await?;
+    let response = session.client.send(ResumeFiles.body(&request)).await?;
     let ResumeRequest { environment, .. } = session.unwrap_response(response)?;
     session.screen.note(&format!("{tree}/{environment} takes changes again."))?;
 
@@ -94,7 +91,7 @@ pub(super) async fn resume(
     let has_configured_source = sources.any(|source| source.kind.is_configured());
     let is_current = !has_configured_source || reread_sources(session).await?;
 
-    let after: Vec<FileRevision> = get_files_resource("log", &which.query(&[]), session).await?;
+    let after = fetch_log(&which.query(), session).await?;
     let [old, commit] = [before, after].map(|log| log.first().map(|current| current.commit));
     let changed = commit != old;
     let result = PushResult { tree, environment, commit, changed, warnings: Vec::new() };

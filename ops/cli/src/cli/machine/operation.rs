@@ -4,13 +4,16 @@ use super::pages::result_word;
 use crate::cli::progress::{self, Ending, Followed};
 use crate::cli::{CliError, Session};
 use crate::output::progress::{Frame, Mark, Row};
+use saltern_api_types::Answer;
+use saltern_api_types::endpoints::{
+    Call, Endpoint, ListMachines, ShowMachineOperation, StartMachineOperation,
+};
+use saltern_api_types::query::OperationQuery;
 use saltern_model::cloud::operation::{MachineTask, OperationStage, TaskStatus};
 use saltern_model::cloud::{MachineList, MachineRequest, Operation};
 use saltern_system::clock::SystemEntropy;
 use saltern_wire::io::draw;
 use saltern_wire::{JobId, LogicalTime, RequestId};
-
-const ROUTE: &str = "/v1/machines/operations";
 
 /// Starts an operation, shows its progress on stderr, and returns its final record.
 ///
@@ -33,7 +36,7 @@ pub async fn inspect(
     let jid = start(&request, id, session).await?;
 
     session.screen.progress("asking the providers …")?;
-    let operation = progress::wait(&format!("{ROUTE}/{jid}"), session).await;
+    let operation = progress::wait(jid, session).await;
     session.screen.progress("")?;
     operation
 }
@@ -48,7 +51,7 @@ pub async fn follow(jid: JobId, session: &mut Session) -> Result<Operation, CliE
         "To follow the operation again, run: saltern machine follow {jid}\nTo end it, run: saltern \
          machine cancel {jid}"
     );
-    match progress::follow(&format!("{ROUTE}/{jid}"), &hint, is_quiet, session).await? {
+    match progress::follow(jid, &hint, is_quiet, session).await? {
         Ending::Ended(operation) => Ok(operation),
         Ending::Detached(code) => Err(CliError::Detached(code)),
     }
@@ -77,7 +80,7 @@ pub async fn current_list(session: &mut Session) -> Result<MachineList, CliError
 
 /// Returns the machines as one master has stored them. Fails if the request fails.
 pub async fn stored_list(session: &mut Session) -> Result<MachineList, CliError> {
-    let response = session.client.get("/v1/machines", "").await?;
+    let response = session.client.send(ListMachines).await?;
     session.unwrap_response(response)
 }
 
@@ -87,12 +90,17 @@ async fn start(
     session: &mut Session,
 ) -> Result<JobId, CliError> {
     request.check().map_err(|error| CliError::Usage(error.to_string()))?;
-    let response = session.client.call(ROUTE, request, Some(id)).await?;
+    let response =
+        session.client.send_with_id(StartMachineOperation.body(request), Some(id)).await?;
     let operation: Operation = session.unwrap_response(response)?;
     Ok(operation.jid)
 }
 
 impl Followed for Operation {
+    fn next_view(jid: JobId) -> Call<Answer<Self>> {
+        ShowMachineOperation { jid }.query(&OperationQuery { wait: true })
+    }
+
     fn frame(&self, _now: LogicalTime) -> Frame {
         let function = self.request.function();
         let title = format!("Operation {}: {function}, started by {}", self.jid, self.user);

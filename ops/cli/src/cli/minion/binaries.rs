@@ -5,11 +5,15 @@ use crate::cli::{CliError, Session};
 use crate::output::style::{self, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{
+    Endpoint, ListBinaries, RemoveBinary, ShowCaller, UploadBinary,
+};
+use saltern_api_types::query::BinaryQuery;
 use saltern_api_types::{Answer, ApiError, ApiErrorCode, WhoAmI};
 use saltern_client::ClientError;
 use saltern_model::access::Role;
 use saltern_model::audit::truncate_audit_text;
-use saltern_model::binary::{BinaryRecord, BinaryView};
+use saltern_model::binary::BinaryView;
 use saltern_wire::Value;
 use saltern_wire::binary::{
     Architecture, BINARY_BYTES_MAX, BinaryError, BinaryId, ELF_HEADER_BYTES,
@@ -85,7 +89,7 @@ pub(super) async fn run(
             if !yes {
                 session.confirm(&format!("This removes the minion binary {}.", sha256.short()))?;
             }
-            let response = session.client.delete(&format!("/v1/binaries/{sha256}")).await?;
+            let response = session.client.send(RemoveBinary { sha256 }).await?;
             let removed: BinaryId = session.unwrap_response(response)?;
             session.screen.note(&format!("Removed minion binary {}.", removed.short()))?;
         }
@@ -96,7 +100,7 @@ pub(super) async fn run(
 
 /// Returns the binaries on the masters, newest first.
 pub(super) async fn list(session: &mut Session) -> Result<Vec<BinaryView>, CliError> {
-    let response = session.client.get("/v1/binaries", "").await?;
+    let response = session.client.send(ListBinaries).await?;
     session.unwrap_response(response)
 }
 
@@ -142,7 +146,7 @@ impl LocalBinary {
     async fn upload_once(&self, session: &mut Session) -> Result<(), CliError> {
         // This request finds a master that responds. It also spares an operator a long upload that
         // the master would cut off before the reason can be read.
-        let response: Answer<WhoAmI> = session.client.get("/v1/whoami", "").await?;
+        let response: Answer<WhoAmI> = session.client.send(ShowCaller).await?;
         let caller = response.value;
         if caller.grant.role != Role::Admin {
             let message = format!(
@@ -163,9 +167,9 @@ impl LocalBinary {
             session.client.server()
         ))?;
 
-        let query = saltern_client::query(&[("description", self.description.as_str())]);
-        let target = format!("/v1/binaries/{}?{query}", self.id);
-        let response = session.client.upload::<BinaryRecord>(&target, file).await;
+        let query = BinaryQuery { description: self.description.clone() };
+        let call = UploadBinary { sha256: self.id.clone() }.query(&query);
+        let response = session.client.upload(call, file).await;
         session.screen.progress("")?;
         session.unwrap_response(response?).map(drop)
     }

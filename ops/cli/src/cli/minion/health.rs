@@ -1,18 +1,21 @@
 //! `saltern minion inventory|runs|grain-changes`: shows the health and the history of hosts.
 
 use crate::cli::lookup::one_of;
-use crate::cli::target::{TargetOptions, kind_name};
+use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Format, Printable, document};
+use saltern_api_types::endpoints::{
+    DownloadInventoryCsv, Endpoint, ListGrainChanges, ListHosts, ListStateRuns,
+};
 use saltern_api_types::host::{Condition, HostCounts, HostOrder, HostPage, HostView};
-use saltern_client::{query, segment};
+use saltern_api_types::query::HostQuery;
 use saltern_model::host::{GrainChange, StateRun};
 use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, MinionId, Value};
 
 /// The maximum number of hosts that a master returns in one page.
-const PAGE_MAX: &str = "1000";
+const PAGE_MAX: u32 = 1000;
 
 /// The orders that `--sort` accepts.
 const ORDERS: [HostOrder; 4] =
@@ -65,29 +68,21 @@ struct GrainChangesOutput(Vec<GrainChange>);
 /// Fails if the arguments are invalid, a request fails, or the output cannot be written.
 pub(super) async fn inventory(args: InventoryArgs, session: &mut Session) -> Result<(), CliError> {
     let target = args.target_options.target(args.target)?;
-    let kind = kind_name(target.kind);
-    let grains = args.grains.join(",");
-    let optional = [
-        ("delimiter", target.delimiter.as_deref()),
-        ("condition", args.condition.map(Condition::as_str)),
-        ("search", args.search.as_deref()),
-        ("sort", args.sort.map(HostOrder::as_str)),
-    ];
-    let mut parameters = vec![
-        ("target", target.expression.as_str()),
-        ("kind", kind.as_str()),
-        ("grains", grains.as_str()),
-    ];
-    parameters.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
-    let filters = query(&parameters);
+    let filters = HostQuery {
+        condition: args.condition,
+        search: args.search,
+        sort: args.sort,
+        grains: Some(args.grains.join(",")),
+        ..HostQuery::of(target)
+    };
 
     if args.csv {
         if session.screen.format() != Format::Nested {
             let message = "--csv is an output format of its own; remove either it or --output";
             return Err(CliError::Usage(message.into()));
         }
-        let path = format!("/v1/inventory.csv?{filters}");
-        return crate::cli::lookup::print_download(&path, session).await;
+        let call = DownloadInventoryCsv.query(&filters);
+        return crate::cli::lookup::print_download(call, session).await;
     }
 
     let (hosts, counts) = fetch_hosts(&filters, session).await?;
@@ -95,19 +90,19 @@ pub(super) async fn inventory(args: InventoryArgs, session: &mut Session) -> Res
     Ok(session.screen.show_list(&output, "No hosts match.")?)
 }
 
-/// Returns all hosts that the query string `filters` selects, and their counts.
+/// Returns all hosts that `filters` selects, and their counts.
 ///
 /// Fails if a request fails.
 pub(super) async fn fetch_hosts(
-    filters: &str,
+    filters: &HostQuery,
     session: &mut Session,
 ) -> Result<(Vec<HostView>, HostCounts), CliError> {
     let mut hosts = Vec::new();
     let mut counts = HostCounts::default();
     let mut next = Some(0);
     while let Some(offset) = next {
-        let parameters = format!("{filters}&limit={PAGE_MAX}&offset={offset}");
-        let response = session.client.get("/v1/hosts", &parameters).await?;
+        let query = HostQuery { limit: Some(PAGE_MAX), offset: Some(offset), ..filters.clone() };
+        let response = session.client.send(ListHosts.query(&query)).await?;
         let page: HostPage = session.unwrap_response(response)?;
         hosts.extend(page.hosts);
         counts = page.counts;
@@ -120,8 +115,7 @@ pub(super) async fn fetch_hosts(
 ///
 /// Fails if the request fails or the output cannot be written.
 pub(super) async fn runs(id: &MinionId, session: &mut Session) -> Result<(), CliError> {
-    let path = format!("/v1/hosts/{}/state-runs", segment(id.as_str()));
-    let response = session.client.get(&path, "").await?;
+    let response = session.client.send(ListStateRuns { id: id.clone() }).await?;
     let output = RunsOutput(session.unwrap_response(response)?);
     Ok(session.screen.show_list(&output, "The minion has run no states in the last 35 days.")?)
 }
@@ -130,8 +124,7 @@ pub(super) async fn runs(id: &MinionId, session: &mut Session) -> Result<(), Cli
 ///
 /// Fails if the request fails or the output cannot be written.
 pub(super) async fn grain_changes(id: &MinionId, session: &mut Session) -> Result<(), CliError> {
-    let path = format!("/v1/hosts/{}/grain-changes", segment(id.as_str()));
-    let response = session.client.get(&path, "").await?;
+    let response = session.client.send(ListGrainChanges { id: id.clone() }).await?;
     let output = GrainChangesOutput(session.unwrap_response(response)?);
     Ok(session.screen.show_list(&output, "No grain of the minion has changed.")?)
 }

@@ -3,7 +3,7 @@
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
-use saltern_client::segment;
+use saltern_api_types::endpoints::{ChangeLabels, Endpoint};
 use saltern_model::label::LabelChange;
 use saltern_wire::pillar::Labels;
 use saltern_wire::{MinionId, Value};
@@ -31,10 +31,7 @@ pub(super) async fn run(
         }
     }
 
-    let response = session
-        .client
-        .post(&format!("/v1/minions/{}/labels", segment(id.as_str())), &change)
-        .await?;
+    let response = session.client.send(ChangeLabels { id: id.clone() }.body(&change)).await?;
     let labels = session.unwrap_response(response)?;
     session.screen.show(&LabelsOutput { id, labels })?;
     Ok(0)

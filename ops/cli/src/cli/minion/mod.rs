@@ -13,9 +13,9 @@ use super::{CliError, Session};
 use crate::output::style::{self, BAD, TEXT, WARN};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
+use saltern_api_types::endpoints::{ListMinions, ShowMinion};
 use saltern_api_types::host::Condition;
 use saltern_api_types::{MinionList, MinionView, Presence};
-use saltern_client::segment;
 use saltern_wire::agent::CLONED;
 use saltern_wire::time::latency;
 use saltern_wire::{Map, MinionId, Value};
@@ -167,7 +167,7 @@ impl PresenceState {
 pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         MinionCommand::List { state, condition } => {
-            let response = session.client.get("/v1/minions", "").await?;
+            let response = session.client.send(ListMinions).await?;
             let list: MinionList = session.unwrap_response(response)?;
             let coverage = coverage_summary(&list);
             let mut shown = list;
@@ -178,8 +178,7 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
             session.screen.show(&MinionListOutput { list: shown, coverage })?;
         }
         MinionCommand::Show { id } => {
-            let response =
-                session.client.get(&format!("/v1/minions/{}", segment(id.as_str())), "").await?;
+            let response = session.client.send(ShowMinion { id: id.clone() }).await?;
             let minion: MinionView = session.unwrap_response(response)?;
             session.screen.show(&MinionOutput(minion))?;
         }

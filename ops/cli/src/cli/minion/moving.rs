@@ -9,6 +9,7 @@ use crate::cli::lookup;
 use crate::output::style::{self, BAD};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::endpoints::{Endpoint, ListMinions, MoveMinions};
 use saltern_api_types::moves::{
     MOVE_WITHIN_MS, MOVES_MAX, MoveRequest, MoveResponse, UnmovedMinion,
 };
@@ -39,7 +40,7 @@ pub(super) async fn run(
     to: Option<String>,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let response = session.client.get("/v1/minions", "").await?;
+    let response = session.client.send(ListMinions).await?;
     let list: MinionList = session.unwrap_response(response)?;
     let ids: Vec<&str> = patterns
         .iter()
@@ -69,7 +70,7 @@ pub(super) async fn run(
 
         // Request the moves, then poll the minions that have not arrived yet. With `ask: false`, a
         // request only reports where the minions are.
-        let started = session.client.post("/v1/moves", &request).await?;
+        let started = session.client.send(MoveMinions.body(&request)).await?;
         let mut pending = report.record(session.unwrap_response(started)?, &from);
         let mut polls_left = POLL_DURATION.as_millis() / POLL_INTERVAL.as_millis();
         while !pending.is_empty() && polls_left > 0 {
@@ -78,7 +79,7 @@ pub(super) async fn run(
             let minions =
                 pending.iter().filter_map(|id| Some((id.clone(), from.get(id)?.clone()))).collect();
             let request = MoveRequest { minions, to: to.clone(), ask: false };
-            let polled = session.client.post("/v1/moves", &request).await?;
+            let polled = session.client.send(MoveMinions.body(&request)).await?;
             pending = report.record(session.unwrap_response(polled)?, &from);
         }
 

@@ -4,16 +4,16 @@
 //! Every master has that revision, so the same request can be sent to any of them.
 
 use super::checkout::{LocalCommit, untracked_files};
-use crate::cli::files::{get_files_resource, link_rules, read_pages};
+use crate::cli::files::{fetch_environments, fetch_files, fetch_log, link_rules};
 use crate::cli::{CliError, Session};
 use crate::output::style::sanitize;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_api_types::branch::{
     BRANCH_BYTES_MAX, BranchContent, BranchTree, BranchUpload, PreviewRequest, replaced_source,
 };
-use saltern_api_types::files::{EnvironmentView, FileView};
+use saltern_api_types::files::EnvironmentView;
+use saltern_api_types::query::EnvironmentQuery;
 use saltern_config::sources::RefMapping;
-use saltern_model::environment::FileRevision;
 use saltern_repository::RepositoryError;
 use saltern_repository::dir::Directory;
 use saltern_wire::files::{Environment, ObjectId, Root, SourceKind, TreeKind};
@@ -169,8 +169,7 @@ impl BranchOptions {
             Err(message) => message,
         };
 
-        let mut views: Vec<EnvironmentView> =
-            get_files_resource("environments", "", session).await?;
+        let mut views: Vec<EnvironmentView> = fetch_environments(session).await?;
         views.retain(|view| view.name.as_str() == self.name);
         let mut parts = vec![Part::States, Part::Pillar];
         parts.retain(|part| views.iter().any(|view| view.tree == part.tree()));
@@ -194,13 +193,10 @@ impl BranchOptions {
     ) -> Result<BranchContent, CliError> {
         // Find the source that the branch replaces, and the objects that the masters have.
         let tree = part.tree();
-        let parameters = saltern_client::query(&[
-            ("tree", tree.to_string().as_str()),
-            ("environment", self.environment.as_str()),
-        ]);
-        let files = read_pages("list", &parameters, |file: &FileView| &file.path, session).await?;
+        let query = EnvironmentQuery { tree, environment: self.environment.clone() };
+        let files = fetch_files(query.clone(), None, String::new(), session).await?;
         let known: BTreeSet<ObjectId> = files.iter().map(|file| file.id).collect();
-        let log: Vec<FileRevision> = get_files_resource("log", &parameters, session).await?;
+        let log = fetch_log(&query, session).await?;
         let sources = log.first().map_or(&[][..], |current| &current.sources);
         let index = replaced_source(tree, sources, self.source(part))
             .map_err(|error| CliError::Usage(error.message))?;

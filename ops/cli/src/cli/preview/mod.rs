@@ -15,11 +15,11 @@ use crate::output::style::sanitize;
 use branch::BranchOptions;
 use report::Report;
 use saltern_api_types::branch::{PreviewEvent, PreviewReport, PreviewRequest};
+use saltern_api_types::endpoints::{Endpoint, PreviewBranch, ShowCaller};
 use saltern_api_types::preview::PreviewProgress;
 use saltern_api_types::{ApiError, ApiErrorCode, WhoAmI};
 use saltern_client::ClientError;
 use saltern_model::access::Role;
-use saltern_wire::Decoder;
 
 /// The arguments of `saltern preview`.
 #[derive(Debug, clap::Args)]
@@ -57,7 +57,7 @@ pub async fn run(arguments: PreviewArguments, session: &mut Session) -> Result<u
     }
     let target = arguments.target.target(arguments.expression)?;
     if arguments.markdown {
-        let caller: WhoAmI = session.client.get("/v1/whoami", "").await?.value;
+        let caller: WhoAmI = session.client.send(ShowCaller).await?.value;
         if caller.grant.role == Role::Admin {
             session.screen.warn(
                 "an admin's preview can contain plain pillar values and the output of commands; \
@@ -99,13 +99,13 @@ pub async fn run(arguments: PreviewArguments, session: &mut Session) -> Result<u
 async fn ask(request: &PreviewRequest, session: &mut Session) -> Result<PreviewReport, CliError> {
     let server = session.client.server();
     session.screen.progress(&format!("sending the branch to {server}"))?;
-    let mut events = session.client.query_events("/v1/preview", request).await?;
+    let mut events = session.client.query_events(PreviewBranch.body(request)).await?;
 
     loop {
         let event = events.next().await.map_err(|error| ClientError::Refused {
             failure: ApiError::new(ApiErrorCode::Busy, format!("{error}; try again")),
         })?;
-        let event = Decoder::ANSWER.json(&event.data).map_err(|error| ClientError::Malformed {
+        let event = event.decode().map_err(|error| ClientError::Malformed {
             server: server.clone(),
             cause: error.to_string(),
         })?;

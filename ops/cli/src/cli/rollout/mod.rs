@@ -8,6 +8,12 @@ use super::duration::parse as parse_duration;
 use super::progress::{self, Ending};
 use super::{CliError, EXIT_MISSING, Session};
 use pages::{Outcome, RolloutList, RolloutPage};
+use saltern_api_types::endpoints::{
+    ApproveRollout, DismissRollout, Endpoint, KillRollout, ListRollouts, PauseRollout,
+    PreviewRollout, ResumeRollout, ShowRollout, StartRollout,
+};
+use saltern_api_types::query::RolloutListQuery;
+use saltern_api_types::rollout::RolloutApproval;
 use saltern_client::ClientError;
 use saltern_model::automation::AutomationId;
 use saltern_model::automation::rollout::{
@@ -17,7 +23,6 @@ use saltern_wire::batch::BatchSize;
 use saltern_wire::plan::PlanId;
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, cast};
-use serde_json::json;
 use std::time::Duration;
 
 /// The exit codes of the commands that follow a rollout, for their help.
@@ -186,12 +191,13 @@ pub async fn run(command: RolloutCommand, session: &mut Session) -> Result<u8, C
         RolloutCommand::Start(arguments) => return start(&arguments, session).await,
         RolloutCommand::Follow(Selection { id }) => return follow(id, session).await,
         RolloutCommand::List { active } => {
-            let response = session.client.get("/v1/rollouts", &format!("active={active}")).await?;
+            let response =
+                session.client.send(ListRollouts.query(&RolloutListQuery { active })).await?;
             let list = RolloutList(session.unwrap_response(response)?);
             session.screen.show_list(&list, "No rollouts found.")?;
         }
         RolloutCommand::Show(Selection { id }) => {
-            let response = session.client.get::<RolloutView>(&path(id), "").await?;
+            let response = session.client.send(ShowRollout { jid: id }).await?;
             let now = response.as_of;
             let view = session.unwrap_response(response)?;
             session.screen.show(&RolloutPage { view: &view, now })?;
@@ -221,7 +227,7 @@ async fn start(arguments: &StartArguments, session: &mut Session) -> Result<u8, 
 
     // With --yes, only the start itself may fail. The preview of a retry with --request-id is
     // refused, because it conflicts with the rollout that the first attempt has started.
-    let response = session.client.call("/v1/rollouts/preview", &request, None).await;
+    let response = session.client.send_with_id(PreviewRollout.body(&request), None).await;
     if !(arguments.yes && matches!(response, Err(ClientError::Refused { .. }))) {
         let preview: RolloutPreview = session.unwrap_response(response?)?;
         if arguments.dry_run {
@@ -241,7 +247,7 @@ async fn start(arguments: &StartArguments, session: &mut Session) -> Result<u8, 
         }
     }
 
-    let response = session.client.post("/v1/rollouts", &request).await?;
+    let response = session.client.send(StartRollout.body(&request)).await?;
     let view: RolloutView = session.unwrap_response(response)?;
     let id = view.summary.id;
     if !arguments.is_async {
@@ -257,7 +263,7 @@ async fn start(arguments: &StartArguments, session: &mut Session) -> Result<u8, 
 /// Shows the progress of the rollout `id` until it has ended, and returns the exit code.
 async fn follow(id: JobId, session: &mut Session) -> Result<u8, CliError> {
     let hint = format!("The rollout continues. To follow it, run: saltern rollout follow {id}");
-    let view = match progress::follow::<RolloutView>(&path(id), &hint, false, session).await? {
+    let view = match progress::follow::<RolloutView>(id, &hint, false, session).await? {
         Ending::Ended(view) => view,
         Ending::Detached(code) => return Ok(code),
     };
@@ -281,7 +287,7 @@ async fn confirm_and_send(
 ) -> Result<(), CliError> {
     if !selection.yes {
         session.client.set_consistent(true);
-        let response = session.client.get(&path(selection.id), "").await?;
+        let response = session.client.send(ShowRollout { jid: selection.id }).await?;
         let view: RolloutView = session.unwrap_response(response)?;
         session.screen.note(&pages::headline(&view.summary))?;
         session.confirm(&view.summary.consequences(control))?;
@@ -290,15 +296,16 @@ async fn confirm_and_send(
     send(selection.id, control, session).await
 }
 
-/// Sends `control` to the rollout `id`, and prints the rollout's new status.
-async fn send(id: JobId, control: RolloutControl, session: &mut Session) -> Result<(), CliError> {
-    let route = format!("{}/{}", path(id), control.as_str());
-    let body = if let RolloutControl::Approve { wave } = control {
-        json!({ "wave": wave })
-    } else {
-        json!({})
+/// Sends `control` to the rollout `jid`, and prints the rollout's new status.
+async fn send(jid: JobId, control: RolloutControl, session: &mut Session) -> Result<(), CliError> {
+    let call = match control {
+        RolloutControl::Approve { wave } => ApproveRollout { jid }.body(&RolloutApproval { wave }),
+        RolloutControl::Pause => PauseRollout { jid }.into(),
+        RolloutControl::Resume => ResumeRollout { jid }.into(),
+        RolloutControl::Kill => KillRollout { jid }.into(),
+        RolloutControl::Dismiss => DismissRollout { jid }.into(),
     };
-    let response = session.client.post(&route, &body).await?;
+    let response = session.client.send(call).await?;
     let view: RolloutView = session.unwrap_response(response)?;
     session.screen.show(&Outcome(&view))?;
 
@@ -309,9 +316,4 @@ async fn send(id: JobId, control: RolloutControl, session: &mut Session) -> Resu
         session.screen.note(&line)?;
     }
     Ok(())
-}
-
-/// Returns the API's path of the rollout `id`.
-fn path(id: JobId) -> String {
-    format!("/v1/rollouts/{id}")
 }

@@ -5,6 +5,9 @@ use crate::output::progress::{Frame, Mark, Row};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, document};
+use saltern_api_types::Answer;
+use saltern_api_types::endpoints::{Call, Endpoint, ShowRollout};
+use saltern_api_types::query::RolloutQuery;
 use saltern_model::automation::rollout::{
     MinionState, RolloutMinion, RolloutPreview, RolloutSummary, RolloutView, RolloutWait,
     WaveStatus, WaveView,
@@ -12,7 +15,7 @@ use saltern_model::automation::rollout::{
 use saltern_model::freeze::name_some;
 use saltern_wire::text::plural;
 use saltern_wire::time::human_millis;
-use saltern_wire::{LogicalTime, MinionId, Value};
+use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::collections::BTreeMap;
 
 /// The most rows below one wave. In a wave with more minions, those in the same state share a row.
@@ -148,6 +151,10 @@ impl Printable for RolloutPage<'_> {
 }
 
 impl Followed for RolloutView {
+    fn next_view(jid: JobId) -> Call<Answer<Self>> {
+        ShowRollout { jid }.query(&RolloutQuery { wait: true })
+    }
+
     fn frame(&self, now: LogicalTime) -> Frame {
         let summary = &self.summary;
         let id = summary.id;

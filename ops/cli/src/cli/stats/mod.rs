@@ -5,11 +5,13 @@
 
 mod pages;
 
-use super::target::{TargetOptions, target_query};
+use super::target::TargetOptions;
 use super::{CliError, EXIT_NO_MATCH, Session, lookup};
 use crate::output::Format;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pages::{GroupPage, HostPage, RankingPage};
+use saltern_api_types::endpoints::{Endpoint, RankHosts, ShowGroupStatistics, ShowHostStatistics};
+use saltern_api_types::query::{GroupQuery, HostGraphQuery, TopQuery};
 use saltern_api_types::statistics::{GroupStatistics, HostStatistics, RankBy, Ranking};
 use saltern_wire::MinionId;
 use saltern_wire::statistics::Selector;
@@ -85,19 +87,44 @@ pub struct StatsArguments {
 }
 
 impl StatsArguments {
-    /// Returns the query parameters apart from the target. The master checks their values.
-    fn parameters(&self) -> Vec<(&'static str, String)> {
+    /// Returns the query for the graphs of one host. The master checks its values.
+    fn host_query(&self) -> HostGraphQuery {
         let wants_all = self.graph.is_empty() || self.graph.iter().any(|name| name == ALL_GRAPHS);
-        let parameters = [
-            ("last", self.last.clone()),
-            ("until", self.until.clone()),
-            ("graph", (!wants_all).then(|| self.graph.join(","))),
-            ("series", self.series.as_ref().map(Selector::to_string)),
-            ("points", self.points.map(|points| points.to_string())),
-            ("by", self.top.map(|by| by.as_str().to_owned())),
-            ("limit", self.limit.map(|limit| limit.to_string())),
-        ];
-        parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+        HostGraphQuery {
+            last: self.last.clone(),
+            until: self.until.clone(),
+            graph: (!wants_all).then(|| self.graph.join(",")),
+            series: self.series.as_ref().map(Selector::to_string),
+            points: self.points,
+        }
+    }
+
+    /// Returns the query for the graphs of the hosts of `target`.
+    fn group_query(&self, target: Target) -> GroupQuery {
+        let HostGraphQuery { last, until, graph, series, points } = self.host_query();
+        let Target { kind, expression, delimiter } = target;
+        GroupQuery {
+            target: Some(expression),
+            kind: Some(kind),
+            delimiter,
+            last,
+            until,
+            graph,
+            series,
+            points,
+        }
+    }
+
+    /// Returns the query that ranks the hosts of `target`, or `None` without `--top`.
+    fn top_query(&self, target: Target) -> Option<TopQuery> {
+        let Target { kind, expression, delimiter } = target;
+        Some(TopQuery {
+            target: Some(expression),
+            kind: Some(kind),
+            delimiter,
+            by: self.top?,
+            limit: self.limit,
+        })
     }
 }
 
@@ -106,19 +133,16 @@ impl StatsArguments {
 /// Fails if the target or an option is invalid, a request fails, or output cannot be written.
 pub async fn run(arguments: StatsArguments, session: &mut Session) -> Result<u8, CliError> {
     let target = arguments.target.target(arguments.expression.clone())?;
-    let owned = arguments.parameters();
-    let parameters: Vec<(&str, &str)> =
-        owned.iter().map(|(name, value)| (*name, value.as_str())).collect();
 
-    if arguments.top.is_some() {
-        return show_ranking(&target, &parameters, session).await;
+    if let Some(query) = arguments.top_query(target.clone()) {
+        return show_ranking(&target, &query, session).await;
     }
     let Some(id) = single_host(&target) else {
-        return show_group(&target, &parameters, session).await;
+        return show_group(&target, &arguments.group_query(target.clone()), session).await;
     };
 
-    let path = format!("/v1/minions/{}/statistics", saltern_client::segment(id.as_str()));
-    let response = session.client.get(&path, &saltern_client::query(&parameters)).await?;
+    let call = ShowHostStatistics { id }.query(&arguments.host_query());
+    let response = session.client.send(call).await?;
     let host: HostStatistics = session.unwrap_response(response)?;
 
     let only_main = arguments.graph.is_empty() && arguments.series.is_none();
@@ -132,10 +156,10 @@ pub async fn run(arguments: StatsArguments, session: &mut Session) -> Result<u8,
 
 async fn show_group(
     target: &Target,
-    parameters: &[(&str, &str)],
+    query: &GroupQuery,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let response = session.client.get("/v1/statistics", &target_query(target, parameters)).await?;
+    let response = session.client.send(ShowGroupStatistics.query(query)).await?;
     let group: GroupStatistics = session.unwrap_response(response)?;
 
     if group.matched > 0 || session.screen.format() != Format::Nested {
@@ -146,11 +170,10 @@ async fn show_group(
 
 async fn show_ranking(
     target: &Target,
-    parameters: &[(&str, &str)],
+    query: &TopQuery,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let query = target_query(target, parameters);
-    let response = session.client.get("/v1/statistics/top", &query).await?;
+    let response = session.client.send(RankHosts.query(query)).await?;
     let ranking: Ranking = session.unwrap_response(response)?;
 
     if ranking.matched > 0 || session.screen.format() != Format::Nested {
@@ -217,20 +240,27 @@ mod tests {
     }
 
     fn query(line: &str) -> Result<String, clap::Error> {
-        let parameters = Command::try_parse_from(line.split(' '))?.arguments.parameters();
-        let pairs: Vec<_> =
-            parameters.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        Ok(pairs.join(" "))
+        let arguments = Command::try_parse_from(line.split(' '))?.arguments;
+        let call = match arguments.top_query(Target::glob("a")) {
+            Some(query) => RankHosts.query(&query).to_string(),
+            None => ShowHostStatistics { id: "a".parse().unwrap() }
+                .query(&arguments.host_query())
+                .to_string(),
+        };
+        Ok(call.split_once('?').unwrap_or_default().1.to_owned())
     }
 
     #[test]
     fn options_become_query_parameters() {
         assert_eq!(
             query("stats a --last 2d --graph cpu --graph b,c").unwrap(),
-            "last=2d graph=cpu,b,c"
+            "last=2d&graph=cpu%2Cb%2Cc"
         );
         assert_eq!(query("stats a --graph all").unwrap(), "");
-        assert_eq!(query("stats --top disk --limit 3").unwrap(), "by=disk limit=3");
+        assert_eq!(
+            query("stats --top disk --limit 3").unwrap(),
+            "target=a&kind=glob&by=disk&limit=3"
+        );
     }
 
     #[test]

@@ -14,7 +14,8 @@ mod terminal;
 use super::{CliError, Session};
 use crate::termination::termination_signal;
 use frame::{JobRate, TopView};
-use saltern_api_types::{ClusterStatus, JobPage};
+use saltern_api_types::endpoints::{Endpoint, ListJobs, ShowClusterStatus};
+use saltern_api_types::query::JobListQuery;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::io::IsTerminal;
@@ -24,7 +25,7 @@ use tokio::time::sleep;
 
 /// The number of newest jobs that are fetched to compute the job rate. At 1,000 jobs per second
 /// they cover half a second, which is enough for a rate.
-const RATE_SAMPLE_JOBS: &str = "500";
+const RATE_SAMPLE_JOBS: usize = 500;
 
 /// The interval at which the keyboard is polled.
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -134,17 +135,15 @@ async fn wait_for_quit(terminal: &mut Terminal) {
 
 /// Fetches all the data for one screen from a master.
 async fn fetch_view(session: &mut Session) -> Result<TopView, CliError> {
-    let response = session.client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
+    let response = session.client.send(ShowClusterStatus).await?;
     let as_of = response.as_of;
     let master = response.master.clone();
 
     let stale_ms = response.stale_ms;
-    let newest = session
-        .client
-        .get::<JobPage>("/v1/jobs", &format!("limit={RATE_SAMPLE_JOBS}"))
-        .await?
-        .value;
-    let active = session.client.get::<JobPage>("/v1/jobs", "active=true&limit=1000").await?.value;
+    let query = JobListQuery { limit: Some(RATE_SAMPLE_JOBS), ..JobListQuery::default() };
+    let newest = session.client.send(ListJobs.query(&query)).await?.value;
+    let query = JobListQuery { active: true, limit: Some(1000), ..JobListQuery::default() };
+    let active = session.client.send(ListJobs.query(&query)).await?.value;
     Ok(TopView {
         status: response.value,
         master,

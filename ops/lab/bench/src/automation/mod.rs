@@ -9,11 +9,15 @@ mod returner;
 mod schedules;
 mod workflows;
 
+use saltern_api_types::event::SendEventRequest;
+
 use super::figure::{Figure, Goal, LimitKind};
 use super::fleet::testbed::{FLEET_TIMEOUT, MASTERS, Testbed};
 use super::{Output, fleet, peer};
 use anyhow::{Context, bail, ensure};
-use saltern_client::sse::Events;
+use saltern_api_types::endpoints::{Endpoint, PushAutomations, SendEvent, StreamEvents};
+use saltern_api_types::reactor::PushAutomationsRequest;
+use saltern_client::sse::EventStream;
 use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::swarm::Swarm;
@@ -22,10 +26,10 @@ use saltern_lab::probe::leader_of;
 use saltern_model::event::Event;
 use saltern_states::masters::{Masters, SocketMasters};
 use saltern_system::clock::SystemClock;
-use saltern_wire::Value;
 use saltern_wire::event::Cause;
 use saltern_wire::io::Clock;
 use saltern_wire::minion_event::MinionEvent;
+use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -218,7 +222,15 @@ fn push_tree(cluster: &Cluster, tree: &Path) -> anyhow::Result<()> {
 
 /// Replaces the cluster's automations by those that `config` defines.
 async fn push_config(cluster: &Cluster, config: Value) -> anyhow::Result<()> {
-    cluster.client(0).post::<_, Value>("/v1/automations", &json!({"config": config})).await?;
+    cluster
+        .client(0)
+        .send(PushAutomations.body(&PushAutomationsRequest {
+            config,
+            dry_run: false,
+            based_on: None,
+            force: false,
+        }))
+        .await?;
     Ok(())
 }
 
@@ -227,14 +239,14 @@ async fn push_config(cluster: &Cluster, config: Value) -> anyhow::Result<()> {
 async fn send_events(
     cluster: &Cluster,
     count: usize,
-    event: fn(usize) -> Value,
+    event: fn(usize) -> SendEventRequest,
 ) -> anyhow::Result<()> {
     let mut senders = JoinSet::new();
     for sender in 0..BURST_SENDERS {
         let mut client = cluster.client(sender % MASTERS);
         senders.spawn(async move {
             for number in (sender..count).step_by(BURST_SENDERS) {
-                client.post::<_, Value>("/v1/events", &event(number)).await?;
+                client.send(SendEvent.body(&event(number))).await?;
             }
             anyhow::Ok(())
         });
@@ -255,7 +267,7 @@ async fn send_from_minion(data_dir: PathBuf, tag: String) -> anyhow::Result<()> 
 
 /// The event stream of a follower, reduced to the jobs that rules and schedules open.
 struct Observer {
-    events: Events,
+    events: EventStream<Event>,
     /// The number of returns of those jobs that have been read, whether or not they were awaited.
     returns: usize,
 }
@@ -264,7 +276,7 @@ impl Observer {
     /// Opens the stream of a master other than the leader.
     async fn open(cluster: &Cluster) -> anyhow::Result<Self> {
         let follower = (leader_of(cluster).await? + 1) % MASTERS;
-        let events = cluster.client(follower).events("/v1/events", "", None).await?;
+        let events = cluster.client(follower).events(StreamEvents, None).await?;
         Ok(Self { events, returns: 0 })
     }
 
@@ -274,7 +286,7 @@ impl Observer {
     async fn next(&mut self, kind: &str, within: Duration) -> anyhow::Result<Option<Cause>> {
         let wait = async {
             loop {
-                let event: Event = serde_json::from_str(&self.events.next().await?.data)?;
+                let event = self.events.next().await?.decode()?;
                 ensure!(event.tag != "salt/gap", "the event stream has dropped events");
                 let Some(cause) = event.cause else { continue };
                 let rest = event.tag.strip_prefix("salt/job/");
@@ -335,7 +347,7 @@ async fn burst(cluster: &Cluster, arguments: &Arguments, dir: PathBuf) -> anyhow
     let began = clock.monotonic();
     let send_all = send_events(cluster, events, |number| {
         let tag = format!("bench/burst{number}/web-{}", number % BURST_MINIONS + 1);
-        json!({"tag": tag, "data": {}})
+        SendEventRequest { tag, data: Map::new() }
     });
     tokio::try_join!(send_all, observer.wait_for("new", events))?;
     let seconds = clock.monotonic().saturating_sub(began).as_secs_f64();

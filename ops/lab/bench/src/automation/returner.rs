@@ -4,10 +4,11 @@ use super::{Arguments, push_config, send_events};
 use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::FLEET_TIMEOUT;
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::{PauseAutomation, ResumeAutomation};
+use saltern_api_types::event::SendEventRequest;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::postgres::Postgres;
 use saltern_system::clock::SystemClock;
-use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;
 use std::time::Duration;
@@ -37,15 +38,16 @@ pub(super) async fn throughput(
 
     // The events collect while the returner is paused, so the senders do not limit the rate.
     let mut client = cluster.client(0);
-    client.post::<_, Value>("/v1/automations/pgjsonb/pause", &json!({})).await?;
+    client.send(PauseAutomation { id: "pgjsonb".into() }).await?;
     send_events(cluster, events, |number| {
         let data = json!({"number": number, "host": "web-1", "text": "x".repeat(200)});
-        json!({"tag": format!("bench/row{number}"), "data": data})
+        let data = data.as_object().cloned().unwrap_or_default();
+        SendEventRequest { tag: format!("bench/row{number}"), data }
     })
     .await?;
 
     let clock = SystemClock::new();
-    client.post::<_, Value>("/v1/automations/pgjsonb/resume", &json!({})).await?;
+    client.send(ResumeAutomation { id: "pgjsonb".into() }).await?;
     let last_id = "SELECT coalesce(max(id), 0) FROM salt_events";
     while postgres.sql(last_id)?.parse::<usize>()? < events {
         ensure!(

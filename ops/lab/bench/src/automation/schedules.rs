@@ -6,11 +6,13 @@ use crate::fleet::testbed::FLEET_TIMEOUT;
 use crate::idle::SETTLE_TIME;
 use crate::threads::ThreadCounters;
 use anyhow::Context;
+use saltern_api_types::endpoints::{Endpoint, ListJobs};
+use saltern_api_types::query::JobListQuery;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::measure::percentile;
 use saltern_system::clock::SystemClock;
+use saltern_wire::Map;
 use saltern_wire::io::Clock;
-use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::time::Duration;
 
@@ -86,5 +88,10 @@ pub(super) async fn idle(cluster: &Cluster, arguments: &Arguments) -> anyhow::Re
 
 /// Returns the index of the last log entry that the first master has applied.
 async fn log_index(cluster: &Cluster) -> anyhow::Result<u64> {
-    Ok(cluster.client(0).get::<Value>("/v1/jobs?limit=1", "").await?.revision.0)
+    Ok(cluster
+        .client(0)
+        .send(ListJobs.query(&JobListQuery { limit: Some(1), ..JobListQuery::default() }))
+        .await?
+        .revision
+        .0)
 }

@@ -5,19 +5,19 @@ use crate::figure::{Figure, Goal, LimitKind};
 use crate::fleet::testbed::FLEET_TIMEOUT;
 use crate::peer;
 use anyhow::{Context, ensure};
-use saltern_api_types::{SubmitJobRequest, SubmittedJob};
-use saltern_client::sse::Events;
+use saltern_api_types::SubmitJobRequest;
+use saltern_api_types::endpoints::{DismissRollout, Endpoint, StartRollout, SubmitJob};
+use saltern_client::sse::EventStream;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::measure::percentile;
-use saltern_model::automation::rollout::{RolloutRequest, RolloutView};
+use saltern_model::automation::rollout::RolloutRequest;
 use saltern_model::event::Event;
 use saltern_system::clock::SystemClock;
+use saltern_wire::Map;
 use saltern_wire::batch::BatchSize;
 use saltern_wire::io::Clock;
 use saltern_wire::plan::{PLAN, PlanId};
 use saltern_wire::target::Target;
-use saltern_wire::{Map, Value};
-use serde_json::json;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -112,11 +112,11 @@ pub(super) async fn rollout(
         let plan = make_plan(cluster, &mut events).await?;
         let waves = vec![BatchSize::Percentage(10_000)];
         let request = RolloutRequest { waves, ..RolloutRequest::new(plan) };
-        let id = client.post::<_, RolloutView>("/v1/rollouts", &request).await?.value.summary.id;
+        let id = client.send(StartRollout.body(&request)).await?.value.summary.id;
 
         wait_for_tag(&mut events, &format!("saltern/rollout/{id}/stopped")).await?;
         let stopped_micros = clock.wall_unix_micros();
-        client.post::<_, Value>(&format!("/v1/rollouts/{id}/dismiss"), &json!({})).await?;
+        client.send(DismissRollout { jid: id }).await?;
 
         // Each round may add only one line, or the rollout has exceeded its budget.
         let lines = std::fs::read_to_string(&failures)?;
@@ -138,7 +138,7 @@ fn push_file(cluster: &Cluster, dir: &Path, name: &str, text: &str) -> anyhow::R
 }
 
 /// Makes a plan of the SLS `broken`, and waits until `events` has the returns of all minions.
-async fn make_plan(cluster: &Cluster, events: &mut Events) -> anyhow::Result<PlanId> {
+async fn make_plan(cluster: &Cluster, events: &mut EventStream<Event>) -> anyhow::Result<PlanId> {
     let request = SubmitJobRequest {
         target: Target::glob("*"),
         function: PLAN.into(),
@@ -151,7 +151,7 @@ async fn make_plan(cluster: &Cluster, events: &mut Events) -> anyhow::Result<Pla
         follow: false,
         returners: Vec::new(),
     };
-    let jid = cluster.client(0).post::<_, SubmittedJob>("/v1/jobs", &request).await?.value.jid;
+    let jid = cluster.client(0).send(SubmitJob.body(&request)).await?.value.jid;
 
     for _ in 0..ROLLOUT_MINIONS {
         wait_for_tag(events, &format!("salt/job/{jid}/ret/")).await?;
@@ -160,10 +160,10 @@ async fn make_plan(cluster: &Cluster, events: &mut Events) -> anyhow::Result<Pla
 }
 
 /// Reads `events` until one arrives whose tag begins with `prefix`.
-async fn wait_for_tag(events: &mut Events, prefix: &str) -> anyhow::Result<()> {
+async fn wait_for_tag(events: &mut EventStream<Event>, prefix: &str) -> anyhow::Result<()> {
     let wait = async {
         loop {
-            let event: Event = serde_json::from_str(&events.next().await?.data)?;
+            let event = events.next().await?.decode()?;
             if event.tag.starts_with(prefix) {
                 return anyhow::Ok(());
             }

@@ -6,8 +6,8 @@
 
 use super::testbed::{MASTERS, Testbed};
 use anyhow::Context;
-use saltern_api_types::drill::{Direction, DrillRequest, DrillView, Fault, LEASE_MS_MAX};
-use saltern_wire::Value;
+use saltern_api_types::drill::{Direction, DrillRequest, Fault, LEASE_MS_MAX};
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint, PerformDrillStep};
 
 /// The id of the drill (a fault-injection session on a master) that the benchmark starts.
 const DRILL: &str = "bench";
@@ -20,7 +20,7 @@ pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
     testbed
         .cluster
         .client(number)
-        .put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true))
+        .send(ChangeSetting { name: "drills_allowed".into() }.body(&serde_json::json!(true)))
         .await?;
     let others = (0..MASTERS).filter(|other| *other != number);
     let peers = others.map(|other| testbed.cluster.fleet.masters[other].name.clone()).collect();
@@ -57,7 +57,7 @@ async fn send_drill_request(
 ) -> anyhow::Result<()> {
     let mut client = testbed.cluster.client(number);
     client
-        .post::<_, DrillView>("/v1/drill", request)
+        .send(PerformDrillStep.body(request))
         .await
         .context("the master takes no part in a drill")?;
     Ok(())

@@ -12,7 +12,8 @@
 use super::testbed::{FLEET_TIMEOUT, MASTERS, MinionMove, Testbed};
 use super::{Arguments, black_hole};
 use anyhow::{Context, ensure};
-use saltern_api_types::member::{MemberChange, MemberRequest, MemberResponse};
+use saltern_api_types::endpoints::{ChangeMember, Endpoint};
+use saltern_api_types::member::{MemberChange, MemberRequest};
 use saltern_lab::fleet::jobs;
 use saltern_lab::measure::percentile;
 use saltern_wire::JobId;
@@ -246,15 +247,11 @@ async fn change_membership(
     let request =
         |dry_run| MemberRequest { change, master: master.clone(), master_list: None, dry_run };
     let mut client = testbed.client();
-    let mut response =
-        client.post::<_, MemberResponse>("/v1/cluster/members", &request(false)).await?.value;
+    let mut response = client.send(ChangeMember.body(&request(false))).await?.value;
     let completion = async {
         while !response.complete {
             tokio::time::sleep(POLL_INTERVAL).await;
-            response = client
-                .post::<_, MemberResponse>("/v1/cluster/members", &request(true))
-                .await?
-                .value;
+            response = client.send(ChangeMember.body(&request(true))).await?.value;
         }
         anyhow::Ok(())
     };

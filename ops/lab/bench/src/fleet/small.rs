@@ -5,6 +5,7 @@
 use super::testbed::metric;
 use super::{Arguments, work};
 use anyhow::{Context, ensure};
+use saltern_api_types::endpoints::ListMinions;
 use saltern_api_types::{MinionList, Presence};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{FleetPlan, jobs};
@@ -120,7 +121,7 @@ async fn ping_with_frozen_master(
 
     // Find the master with the most minions.
     eprintln!("… a master is frozen");
-    let list = cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
+    let list = cluster.client(0).send(ListMinions).await?.value;
     let mut minions_per_master: BTreeMap<String, usize> = BTreeMap::new();
     for master in list.minions.into_iter().filter_map(|minion| minion.master) {
         *minions_per_master.entry(master).or_default() += 1;
@@ -176,7 +177,7 @@ async fn measure_minion_start(cluster: &mut Cluster, clock: &SystemClock) -> any
         cluster.fleet.minions[0].process = None;
         let masters = 0..cluster.fleet.masters.len();
         for master in masters.clone() {
-            cluster.wait(master, "the minion to be gone", "/v1/minions", is_disconnected).await?;
+            cluster.wait(master, "the minion to be gone", ListMinions, is_disconnected).await?;
         }
 
         let began = clock.monotonic();
@@ -186,10 +187,7 @@ async fn measure_minion_start(cluster: &mut Cluster, clock: &SystemClock) -> any
         // do after the next presence update.
         let reconnected = async {
             for master in masters.cycle() {
-                if connected(
-                    &cluster.client(master).get::<MinionList>("/v1/minions", "").await?.value,
-                ) == MINIONS
-                {
+                if connected(&cluster.client(master).send(ListMinions).await?.value) == MINIONS {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;

@@ -10,6 +10,7 @@ use crate::figure::Figure;
 use crate::processes;
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
+use saltern_api_types::endpoints::{ListKeys, ListMinions};
 use saltern_api_types::{KeyView, MinionList};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::process::Process;
@@ -141,12 +142,12 @@ impl Workload<'_> {
             fs::write(minion.dir.join("minion.d/saltern.conf"), &config)?;
             minion.start()?;
         }
-        cluster.wait(0, "the keys", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == count).await?;
+        cluster.wait(0, "the keys", ListKeys, |keys: &Vec<KeyView>| keys.len() == count).await?;
         cluster.accept_all(0).await?;
         let all_attached = |list: &MinionList| {
             list.minions.iter().filter(|minion| minion.masters.len() == MASTERS).count() == count
         };
-        cluster.wait(0, "the minions to attach everywhere", "/v1/minions", all_attached).await?;
+        cluster.wait(0, "the minions to attach everywhere", ListMinions, all_attached).await?;
 
         let running = cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         let masters: Vec<&Process> = running.collect();

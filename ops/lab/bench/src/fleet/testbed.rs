@@ -4,7 +4,7 @@
 use super::Arguments;
 use crate::raft::group::process_cpu_us;
 use anyhow::{Context, ensure};
-use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
@@ -290,7 +290,7 @@ impl Testbed {
     ///
     /// Fails if no master responds or there is no leader.
     pub async fn leader(&self) -> anyhow::Result<usize> {
-        let status = self.client().get::<ClusterStatus>("/v1/cluster/status", "").await?;
+        let status = self.client().send(ShowClusterStatus).await?;
         let name = status.value.leader.context("no master leads")?;
         self.number_of(&name)
     }

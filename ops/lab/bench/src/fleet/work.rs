@@ -7,7 +7,9 @@
 use super::Arguments;
 use super::testbed::{FLEET_TIMEOUT, MASTERS, Testbed};
 use anyhow::{Context, bail, ensure};
-use saltern_api_types::{JobPage, JobState, SubmitJobRequest};
+use saltern_api_types::endpoints::{Endpoint, ListJobs};
+use saltern_api_types::query::JobListQuery;
+use saltern_api_types::{JobState, SubmitJobRequest};
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::jobs;
@@ -276,7 +278,8 @@ fn print_round_times(wall_times: &[f64]) {
 async fn wait_until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
     let poll = async {
         loop {
-            let page = client.get::<JobPage>("/v1/jobs", "limit=1").await?.value;
+            let query = JobListQuery { limit: Some(1), ..JobListQuery::default() };
+            let page = client.send(ListJobs.query(&query)).await?.value;
             let job = page.jobs.into_iter().find(|job| job.jid == jid);
             if let Some(job) = job.filter(|job| job.state == JobState::Done) {
                 return anyhow::Ok(job);
@@ -416,7 +419,16 @@ pub async fn submit_and_wait(
     // Wait until no job is open any more.
     let mut client = cluster.client(0);
     let all_done = async {
-        while !client.get::<JobPage>("/v1/jobs", "limit=1&active=true").await?.value.jobs.is_empty()
+        while !client
+            .send(ListJobs.query(&JobListQuery {
+                limit: Some(1),
+                active: true,
+                ..JobListQuery::default()
+            }))
+            .await?
+            .value
+            .jobs
+            .is_empty()
         {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -427,8 +439,8 @@ pub async fn submit_and_wait(
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
 
     // Check, outside the measured time, that the latest jobs have all their returns.
-    let query = format!("limit={}", requests.len().min(100));
-    let page = client.get::<JobPage>("/v1/jobs", &query).await?.value;
+    let query = JobListQuery { limit: Some(requests.len().min(100)), ..JobListQuery::default() };
+    let page = client.send(ListJobs.query(&query)).await?.value;
     for job in page.jobs {
         ensure!(
             job.returned == job.targeted,

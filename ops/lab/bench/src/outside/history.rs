@@ -11,6 +11,8 @@ use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::{FLEET_TIMEOUT, Layout, STATISTICS_OFF, Testbed};
 use crate::fleet::work::submit_and_wait;
 use anyhow::ensure;
+use saltern_api_types::endpoints::{Endpoint, ListJobs};
+use saltern_api_types::query::JobListQuery;
 use saltern_api_types::{JobPage, SubmitJobRequest};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::jobs;
@@ -102,7 +104,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     cluster.fleet.masters[0].process = None;
     cluster.fleet.start_master(0)?;
     let has_newest = |page: &JobPage| page.jobs.iter().any(|job| job.jid.to_string() == newest);
-    cluster.wait(0, "the restarted master", "/v1/jobs", has_newest).await?;
+    cluster.wait(0, "the restarted master", ListJobs, has_newest).await?;
     let clock = SystemClock::new();
     ensure!(job_list(&cluster, &["--failed"])?.contains(&oldest), "job {oldest} is not listed");
     Figure::millis("list_failed_after_restart_ms", clock.monotonic()).print(output);
@@ -158,14 +160,14 @@ async fn count_stored(cluster: &Cluster) -> anyhow::Result<(usize, usize)> {
     let mut client = cluster.client(0);
     let mut jobs = 0;
     let mut returns = 0;
-    let mut query = "limit=1000".to_owned();
+    let mut query = JobListQuery { limit: Some(1000), ..JobListQuery::default() };
     loop {
-        let page = client.get::<JobPage>("/v1/jobs", &query).await?.value;
+        let page = client.send(ListJobs.query(&query)).await?.value;
         jobs += page.jobs.len();
         returns += page.jobs.iter().map(|job| job.returned as usize).sum::<usize>();
 
         let Some(next) = page.next else { return Ok((jobs, returns)) };
-        query = format!("limit=1000&before={next}");
+        query.before = Some(next);
     }
 }
 

@@ -9,6 +9,7 @@ use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::{Layout, STATISTICS_OFF, Testbed};
 use anyhow::{bail, ensure};
 use saltern_api_types::MinionView;
+use saltern_api_types::endpoints::ShowMinion;
 use saltern_api_types::preview::Preview;
 use std::collections::BTreeSet;
 
@@ -39,8 +40,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     for number in 1..=minions {
         let has_grains =
             |view: &MinionView| view.grains.as_ref().is_some_and(|map| map.contains_key("os"));
-        let path = format!("/v1/minions/web-{number}");
-        testbed.cluster.wait(0, "a host's grains", &path, has_grains).await?;
+        let call = ShowMinion { id: format!("web-{number}").parse()? };
+        testbed.cluster.wait(0, "a host's grains", call, has_grains).await?;
     }
     let cluster = stop_swarm(testbed).await?;
 

@@ -9,7 +9,7 @@ use crate::Output;
 use crate::figure::{Figure, LimitKind};
 use crate::peer::{MEMBERS, Peer};
 use anyhow::{Context, ensure};
-use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::{ChangeSetting, Endpoint as _, ShowClusterStatus};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{FleetPlan, process};
 use saltern_lab::measure::percentile;
@@ -61,7 +61,7 @@ done = function(summary, latency)
 end
 "#;
 
-const SALTERN_REQUEST: &str = r#""PUT", "/v1/config/keep_jobs_seconds",
+const SALTERN_REQUEST: &str = r#""PUT", "PATH",
     {["content-type"] = "application/json", authorization = "Bearer TOKEN"},
     tostring(600000 + n)"#;
 
@@ -206,7 +206,7 @@ fn wrk(
 }
 
 async fn saltern_leader(cluster: &Cluster) -> anyhow::Result<Endpoint> {
-    let status = cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status = cluster.client(0).send(ShowClusterStatus).await?.value;
     let mut masters = cluster.fleet.masters.iter();
     let leader = masters.find(|master| status.leader.as_ref() == Some(&master.name));
     let leader = leader.context("the masters have no leader")?;
@@ -214,7 +214,9 @@ async fn saltern_leader(cluster: &Cluster) -> anyhow::Result<Endpoint> {
     let token = std::fs::read_to_string(leader.data().join("api.token"))?;
     Ok(Endpoint {
         url: format!("https://{}:{}", leader.address, cluster.fleet.ports().api),
-        request: SALTERN_REQUEST.replace("TOKEN", token.trim()),
+        request: SALTERN_REQUEST
+            .replace("PATH", &ChangeSetting { name: "keep_jobs_seconds".into() }.path())
+            .replace("TOKEN", token.trim()),
     })
 }
 

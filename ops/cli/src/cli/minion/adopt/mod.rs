@@ -13,12 +13,14 @@ pub(in crate::cli) use report::AdoptedHost;
 use super::health::fetch_hosts;
 use super::install::{fetch_bootstrap, follow_hosts, parse_timeout};
 use crate::cli::enrolment::parse_master;
-use crate::cli::target::{TargetOptions, target_query};
+use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
 use crate::output::progress::{Mark, Row};
 use futures::StreamExt;
 use host::{Adoption, Candidate};
 use report::{AdoptReport, AdoptResult};
+use saltern_api_types::endpoints::{ListKeys, ShowCaller};
+use saltern_api_types::query::HostQuery;
 use saltern_api_types::{ApiError, ApiErrorCode, KeyView, WhoAmI};
 use saltern_client::ClientError;
 use saltern_model::access::Role;
@@ -153,7 +155,7 @@ impl AdoptArgs {
 
 /// Fails unless the caller may change keys. Otherwise that would show only after the installation.
 async fn require_admin(session: &mut Session) -> Result<(), CliError> {
-    let caller: WhoAmI = session.client.get("/v1/whoami", "").await?.value;
+    let caller: WhoAmI = session.client.send(ShowCaller).await?.value;
     if caller.grant.role == Role::Admin {
         return Ok(());
     }
@@ -164,10 +166,11 @@ async fn require_admin(session: &mut Session) -> Result<(), CliError> {
 
 /// Returns the hosts that `target` matches.
 async fn select(target: &Target, session: &mut Session) -> Result<Vec<Candidate>, CliError> {
-    let query = target_query(target, &[("grains", Candidate::GRAINS)]);
+    let query =
+        HostQuery { grains: Some(Candidate::GRAINS.into()), ..HostQuery::of(target.clone()) };
     let (hosts, _) = fetch_hosts(&query, session).await?;
 
-    let keys: Vec<KeyView> = session.client.get("/v1/keys", "").await?.value;
+    let keys: Vec<KeyView> = session.client.send(ListKeys).await?.value;
     let parked: BTreeSet<MinionId> =
         keys.into_iter().filter(|key| key.parked.is_some()).map(|key| key.minion).collect();
 

@@ -2,8 +2,9 @@
 
 use crate::cli::CliError;
 use saltern_api_types::adoption::{ParkKey, SwitchMinion};
-use saltern_api_types::{ApiErrorCode, JobView, ReturnView, SubmitJobRequest, SubmittedJob};
-use saltern_client::{Client, ClientError, segment};
+use saltern_api_types::endpoints::{Endpoint, ParkMinionKey, ShowJob, SubmitJob, SwitchMinionKind};
+use saltern_api_types::{ApiErrorCode, JobView, ReturnView, SubmitJobRequest};
+use saltern_client::{Client, ClientError};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::job::Progress;
 use saltern_wire::stock::MinionKind;
@@ -83,7 +84,7 @@ impl Remote {
             ttl_ms: Some(cast::millis(self.patience)),
             ..SubmitJobRequest::from_words(target, function, Vec::new())
         };
-        let jid = self.client.post::<_, SubmittedJob>("/v1/jobs", &request).await?.value.jid;
+        let jid = self.client.send(SubmitJob.body(&request)).await?.value.jid;
 
         timeout(JOB_TIME_MAX, self.wait_for_return(jid)).await.unwrap_or_else(|_| {
             Err(AdoptError::NoReturn {
@@ -146,8 +147,8 @@ impl Remote {
 
     /// Stores the native minion's key beside the stock minion's.
     pub(super) async fn park(&mut self, public_key: PublicKey) -> Result<(), AdoptError> {
-        let path = format!("/v1/minions/{}/park", segment(self.id.as_str()));
-        self.client.post::<_, Value>(&path, &ParkKey { public_key }).await?;
+        let call = ParkMinionKey { id: self.id.clone() }.body(&ParkKey { public_key });
+        self.client.send(call).await?;
         Ok(())
     }
 
@@ -158,11 +159,11 @@ impl Remote {
         to: MinionKind,
         may_force: bool,
     ) -> Result<(), AdoptError> {
-        let path = format!("/v1/minions/{}/switch", segment(self.id.as_str()));
         let mut tries_left = self.patience.as_millis() / RETRY_INTERVAL.as_millis();
         loop {
             let request = SwitchMinion { to, force: may_force && tries_left == 0 };
-            let Err(error) = self.client.post::<_, Value>(&path, &request).await else {
+            let call = SwitchMinionKind { id: self.id.clone() }.body(&request);
+            let Err(error) = self.client.send(call).await else {
                 return Ok(());
             };
 
@@ -178,7 +179,7 @@ impl Remote {
     async fn wait_for_return(&mut self, jid: JobId) -> Result<ReturnView, AdoptError> {
         loop {
             sleep(POLL_INTERVAL).await;
-            let mut job: JobView = self.client.get(&format!("/v1/jobs/{jid}"), "").await?.value;
+            let mut job: JobView = self.client.send(ShowJob { jid }).await?.value;
             if let Some(returned) = job.returns.remove(&self.id) {
                 return Ok(returned);
             }

@@ -19,6 +19,7 @@ use futures::StreamExt;
 use host::Installer;
 use report::{InstallReport, Stage};
 use saltern_api_types::ClusterStatus;
+use saltern_api_types::endpoints::{ListBinaries, ListKeys, ShowClusterStatus};
 use saltern_model::binary::BinaryView;
 use saltern_ssh::login::Programs;
 use saltern_ssh::roster::Host;
@@ -68,8 +69,8 @@ pub(super) async fn run(args: InstallArgs, session: &mut Session) -> Result<u8, 
     // Without a quorum no minion could enrol or answer, so fail before any host is changed.
     let mut client = session.client.clone();
     client.set_consistent(true);
-    let keys = session.unwrap_response(client.get("/v1/keys", "").await?)?;
-    let status: ClusterStatus = client.get("/v1/cluster/status", "").await?.value;
+    let keys = session.unwrap_response(client.send(ListKeys).await?)?;
+    let status: ClusterStatus = client.send(ShowClusterStatus).await?.value;
 
     let are_masters_chosen = !args.master.is_empty();
     let installer = Installer {
@@ -174,8 +175,8 @@ pub(in crate::cli) async fn fetch_bootstrap(session: &Session) -> Result<Bootstr
     // A master that lags could name an older binary than the one that was just uploaded.
     let mut client = session.client.clone();
     client.set_consistent(true);
-    let binaries: Vec<BinaryView> = client.get("/v1/binaries", "").await?.value;
-    let status: ClusterStatus = client.get("/v1/cluster/status", "").await?.value;
+    let binaries: Vec<BinaryView> = client.send(ListBinaries).await?.value;
+    let status: ClusterStatus = client.send(ShowClusterStatus).await?.value;
     let binaries = binaries.into_iter().map(|view| view.binary);
     let binaries = binaries.map(|binary| (binary.architecture, binary.sha256));
     Ok(Bootstrap::new(advertised_masters(&status), status.ca_fingerprint, binaries))

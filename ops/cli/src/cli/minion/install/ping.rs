@@ -1,10 +1,9 @@
 //! Waits until a minion that has just started is accepted, connects and answers a ping.
 
 use crate::cli::CliError;
-use saltern_api_types::{
-    ApiErrorCode, JobView, MinionView, Presence, SubmitJobRequest, SubmittedJob,
-};
-use saltern_client::{Client, segment};
+use saltern_api_types::endpoints::{Endpoint, ShowJob, ShowMinion, SubmitJob};
+use saltern_api_types::{ApiErrorCode, JobView, Presence, SubmitJobRequest};
+use saltern_client::Client;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::time::human;
 use saltern_wire::{JobId, Map, MinionId, cast};
@@ -83,7 +82,7 @@ async fn poll(
         }
     };
 
-    let job: JobView = client.get(&format!("/v1/jobs/{jid}"), "").await?.value;
+    let job: JobView = client.send(ShowJob { jid }).await?.value;
     Ok(match job.returns.get(minion) {
         Some(answer) if answer.success => Progress::Answered,
         Some(answer) => Progress::Failed(answer.value.to_string()),
@@ -93,8 +92,7 @@ async fn poll(
 
 /// Returns whether `minion` is accepted and has a session with a master.
 async fn is_connected(minion: &MinionId, client: &mut Client) -> Result<bool, CliError> {
-    let path = format!("/v1/minions/{}", segment(minion.as_str()));
-    match client.get::<MinionView>(&path, "").await.map_err(CliError::from) {
+    match client.send(ShowMinion { id: minion.clone() }).await.map_err(CliError::from) {
         Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => Ok(false),
         other => Ok(other?.value.presence == Presence::Connected),
     }
@@ -117,7 +115,7 @@ async fn submit_ping(
         follow: false,
         returners: Vec::new(),
     };
-    Ok(client.post::<_, SubmittedJob>("/v1/jobs", &request).await?.value.jid)
+    Ok(client.send(SubmitJob.body(&request)).await?.value.jid)
 }
 
 /// Returns whether repeating the request that has failed with `error` is pointless.

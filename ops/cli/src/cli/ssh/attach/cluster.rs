@@ -2,10 +2,12 @@
 //! know, and whether a host has open jobs.
 
 use crate::cli::CliError;
-use saltern_api_types::{
-    ApiErrorCode, ClusterStatus, JobHistory, JobPage, JobSummary, KeyView, MinionView,
+use saltern_api_types::endpoints::{
+    Endpoint, ListJobs, ListKeys, ShowClusterStatus, ShowJobHistory, ShowMinion,
 };
-use saltern_client::{Client, ClientError, query, segment};
+use saltern_api_types::query::{JobHistoryQuery, JobListQuery};
+use saltern_api_types::{ApiErrorCode, ClusterStatus, JobSummary, KeyView};
+use saltern_client::{Client, ClientError};
 use saltern_tunnel::relay::MasterAddresses;
 use saltern_wire::MinionId;
 use saltern_wire::io::Address;
@@ -20,12 +22,12 @@ const MASTERS_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Returns the cluster's status. Fails if the request fails.
 pub(super) async fn status(client: &mut Client) -> Result<ClusterStatus, ClientError> {
-    Ok(client.get("/v1/cluster/status", "").await?.value)
+    Ok(client.send(ShowClusterStatus).await?.value)
 }
 
 /// Returns the keys of all minions. Fails if the request fails.
 pub(super) async fn keys(client: &mut Client) -> Result<Vec<KeyView>, ClientError> {
-    Ok(client.get("/v1/keys", "").await?.value)
+    Ok(client.send(ListKeys).await?.value)
 }
 
 /// Fails if the API token is limited to other minions than `minion`, or if the request fails.
@@ -33,8 +35,7 @@ pub(super) async fn require_readable(
     client: &mut Client,
     minion: &MinionId,
 ) -> Result<(), CliError> {
-    let path = format!("/v1/minions/{}", segment(minion.as_str()));
-    match client.get::<MinionView>(&path, "").await.map_err(CliError::from) {
+    match client.send(ShowMinion { id: minion.clone() }).await.map_err(CliError::from) {
         Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => Ok(()),
         other => other.map(drop),
     }
@@ -73,23 +74,23 @@ pub(super) async fn has_open_job(
     client: &mut Client,
     minion: &MinionId,
 ) -> Result<bool, ClientError> {
-    let of_minion = query(&[("minion", minion.as_str())]);
-    let mut cursor = String::new();
+    let of_minion = JobHistoryQuery { minion: minion.clone() };
+    let mut query =
+        JobListQuery { active: true, minion: Some(minion.to_string()), ..JobListQuery::default() };
     loop {
-        let parameters = format!("active=true&{of_minion}{cursor}");
-        let page: JobPage = client.get("/v1/jobs", &parameters).await?.value;
+        let page = client.send(ListJobs.query(&query)).await?.value;
 
         // A job stays open as long as any of its minions has not returned.
         for job in &page.jobs {
-            let path = format!("/v1/jobs/{}/history", job.jid);
-            let history: JobHistory = client.get(&path, &of_minion).await?.value;
+            let history =
+                client.send(ShowJobHistory { jid: job.jid }.query(&of_minion)).await?.value;
             if is_due(job, history.state) {
                 return Ok(true);
             }
         }
 
         let Some(next) = page.next else { return Ok(false) };
-        cursor = format!("&before={next}");
+        query.before = Some(next);
     }
 }
 
