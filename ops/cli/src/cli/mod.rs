@@ -65,6 +65,7 @@ mod session;
 mod snapshot;
 pub(crate) mod ssh;
 mod stats;
+pub(crate) mod submission;
 pub(crate) mod tally;
 pub(crate) mod target;
 mod token;

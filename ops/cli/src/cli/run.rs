@@ -1,22 +1,17 @@
 //! `saltern run TARGET FUNCTION …`: submits a job, prints its returns, and reports every targeted
-//! minion that did not return.
-//!
-//! 1. `POST /v1/jobs` submits the job.
-//! 2. `GET /v1/jobs/{jid}/events` streams the returns as they arrive. If the stream breaks, the
-//!    command follows the same job on the next master. Each minion is still shown only once.
-//! 3. The wait ends when the job is done, or when no minion is worth waiting for any longer.
-//! 4. `GET /v1/jobs/{jid}` gives the reasons why the remaining minions have not returned.
+//! minion that did not return. [`super::submission`] has the steps that it shares with `salt`.
 
 use super::duration::parse as parse_duration;
-use super::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
-use super::tally::{Tally, TallyUpdate};
+use super::follow::TIMEOUT_SECONDS_MAX;
+use super::submission::{self, JobReporter, WaitEnd, WaitOptions};
+use super::tally::Tally;
 use super::target::TargetOptions;
-use super::{CliError, EXIT_NO_MATCH, Session, batch, live, lookup};
+use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, ndjson, nested};
-use saltern_api_types::endpoints::{Endpoint, SubmitJob};
-use saltern_api_types::{ApiErrorCode, MissingMinion, SubmitJobRequest, SubmittedJob};
+
+use saltern_api_types::{MissingMinion, SubmitJobRequest, SubmittedJob};
 use saltern_salt_cli::salt_call::bridge_hint;
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
@@ -166,16 +161,6 @@ impl RunArguments {
     }
 }
 
-/// The reason why the command stopped waiting for returns.
-enum WaitEnd {
-    /// Every targeted minion has a final outcome.
-    Settled,
-    /// Nothing new arrived within `--timeout`.
-    TimedOut,
-    /// Ctrl-C or SIGTERM arrived. Holds the exit code.
-    Interrupted(u8),
-}
-
 /// Runs `saltern run`: submits the job and, unless `--async` is given, prints its returns.
 ///
 /// Returns the exit code: 0 if all minions succeeded, 1 if some failed, 2 if none matched, and 3 if
@@ -237,156 +222,81 @@ async fn submit_and_report(
     submit: SubmitJobRequest,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    session.client.set_deadline(Duration::from_secs(arguments.timeout));
+    let timeout = Duration::from_secs(arguments.timeout);
+    session.client.set_deadline(timeout);
 
-    let response = match session.client.send(SubmitJob.body(&submit)).await.map_err(CliError::from)
-    {
-        Err(error) if error.api_error_code() == Some(ApiErrorCode::NoMatch) => {
-            session
-                .screen
-                .note("No minions matched the target. No command was sent, no jid was assigned.")?;
-            lookup::report_unmatched(
-                &lookup::find_unmatched_ids(&submit.target, session).await?,
-                session,
-            )?;
-            session.screen.error("No return received")?;
+    let options = WaitOptions {
+        no_wait: arguments.no_wait,
+        timeout,
+        verbose: arguments.verbose,
+        show_jid: arguments.show_jid,
+        show_progress: catalog::is_in_state_module(&arguments.function) && !arguments.follow,
+    };
+    submission::submit_and_report(&submit, options, RunReporter(arguments), session).await
+}
+
+/// The output of `saltern run` with these arguments.
+struct RunReporter<'a>(&'a RunArguments);
+
+impl JobReporter for RunReporter<'_> {
+    const LOOKUP_COMMAND: &'static str = "saltern job show";
+
+    fn message(&self, text: &str, session: &mut Session) -> Result<(), CliError> {
+        Ok(session.screen.note(text)?)
+    }
+
+    fn not_waiting(&self, submitted: &SubmittedJob, session: &mut Session) -> Result<(), CliError> {
+        Ok(session.screen.show(&AsyncJobOutput { function: &self.0.function, submitted })?)
+    }
+
+    fn returned(
+        &self,
+        minion: &MinionId,
+        tally: &Tally,
+        session: &mut Session,
+    ) -> Result<(), CliError> {
+        show_return(minion, self.0, tally, session)
+    }
+
+    fn stream_broken(&self, cause: &str, session: &mut Session) -> Result<(), CliError> {
+        if self.0.verbose {
+            session.screen.warn(cause)?;
+        }
+        Ok(())
+    }
+
+    fn ended(
+        &self,
+        end: WaitEnd,
+        tally: &mut Tally,
+        session: &mut Session,
+    ) -> Result<u8, CliError> {
+        match end {
+            WaitEnd::Finished => print_final_report(self.0, tally, session)?,
+            WaitEnd::LookupFailed(error) => {
+                // Print the results so far, and return the error afterwards.
+                let message = error.to_string();
+                let first_line = message.lines().next().unwrap_or_default().trim_end_matches(':');
+                tally.mark_pending_as_missing(&format!("result unknown: {first_line}"));
+                print_final_report(self.0, tally, session)?;
+                return Err(error);
+            }
+            WaitEnd::Interrupted(code) => {
+                let hint = lookup_hint(tally);
+                session.screen.note(&format!("\nThis job's jid is {}.\n{hint}", tally.jid))?;
+                return Ok(code);
+            }
+            WaitEnd::Failed(error) => return Err(error),
+        }
+
+        let code = tally.exit_code();
+        if code == 0
+            && let Some(message) = self.0.no_match.and_then(|no_match| no_match(tally))
+        {
+            session.screen.error(message)?;
             return Ok(EXIT_NO_MATCH);
         }
-        outcome => outcome?,
-    };
-
-    let submitted: SubmittedJob = session.unwrap_response(response)?;
-    session.show_notices(&submitted.notices)?;
-    let jid = submitted.jid;
-    let result = wait_and_report(arguments, submitted, session).await;
-    result.inspect_err(|_| lookup::note_job_was_submitted(jid, "saltern job show", session))
-}
-
-/// Waits for the submitted job, prints its results and returns the exit code. With `--async`,
-/// prints only the job id.
-async fn wait_and_report(
-    arguments: &RunArguments,
-    submitted: SubmittedJob,
-    session: &mut Session,
-) -> Result<u8, CliError> {
-    if arguments.no_wait {
-        session
-            .screen
-            .show(&AsyncJobOutput { function: &arguments.function, submitted: &submitted })?;
-        return lookup::report_unmatched(&submitted.unmatched, session);
-    }
-
-    if arguments.verbose {
-        session.screen.note(&format!(
-            "Executing job with jid {}\n{}\n",
-            submitted.jid,
-            "-".repeat(43)
-        ))?;
-    } else if arguments.show_jid {
-        session.screen.note(&format!("jid: {}", submitted.jid))?;
-    }
-
-    // The tally records which minions have returned, and with what.
-    let mut tally = Tally::new(arguments.function.clone(), submitted);
-    let end = if arguments.follow {
-        let jid = tally.jid;
-        let client = session.client.clone();
-        let screen = session.screen.for_messages();
-        let wait = follow_job(arguments, &mut tally, session);
-        let is_settled = |end: &Result<WaitEnd, CliError>| matches!(end, Ok(WaitEnd::Settled));
-        live::print_during(jid, client, screen, wait, is_settled).await?
-    } else {
-        follow_job(arguments, &mut tally, session).await?
-    };
-    if let WaitEnd::Interrupted(code) = end {
-        session.screen.note(&format!(
-            "\nThis job's jid is {}.\n{}",
-            tally.jid,
-            lookup_hint(&tally)
-        ))?;
-        return Ok(code);
-    }
-
-    // Print the results so far even if the final lookup fails, and return its error afterwards.
-    let fetch_error = fetch_remaining_outcomes(arguments, &mut tally, session).await?;
-    print_final_report(arguments, &tally, session)?;
-    if let Some(error) = fetch_error {
-        return Err(error);
-    }
-
-    let code = tally.exit_code();
-    if code == 0
-        && let Some(message) = arguments.no_match.and_then(|no_match| no_match(&tally))
-    {
-        session.screen.error(message)?;
-        return Ok(EXIT_NO_MATCH);
-    }
-    Ok(code)
-}
-
-/// Follows the job's events and prints each new return. Returns the reason why the wait ended.
-async fn follow_job(
-    arguments: &RunArguments,
-    tally: &mut Tally,
-    session: &mut Session,
-) -> Result<WaitEnd, CliError> {
-    let mut follow = JobFollower::new(tally, Duration::from_secs(arguments.timeout));
-    if catalog::is_in_state_module(&arguments.function) && !arguments.follow {
-        follow.show_progress();
-    }
-
-    loop {
-        match follow.next(tally, session).await? {
-            FollowEvent::Step(TallyUpdate::Returned(minion)) => {
-                show_return(&minion, arguments, tally, session)?
-            }
-            FollowEvent::Step(TallyUpdate::Batch(batch)) if arguments.verbose => {
-                session.screen.note(&batch::progress_line(&batch))?
-            }
-            FollowEvent::Step(
-                TallyUpdate::Batch(_) | TallyUpdate::GivenUp(_) | TallyUpdate::Ignored,
-            ) => {}
-            FollowEvent::Step(TallyUpdate::Done) => return Ok(WaitEnd::Settled),
-            FollowEvent::Broken(cause) if arguments.verbose => session.screen.warn(&cause)?,
-            FollowEvent::Broken(_) => {}
-            FollowEvent::TimedOut => return Ok(WaitEnd::TimedOut),
-            FollowEvent::Interrupted(code) => return Ok(WaitEnd::Interrupted(code)),
-        }
-    }
-}
-
-/// Fetches the job from a master if any minion's outcome is still unknown, and prints the new
-/// returns.
-///
-/// If the job cannot be fetched, records that as the reason for each missing minion and returns the
-/// error as `Ok(Some(error))`. Fails only if output cannot be written.
-async fn fetch_remaining_outcomes(
-    arguments: &RunArguments,
-    tally: &mut Tally,
-    session: &mut Session,
-) -> Result<Option<CliError>, CliError> {
-    if tally.is_settled() {
-        return Ok(None);
-    }
-
-    match lookup::catch_up(tally, session).await {
-        Ok(returned) => {
-            for minion in returned {
-                show_return(&minion, arguments, tally, session)?;
-            }
-            Ok(None)
-        }
-        Err(error) => {
-            let first_line = error
-                .to_string()
-                .lines()
-                .next()
-                .unwrap_or_default()
-                .trim_end_matches(':')
-                .to_owned();
-            tally.mark_pending_as_missing(&format!("result unknown: {first_line}"));
-            Ok(Some(error))
-        }
+        Ok(code)
     }
 }
 

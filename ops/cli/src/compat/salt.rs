@@ -8,13 +8,14 @@
 
 use super::form::{Outputter, SaltFormat};
 use super::{CommonOptions, SaltOutput, UnsupportedFlag};
-use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
-use crate::cli::tally::{Tally, TallyUpdate};
+use crate::cli::follow::TIMEOUT_SECONDS_MAX;
+use crate::cli::submission::{JobReporter, WaitEnd, WaitOptions, submit_and_report};
+use crate::cli::tally::Tally;
 use crate::cli::target::TargetOptions;
-use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
-use saltern_api_types::endpoints::{Endpoint, SubmitJob};
+use crate::cli::{CliError, Session, lookup};
+
 use saltern_api_types::waiting::missing_text;
-use saltern_api_types::{ApiErrorCode, MissingMinion, ReturnView, SubmitJobRequest, SubmittedJob};
+use saltern_api_types::{MissingMinion, ReturnView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
@@ -234,175 +235,135 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
     }
 
     let submit = arguments.to_request()?;
-    let response = match session.client.send(SubmitJob.body(&submit)).await.map_err(CliError::from)
-    {
-        Err(error) if error.api_error_code() == Some(ApiErrorCode::NoMatch) => {
-            arguments.common.print_message(
-                "No minions matched the target. No command was sent, no jid was assigned.",
-                session,
-            )?;
-            arguments.common.print_if_json(&json!({}), session)?;
-            lookup::report_unmatched(
-                &lookup::find_unmatched_ids(&submit.target, session).await?,
-                session,
-            )?;
-            session.screen.error("No return received")?;
-            return Ok(EXIT_NO_MATCH);
-        }
-        outcome => outcome?,
+    let options = WaitOptions {
+        no_wait: arguments.no_wait,
+        timeout: Duration::from_secs(arguments.timeout),
+        verbose: arguments.verbose,
+        show_jid: arguments.show_jid,
+        show_progress: false,
     };
-
-    let submitted: SubmittedJob = session.unwrap_response(response)?;
-    session.show_notices(&submitted.notices)?;
-    if arguments.safe_limit().is_some_and(|limit| submitted.targeted.len() >= limit as usize) {
-        arguments.batch = Some(arguments.batch_safe_size);
-        let notice = "\nNOTICE: Too many minions targeted, switching to batch execution.";
-        arguments.common.print_message(notice, session)?;
-    }
-
-    let jid = submitted.jid;
-    let result = wait_and_report(&arguments, submitted, session).await;
-    result.inspect_err(|_| lookup::note_job_was_submitted(jid, "salt-run jobs.lookup_jid", session))
+    let output = SaltReporter { arguments, announced: BTreeSet::new() };
+    submit_and_report(&submit, options, output, session).await
 }
 
-/// Waits for the submitted job, prints its results and returns the exit code. With `--async`,
-/// prints only the job id.
-async fn wait_and_report(
-    arguments: &Arguments,
-    submitted: SubmittedJob,
-    session: &mut Session,
-) -> Result<u8, CliError> {
-    let jid = submitted.jid;
-    if arguments.no_wait {
-        arguments.common.print_message(&format!("Executed command with job ID: {jid}"), session)?;
-        arguments.common.print_if_json(&json!({ "jid": jid }), session)?;
-        return lookup::report_unmatched(&submitted.unmatched, session);
-    }
-
-    if arguments.verbose {
-        arguments.common.print_message(
-            &format!("Executing job with jid {jid}\n{}\n", "-".repeat(43)),
-            session,
-        )?;
-    } else if arguments.show_jid {
-        arguments.common.print_message(&format!("jid: {jid}"), session)?;
-    }
-
-    let everyone = submitted.targeted.clone();
-    let mut tally = Tally::new(arguments.function().to_owned(), submitted);
-    let followed = follow_job(
-        arguments,
-        Duration::from_secs(arguments.timeout),
-        everyone,
-        &mut tally,
-        session,
-    )
-    .await;
-
-    // `followed` is `Ok(None)` if the wait ended normally, and `Ok(Some(exit code))` after a
-    // signal.
-    let Some(interruption) = followed.transpose() else {
-        return print_final_report(arguments, &tally, session);
-    };
-
-    // A signal or an error ended the wait early. With `--static`, nothing has been printed yet, so
-    // print the returns received so far.
-    if arguments.at_end {
-        tally.mark_pending_as_missing("the command stopped waiting before the minion returned");
-        session.screen.write_data(&arguments.renderer().format_all(&tally))?;
-    }
-
-    let code = interruption?;
-    session.screen.note(&format!(
-        "\n\
-         Exiting gracefully on Ctrl-c\n\
-         This job's jid is: {jid}\n\
-         The minions may not have all finished running and any remaining minions will return upon \
-         completion. To look up the return data for this job later, run the following command:\n\n\
-         salt-run jobs.lookup_jid {jid}"
-    ))?;
-
-    Ok(code)
+/// The output of `salt`.
+struct SaltReporter {
+    arguments: Arguments,
+    /// The minions of a batch whose start has been printed. Like Salt, the command announces each
+    /// of them once, before its return.
+    announced: BTreeSet<MinionId>,
 }
 
-/// Follows the job, records its returns in `tally` and prints them. Stops when the job is done, or
-/// when `timeout` passes without an event and none of the minions that have yet to return is
-/// running the job. `everyone` lists the minions that the job was opened for.
-///
-/// Returns the exit code if a signal interrupted the wait, and otherwise `None`.
-async fn follow_job(
-    arguments: &Arguments,
-    timeout: Duration,
-    mut everyone: Vec<MinionId>,
-    tally: &mut Tally,
-    session: &mut Session,
-) -> Result<Option<u8>, CliError> {
-    let renderer = arguments.renderer();
-    let mut follow = JobFollower::new(tally, timeout);
-
-    // Like Salt, announce each minion of a batch once, before its return.
-    let mut announced = BTreeSet::new();
-
-    // If all minions start together, some may return before the master can be asked who started.
-    everyone.sort();
-    let count = everyone.len() as u64;
-    if !arguments.at_end && arguments.batch.is_some_and(|size| size.slot_count(count) >= count) {
-        session.screen.write_data(&renderer.format_batch_start(&everyone))?;
-        announced.extend(everyone);
-    }
-
-    loop {
-        match follow.next(tally, session).await? {
-            FollowEvent::Step(TallyUpdate::Returned(minion)) => {
-                if arguments.batch.is_some()
-                    && !arguments.at_end
-                    && announced.insert(minion.clone())
-                {
-                    session
-                        .screen
-                        .write_data(&renderer.format_batch_start(std::slice::from_ref(&minion)))?;
-                }
-                show_return(&minion, arguments, tally, session)?;
-            }
-            FollowEvent::Step(TallyUpdate::Batch(progress)) => {
-                let started = newly_started_minions(&mut announced, tally, session).await;
-                if !started.is_empty() && !arguments.at_end {
-                    session.screen.write_data(&renderer.format_batch_start(&started))?;
-                }
-                if arguments.verbose {
-                    session.screen.note(&batch::progress_line(&progress))?;
-                }
-            }
-
-            // Nothing is printed for these. A broken stream is reopened by the next call.
-            FollowEvent::Step(TallyUpdate::GivenUp(_) | TallyUpdate::Ignored)
-            | FollowEvent::Broken(_) => {}
-            FollowEvent::Step(TallyUpdate::Done) => {
-                if !tally.is_settled() {
-                    fetch_missed_returns(arguments, tally, session).await?;
-                }
-                return Ok(None);
-            }
-            FollowEvent::TimedOut => {
-                fetch_missed_returns(arguments, tally, session).await?;
-                return Ok(None);
-            }
-            FollowEvent::Interrupted(code) => return Ok(Some(code)),
+impl SaltReporter {
+    /// Prints that `minions` of a batch have started, unless `--static` defers all output.
+    fn announce(&self, minions: &[MinionId], session: &mut Session) -> Result<(), CliError> {
+        if !self.arguments.at_end {
+            session.screen.write_data(&self.arguments.renderer().format_batch_start(minions))?;
         }
+        Ok(())
     }
 }
 
-/// Fetches the job from a master, and records and prints the returns that the event stream did not
-/// deliver.
-async fn fetch_missed_returns(
-    arguments: &Arguments,
-    tally: &mut Tally,
-    session: &mut Session,
-) -> Result<(), CliError> {
-    for minion in lookup::catch_up(tally, session).await? {
-        show_return(&minion, arguments, tally, session)?;
+impl JobReporter for SaltReporter {
+    const LOOKUP_COMMAND: &'static str = "salt-run jobs.lookup_jid";
+
+    fn message(&self, text: &str, session: &mut Session) -> Result<(), CliError> {
+        Ok(self.arguments.common.print_message(text, session)?)
     }
-    Ok(())
+
+    fn no_match(&self, session: &mut Session) -> Result<(), CliError> {
+        Ok(self.arguments.common.print_if_json(&json!({}), session)?)
+    }
+
+    fn submitted(&mut self, job: &SubmittedJob, session: &mut Session) -> Result<(), CliError> {
+        if self.arguments.safe_limit().is_some_and(|limit| job.targeted.len() >= limit as usize) {
+            self.arguments.batch = Some(self.arguments.batch_safe_size);
+            let notice = "\nNOTICE: Too many minions targeted, switching to batch execution.";
+            self.message(notice, session)?;
+        }
+        Ok(())
+    }
+
+    fn not_waiting(&self, job: &SubmittedJob, session: &mut Session) -> Result<(), CliError> {
+        self.message(&format!("Executed command with job ID: {}", job.jid), session)?;
+        Ok(self.arguments.common.print_if_json(&json!({ "jid": job.jid }), session)?)
+    }
+
+    fn waiting(
+        &mut self,
+        mut targeted: Vec<MinionId>,
+        session: &mut Session,
+    ) -> Result<(), CliError> {
+        // If all minions start together, some may return before the master can say who started.
+        let count = targeted.len() as u64;
+        if self.arguments.batch.is_some_and(|size| size.slot_count(count) >= count) {
+            targeted.sort();
+            self.announce(&targeted, session)?;
+            self.announced.extend(targeted);
+        }
+        Ok(())
+    }
+
+    fn has_run(&mut self, minion: &MinionId, session: &mut Session) -> Result<(), CliError> {
+        if self.arguments.batch.is_some() && self.announced.insert(minion.clone()) {
+            self.announce(std::slice::from_ref(minion), session)?;
+        }
+        Ok(())
+    }
+
+    fn returned(
+        &self,
+        minion: &MinionId,
+        tally: &Tally,
+        session: &mut Session,
+    ) -> Result<(), CliError> {
+        show_return(minion, &self.arguments, tally, session)
+    }
+
+    async fn batch_advanced(
+        &mut self,
+        tally: &Tally,
+        session: &mut Session,
+    ) -> Result<(), CliError> {
+        let started = newly_started_minions(&mut self.announced, tally, session).await;
+        if !started.is_empty() {
+            self.announce(&started, session)?;
+        }
+        Ok(())
+    }
+
+    fn ended(
+        &self,
+        end: WaitEnd,
+        tally: &mut Tally,
+        session: &mut Session,
+    ) -> Result<u8, CliError> {
+        let interruption = match end {
+            WaitEnd::Finished => return print_final_report(&self.arguments, tally, session),
+            WaitEnd::Interrupted(code) => Ok(code),
+            WaitEnd::LookupFailed(error) | WaitEnd::Failed(error) => Err(error),
+        };
+
+        // A signal or an error ended the wait early. With `--static`, nothing has been printed yet,
+        // so print the returns received so far.
+        if self.arguments.at_end {
+            tally.mark_pending_as_missing("the command stopped waiting before the minion returned");
+            session.screen.write_data(&self.arguments.renderer().format_all(tally))?;
+        }
+
+        let code = interruption?;
+        let jid = tally.jid;
+        session.screen.note(&format!(
+            "\n\
+             Exiting gracefully on Ctrl-c\n\
+             This job's jid is: {jid}\n\
+             The minions may not have all finished running and any remaining minions will return \
+             upon completion. To look up the return data for this job later, run the following \
+             command:\n\n\
+             salt-run jobs.lookup_jid {jid}"
+        ))?;
+        Ok(code)
+    }
 }
 
 /// Returns the minions of a batch job that have been allowed to start and are not in `announced`
