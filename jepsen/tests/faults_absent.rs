@@ -11,7 +11,7 @@
 //!
 //! Each safeguard has a test, and each test has a control case that shows that it can fail.
 
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use saltern_wire::testing::fault::{POINTS, Program};
 use saltern_wire::testing::planted;
 use std::collections::{BTreeMap, BTreeSet};

@@ -59,17 +59,18 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-bridge", "pubsub/bridge", 4),
     ("saltern-tunnel", "pubsub/tunnel", 4),
     ("saltern-fileserver", "cluster/fileserver", 5),
+    ("saltern-identity", "cluster/identity", 5),
     ("saltern-salt-api", "cluster/salt-api", 5),
     ("saltern-statistics", "cluster/statistics", 5),
     ("saltern-machines", "minion/machines", 5),
+    ("saltern-fleet", "ops/fleet", 5),
     ("saltern-import", "ops/import", 5),
-    ("saltern-lab", "ops/lab", 5),
     ("saltern-ssh", "ops/ssh", 5),
     ("saltern-render", "cluster/render", 6),
     ("saltern-states", "minion/states", 6),
     ("saltern-drill", "ops/drill", 6),
+    ("saltern-lab", "ops/lab", 6),
     ("saltern-delivery", "cluster/delivery", 7),
-    ("saltern-identity", "cluster/identity", 7),
     ("saltern-sources", "cluster/sources", 7),
     ("saltern-minion", "minion", 7),
     ("saltern-cli", "ops/cli", 7),
@@ -102,7 +103,7 @@ const CONFINED_IDENTIFIERS: [(&str, &[&str]); 8] = [
     ("Instant::now", &["pubsub/system/src/clock.rs"]),
     ("SystemTime::now", &["pubsub/system/src/clock.rs"]),
     // This type bypasses maud's escaping. Only the embedded stylesheet of a report needs that.
-    ("PreEscaped", &["ops/lab/src/markup.rs"]),
+    ("PreEscaped", &["ops/drill/src/markup.rs"]),
 ];
 
 /// The paths at which code other than tests may read a signed value without verifying it.

@@ -5,7 +5,7 @@ use crate::real::RealCluster;
 use saltern_api_types::endpoints::ListMinions;
 use saltern_api_types::{JobView, Presence, SubmitJobRequest};
 use saltern_client::{Client, ClientError};
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_wire::cast;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{LogicalTime, Value};

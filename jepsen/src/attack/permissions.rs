@@ -20,7 +20,7 @@ use saltern_api_types::endpoints::{
     ListLoginMethods, ListSecrets, ListTokens, MONITORING, Method, PollDeviceLogin, ShowAccess,
     ShowOpenApi, StartMachineOperation, SubmitJob,
 };
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_wire::catalog;
 use saltern_wire::function::{KILL_JOB, MINE_SEND};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict};

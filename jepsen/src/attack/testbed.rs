@@ -4,7 +4,7 @@
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use saltern_lab::fleet::Fleet;
+use saltern_fleet::Fleet;
 use saltern_wire::crypto::Fingerprint;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -175,7 +175,7 @@ fn longest_gap(ack_times: &[u64], since: u64, until: u64, next_fault_ns: u64) ->
             break;
         }
     }
-    saltern_lab::measure::longest_gap(&moments).map(|ns| ns / 1_000_000)
+    saltern_fleet::measure::longest_gap(&moments).map(|ns| ns / 1_000_000)
 }
 
 /// Counts the changes of leader, and measures the time without an acknowledged write around each

@@ -2,8 +2,8 @@
 //! that caused them.
 
 use super::availability::{kind, measure};
+use saltern_fleet::measure::Spread;
 use saltern_history::{Op, Operation};
-use saltern_lab::measure::Spread;
 use std::collections::BTreeMap;
 
 /// Returns a successful operation with the given start and end in milliseconds.

@@ -4,8 +4,8 @@
 //! clock is involved, which matters because some runs skew the clocks.
 
 use anyhow::{Context, bail};
+use saltern_fleet::process::MEMBER_VARIABLE;
 use saltern_history::overlap::Execution;
-use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use std::io::ErrorKind;
 use std::path::Path;
 

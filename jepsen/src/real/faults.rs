@@ -9,7 +9,7 @@
 //! A process logs each fault that happens, and [`count_fired`] counts those log lines.
 
 use anyhow::{Context, ensure};
-use saltern_lab::fleet::{DIR_PLACEHOLDER, Environment};
+use saltern_fleet::{DIR_PLACEHOLDER, Environment};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;

@@ -1,6 +1,6 @@
 //! Clusters of real processes for tests. Each cluster lives in its own temporary directory.
 //!
-//! The processes are managed by [`Fleet`](saltern_lab::fleet::Fleet) from `ops/lab`, and this
+//! The processes are managed by [`Fleet`](saltern_fleet::Fleet) from `ops/lab`, and this
 //! module adds helpers for tests. Every wait is for a condition and has a deadline. All processes
 //! are killed when their [`RealCluster`] is dropped. Every process accepts injected faults (see
 //! [`faults`]).
@@ -30,11 +30,11 @@ use anyhow::Context;
 use faults::FaultControl;
 use saltern_api_types::Presence;
 use saltern_api_types::endpoints::{ListMinions, ShowClusterStatus};
-use saltern_lab::fleet::FleetPlan;
-use saltern_lab::fleet::binaries::Binaries;
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::burst::{Burst, Tally};
-use saltern_lab::relay::Distances;
+use saltern_fleet::FleetPlan;
+use saltern_fleet::binaries::Binaries;
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::burst::{Burst, Tally};
+use saltern_fleet::relay::Distances;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;

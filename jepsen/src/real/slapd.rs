@@ -2,9 +2,9 @@
 
 use super::describe_output;
 use anyhow::{bail, ensure};
-use saltern_lab::fleet::Environment;
-use saltern_lab::fleet::ports::{host_of, network_of};
-use saltern_lab::fleet::process::Process;
+use saltern_fleet::Environment;
+use saltern_fleet::ports::{host_of, network_of};
+use saltern_fleet::process::Process;
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //! own key, session and journal.
 
 use super::RealCluster;
-use saltern_lab::fleet::swarm::Swarm;
+use saltern_fleet::swarm::Swarm;
 
 /// Starts `count` simulated minions in one process, accepts their keys, and waits until all are
 /// connected to a master. `extra` holds additional configuration lines for the minions.

@@ -5,7 +5,7 @@
 //! A criterion that was not measured counts as missed, so an incomplete campaign fails and reports
 //! what is missing.
 
-use saltern_lab::measure::Spread;
+use saltern_fleet::measure::Spread;
 use std::fmt;
 
 /// The minimum number of simulation seeds in a campaign.

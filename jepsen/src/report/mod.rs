@@ -16,10 +16,10 @@ pub mod series;
 
 use crate::check::{Verdict, Violation, availability, describe_read};
 use maud::{Markup, html};
+use saltern_drill::markup::html_page;
+use saltern_drill::timeline::{Series, draw};
+use saltern_fleet::measure::Spread;
 use saltern_history::{Op, Operation};
-use saltern_lab::markup::html_page;
-use saltern_lab::measure::Spread;
-use saltern_lab::timeline::{Series, draw};
 use saltern_wire::time::human_millis;
 use std::collections::BTreeMap;
 

@@ -2,9 +2,9 @@
 //! I/O.
 
 use crate::check::availability::kind;
+use saltern_drill::timeline::{Band, PlottedOutcome, Series, consecutive_bands};
+use saltern_fleet::measure::Spread;
 use saltern_history::{Op, Operation};
-use saltern_lab::measure::Spread;
-use saltern_lab::timeline::{Band, PlottedOutcome, Series, consecutive_bands};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Converts nanoseconds to whole milliseconds.

@@ -4,8 +4,8 @@
 use super::series::{self, operation_summaries};
 use super::{Run, page};
 use crate::check::{Violation, check};
+use saltern_drill::timeline::Band;
 use saltern_history::{NEVER, Op, Operation};
-use saltern_lab::timeline::Band;
 use std::collections::BTreeSet;
 
 /// Returns a successful operation of the client `process`, with times in milliseconds.

@@ -4,7 +4,7 @@ use crate::certificate::issue;
 use crate::fixture::Fixture;
 use crate::shell::check_command_output;
 use anyhow::Context;
-use saltern_lab::fleet::process::Process;
+use saltern_fleet::process::Process;
 use saltern_lab::stock::{Release, Salt};
 use std::path::Path;
 use std::process::Command;

@@ -3,7 +3,7 @@
 use crate::fleet::{StockFleet, patiently, wait_for_return};
 use anyhow::{Context, ensure};
 use saltern_client::Client;
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::job::Progress;
 use saltern_wire::target::TargetKind;

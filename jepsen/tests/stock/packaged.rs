@@ -4,8 +4,8 @@
 use crate::fleet::StockFleet;
 use crate::shell::check_command_output;
 use anyhow::{Context, ensure};
+use saltern_fleet::binaries::Binaries;
 use saltern_jepsen::real::RealClusterOptions;
-use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::stock::Release;
 use serde_json::json;
 use std::process::Command;

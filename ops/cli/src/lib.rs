@@ -17,7 +17,7 @@
 //! When the program is invoked under the name of one of Salt's programs, it has that program's
 //! flags and output. See [`compat`].
 //!
-//! [`demo`] runs a guided tour on a local cluster from [`saltern_lab`].
+//! [`demo`] runs a guided tour on a local cluster from [`saltern_fleet`].
 //!
 //! This crate does not deal with Raft, RocksDB or ZeroMQ. It talks to masters only through
 //! [`saltern_api_types`].

@@ -24,7 +24,7 @@ use saltern_api_types::{
     ApiError, ApiErrorCode, KeyDecision, KeySelection, Presence, SubmitJobRequest,
 };
 use saltern_client::ClientError;
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_model::key::KeyState;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{MinionId, Value};

@@ -9,6 +9,8 @@
 //! 5. Every action and observation is recorded as a note. The [`judge`] derives the verdict and
 //!    the [`report`] from these notes alone.
 //!
+//! [`timeline`] draws a run, and [`markup`] frames a page. The reports of tests use both as well.
+//!
 //! The modules that decide ([`scenario`], [`plan`], [`guard`] and [`judge`]) are pure. All I/O is
 //! done by the runner and the modules that it uses.
 //!
@@ -25,6 +27,7 @@ pub mod clients;
 pub mod guard;
 mod health;
 pub mod judge;
+pub mod markup;
 pub mod note;
 pub mod plan;
 pub mod probe;
@@ -33,5 +36,6 @@ pub mod restore;
 pub mod runner;
 pub mod scenario;
 mod tally;
+pub mod timeline;
 pub mod undo;
 mod workload;

@@ -16,7 +16,7 @@ use saltern_api_types::endpoints::{
 };
 use saltern_api_types::{ApiErrorCode, ClusterStatus, JobState, Presence, SubmitJobRequest};
 use saltern_client::ClientError;
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;

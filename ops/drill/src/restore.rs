@@ -15,7 +15,7 @@ use saltern_api_types::query::JobListQuery;
 use saltern_api_types::{ClusterStatus, KeyView};
 use saltern_client::Client;
 use saltern_client::server::Server;
-use saltern_lab::fleet::{Fleet, FleetPlan, process};
+use saltern_fleet::{Fleet, FleetPlan, process};
 use saltern_system::clock::SystemEntropy;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use crate::probe::execution_log_path;
 use saltern_api_types::endpoints::{Endpoint, ShowJob};
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_client::{Client, ClientError};
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use std::collections::BTreeMap;

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use saltern_api_types::endpoints::{
     CallRunner, Endpoint, PreviewBranch, ShowPillar, ShowPillarReport, SubmitJob,
 };
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{PillarPart, PillarRequest};
 use saltern_wire::session::{Call, CallError, CallResponse};

@@ -15,7 +15,7 @@ use saltern_api_types::endpoints::{
     ListMine, PreviewBranch, PushAutomations, RankHosts, RejectKeys, ReplaceAccess,
     ShowGroupStatistics, StoreSecret, SubmitJob, TryRule, UnfreezeMinions,
 };
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_model::access::{CallPattern, Grant, PATTERNS_MAX, Role};
 use saltern_wire::crypto::Identity;
 use saltern_wire::function::Invocation;

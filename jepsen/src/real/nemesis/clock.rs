@@ -10,7 +10,7 @@ use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
 use saltern_api_types::endpoints::{ChangeSetting, Endpoint};
-use saltern_lab::fleet::Environment;
+use saltern_fleet::Environment;
 use saltern_system::clock::SystemClock;
 use saltern_wire::cast;
 use saltern_wire::io::Clock as _;

@@ -4,7 +4,7 @@
 use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{Member, Testbed};
 use async_trait::async_trait;
-use saltern_lab::fleet::process::{Process, kill_all_of};
+use saltern_fleet::process::{Process, kill_all_of};
 use std::ops::Range;
 
 /// The group of masters that a fault targets.

@@ -7,7 +7,7 @@ use crate::real::namespaces::MissingPrerequisite;
 use crate::real::testbed::{Member, Testbed};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
-use saltern_lab::fleet::process::kill_all_of;
+use saltern_fleet::process::kill_all_of;
 use saltern_wire::cast;
 use std::collections::BTreeSet;
 use std::ops::Range;

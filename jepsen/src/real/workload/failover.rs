@@ -3,8 +3,8 @@
 
 use super::WorkloadContext;
 use crate::real::testbed::leader_of;
+use saltern_fleet::swarm::Swarm;
 use saltern_history::Op;
-use saltern_lab::fleet::swarm::Swarm;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;

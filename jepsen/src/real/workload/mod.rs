@@ -173,7 +173,7 @@ impl WorkloadContext {
     pub fn new(testbed: &Testbed) -> anyhow::Result<Self> {
         let fleet = &testbed.cluster.fleet;
         let session_port = fleet.ports().session;
-        let endpoint_of = |master: &saltern_lab::fleet::Master| MasterEndpoint {
+        let endpoint_of = |master: &saltern_fleet::Master| MasterEndpoint {
             master: master.name.clone(),
             session: SocketAddr::from((master.address, session_port)),
         };

@@ -12,11 +12,11 @@ use saltern_api_types::endpoints::{
 use saltern_api_types::query::ReactionsQuery;
 use saltern_api_types::reactor::{PushAutomationsRequest, REACTIONS_PAGE_MAX};
 use saltern_api_types::{JobState, JobView};
+use saltern_fleet::process::MEMBER_VARIABLE;
 use saltern_history::Op;
 use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
-use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use saltern_wire::job::Progress;

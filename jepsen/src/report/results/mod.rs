@@ -12,8 +12,8 @@
 use super::limits::{CampaignFigures, Limit, limits};
 use crate::check::availability::{Availability, measure};
 use crate::check::{Verdict, Violation};
+use saltern_fleet::measure::Spread;
 use saltern_history::{Op, Operation};
-use saltern_lab::measure::Spread;
 use saltern_wire::testing::planted::{ALL, Planted};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

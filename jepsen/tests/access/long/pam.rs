@@ -1,8 +1,8 @@
 //! Signing in with pam_unix, under the shipped systemd units on a throwaway machine.
 
 use anyhow::ensure;
+use saltern_fleet::binaries::Binaries;
 use saltern_jepsen::real::describe_output;
-use saltern_lab::fleet::binaries::Binaries;
 use std::process::Command;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

@@ -4,8 +4,8 @@
 use crate::clients::{API_DIR, PORT, listener_options, replay};
 use crate::fixture::curl;
 use anyhow::ensure;
+use saltern_fleet::ports::{Ports, host_of, network_of};
 use saltern_jepsen::real::eventually_within;
-use saltern_lab::fleet::ports::{Ports, host_of, network_of};
 use saltern_lab::stock::{Daemon, Release, Salt};
 use saltern_wire::id::MASTER_ID;
 use serde_json::json;

@@ -4,8 +4,8 @@
 
 use anyhow::{Context, ensure};
 use saltern_api_types::SubmitJobRequest;
+use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
-use saltern_lab::fleet::jobs;
 use saltern_model::audit::DONE;
 use saltern_wire::JobId;
 use serde_json::Value;

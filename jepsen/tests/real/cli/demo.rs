@@ -1,6 +1,6 @@
 //! Tests that `saltern demo` survives the loss of its leader and reports the result as JSON.
 
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use std::process::{Command, Stdio};
 
 /// Runs `saltern demo`, which starts a local cluster, runs jobs and kills the leader, and checks

@@ -4,8 +4,8 @@
 use anyhow::ensure;
 use saltern_api_types::endpoints::{Endpoint, ListJobs, SubmitJob};
 use saltern_api_types::query::JobListQuery;
+use saltern_fleet::jobs;
 use saltern_jepsen::real::RealCluster;
-use saltern_lab::fleet::jobs;
 use std::collections::BTreeSet;
 
 /// The number of jobs that are submitted while a client lists them. They all fit into one page.

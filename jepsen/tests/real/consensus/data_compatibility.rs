@@ -6,11 +6,11 @@
 
 use crate::support::fixture_keys;
 use anyhow::{Context, ensure};
+use saltern_fleet::Environment;
+use saltern_fleet::binaries::Binaries;
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::nemesis::clock;
 use saltern_jepsen::real::{SETTLE_TIMEOUT, describe_output, eventually};
-use saltern_lab::fleet::Environment;
-use saltern_lab::fleet::binaries::Binaries;
-use saltern_lab::fleet::process::Process;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Engine, Table};
 use saltern_wire::Value;

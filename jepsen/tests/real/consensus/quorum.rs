@@ -5,8 +5,8 @@ use saltern_api_types::endpoints::{
     ChangeSetting, Endpoint, ListKeys, ListSettings, ShowClusterStatus,
 };
 use saltern_api_types::{ClusterStatus, KeyView};
+use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
-use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use std::time::Duration;
 

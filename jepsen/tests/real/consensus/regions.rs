@@ -9,11 +9,11 @@ use saltern_api_types::endpoints::{
 use saltern_api_types::query::ForecastQuery;
 use saltern_api_types::{ClusterStatus, KeyView, MinionList};
 use saltern_cli::demo::regions::forecast_region_loss;
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::probe::{WriteProbe, write};
+use saltern_fleet::relay::Distances;
+use saltern_fleet::{Fleet, FleetPlan, jobs};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
-use saltern_lab::probe::{WriteProbe, write};
-use saltern_lab::relay::Distances;
 use saltern_model::profile::Profile;
 use saltern_model::settings::Settings;
 use saltern_system::clock::SystemClock;

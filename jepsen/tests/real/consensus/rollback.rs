@@ -3,9 +3,9 @@
 
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{Endpoint, ListSettings};
+use saltern_fleet::jobs;
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
-use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use std::path::PathBuf;
 use std::process::Command;

@@ -7,8 +7,8 @@ use saltern_api_types::JobView;
 use saltern_api_types::endpoints::{
     ChangeSetting, Endpoint, ListSettings, ShowClusterStatus, ShowJob,
 };
+use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, describe_output};
-use saltern_lab::fleet::jobs;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Direction, Engine, KeyRange, Kv, Table};
 use saltern_wire::target::TargetKind;

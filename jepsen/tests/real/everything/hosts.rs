@@ -8,7 +8,7 @@
 
 use super::fleet::{Kind, MINIONS};
 use anyhow::{Context, bail};
-use saltern_lab::fleet::process::MEMBER_VARIABLE;
+use saltern_fleet::process::MEMBER_VARIABLE;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

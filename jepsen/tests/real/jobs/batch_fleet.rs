@@ -8,11 +8,11 @@ use anyhow::{Context, ensure};
 use saltern_api_types::JobView;
 use saltern_api_types::endpoints::{Endpoint, ListJobs};
 use saltern_api_types::query::JobListQuery;
+use saltern_fleet::jobs;
+use saltern_fleet::swarm::Swarm;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, swarm,
 };
-use saltern_lab::fleet::jobs;
-use saltern_lab::fleet::swarm::Swarm;
 use saltern_model::batch::{BatchView, EndReason};
 use saltern_wire::JobId;
 use saltern_wire::batch::Batch;

@@ -5,11 +5,11 @@ use crate::support::namespace;
 use crate::support::packet_filter;
 use anyhow::{Context, ensure};
 use saltern_api_types::SubmitJobRequest;
+use saltern_fleet::jobs;
 use saltern_history::overlap;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, SLOW_ELECTIONS, eventually, execution_log,
 };
-use saltern_lab::fleet::jobs;
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::job::Progress;
 use std::path::Path;

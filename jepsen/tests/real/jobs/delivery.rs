@@ -1,7 +1,7 @@
 //! Jobs reach every minion through every master, and survive the death of any of them.
 
+use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, assert_exact};
-use saltern_lab::fleet::jobs;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

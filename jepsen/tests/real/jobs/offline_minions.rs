@@ -3,8 +3,8 @@
 
 use saltern_api_types::endpoints::ListKeys;
 use saltern_api_types::{JobState, KeyView};
+use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
-use saltern_lab::fleet::jobs;
 use saltern_model::key::KeyState;
 use saltern_wire::job::Progress;
 use saltern_wire::target::TargetKind;

@@ -3,8 +3,8 @@
 
 use crate::files::sources::{TRANSCRIPTS_DIR, TranscriptRunner};
 use anyhow::ensure;
+use saltern_fleet::binaries::Binaries;
 use saltern_jepsen::real::describe_output;
-use saltern_lab::fleet::binaries::Binaries;
 use std::process::Command;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

@@ -5,8 +5,8 @@
 
 use crate::support::shell::Shell;
 use anyhow::Context;
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
-use saltern_lab::fleet::process::Process;
 use saltern_wire::Value;
 use serde_json::json;
 use std::path::PathBuf;

@@ -14,9 +14,9 @@ use saltern_api_types::endpoints::{
 };
 use saltern_api_types::query::{JobListQuery, MineQuery};
 use saltern_api_types::{ClusterStatus, JobView};
+use saltern_fleet::jobs;
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output};
-use saltern_lab::fleet::jobs;
 use saltern_wire::job::Progress;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Value};

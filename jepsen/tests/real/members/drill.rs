@@ -746,7 +746,7 @@ async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Re
 /// fault injection exercise) periodically.
 #[test]
 fn scheduling_a_drill_writes_valid_systemd_units() -> anyhow::Result<()> {
-    let cli = saltern_lab::fleet::binaries::Binaries::find()?.cli;
+    let cli = saltern_fleet::binaries::Binaries::find()?.cli;
     let dir = tempfile::tempdir()?;
     let units_dir = dir.path().display().to_string();
 

@@ -14,13 +14,13 @@ use saltern_api_types::endpoints::{
 use saltern_api_types::member::{MemberChange, MemberRequest, SecretsView};
 use saltern_api_types::{ApiErrorCode, ClusterStatus, KeyView, MinionList, Presence};
 use saltern_client::{Client, ClientError};
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::burst::Burst;
+use saltern_fleet::process::ProcessExit;
+use saltern_fleet::{Fleet, FleetPlan, jobs};
 use saltern_jepsen::real::{
     RealCluster, SETTLE_TIMEOUT, SLOW_ELECTIONS, assert_exact, describe_output, eventually,
 };
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::burst::Burst;
-use saltern_lab::fleet::process::ProcessExit;
-use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
 use saltern_wire::JobId;
 use saltern_wire::master::MasterState;
 use std::sync::Arc;

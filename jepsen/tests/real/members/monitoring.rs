@@ -6,8 +6,8 @@ use saltern_api_types::endpoints::{
     Call, ChangeSetting, Download, Endpoint, Method, PerformDrillStep, PushAutomations, Text,
 };
 use saltern_api_types::reactor::PushAutomationsRequest;
+use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
-use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -9,10 +9,10 @@ use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{
     ChangeSetting, Endpoint, ListKeys, ListSettings, ShowClusterStatus,
 };
+use saltern_fleet::jobs;
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
-use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use std::path::Path;
 use std::process::Command;

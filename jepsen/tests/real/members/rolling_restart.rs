@@ -8,12 +8,12 @@
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{ListMinions, ShowClusterStatus};
 use saltern_api_types::{ClusterStatus, MinionList, Presence, SubmittedJob};
+use saltern_fleet::burst::Burst;
+use saltern_fleet::jobs;
+use saltern_fleet::swarm::{Swarm, SwarmPlan};
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
 };
-use saltern_lab::fleet::burst::Burst;
-use saltern_lab::fleet::jobs;
-use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::path::PathBuf;

@@ -3,8 +3,8 @@
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{ChangeSetting, Endpoint};
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, eventually};
-use saltern_lab::fleet::process::Process;
 use saltern_wire::Value;
 use std::time::Duration;
 

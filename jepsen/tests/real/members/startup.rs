@@ -4,8 +4,8 @@
 use saltern_api_types::ClusterStatus;
 use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_consensus::pki::Credentials;
+use saltern_fleet::binaries::Binaries;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
-use saltern_lab::fleet::binaries::Binaries;
 use saltern_system::disk::SystemDisk;
 use saltern_wire::master::MasterState;
 use std::net::TcpListener;

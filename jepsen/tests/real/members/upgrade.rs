@@ -10,12 +10,12 @@ use anyhow::{Context, ensure};
 use saltern_api_types::ClusterStatus;
 use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ShowClusterStatus};
 use saltern_client::Client;
+use saltern_fleet::binaries::Binaries;
+use saltern_fleet::burst::Burst;
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output, eventually,
 };
-use saltern_lab::fleet::binaries::Binaries;
-use saltern_lab::fleet::burst::Burst;
-use saltern_lab::fleet::process::Process;
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_system::clock::SystemClock;
 use saltern_wire::cast;

@@ -4,8 +4,8 @@
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{Endpoint, StreamEvents};
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::RealCluster;
-use saltern_lab::fleet::process::Process;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clone_is_detected_and_its_jobs_are_held_but_a_restart_is_no_clone() -> anyhow::Result<()>

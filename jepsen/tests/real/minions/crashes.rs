@@ -2,9 +2,9 @@
 
 use saltern_api_types::endpoints::{Endpoint, ListMine, ListSettings};
 use saltern_api_types::query::MineQuery;
+use saltern_fleet::jobs;
+use saltern_fleet::process::kill_all_of;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact};
-use saltern_lab::fleet::jobs;
-use saltern_lab::fleet::process::kill_all_of;
 use saltern_wire::job::Progress;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogIndex, Value};
@@ -59,10 +59,7 @@ async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
 
 /// Waits until the jobs in `burst` have recorded `count` starts in total, counting each job once
 /// per minion.
-async fn wait_for_starts(
-    burst: &saltern_lab::fleet::burst::Burst,
-    count: usize,
-) -> anyhow::Result<()> {
+async fn wait_for_starts(burst: &saltern_fleet::burst::Burst, count: usize) -> anyhow::Result<()> {
     let started = async {
         while burst.starts().len() < count {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -7,10 +7,10 @@
 
 use anyhow::{Context, ensure};
 use saltern_api_types::{JobState, SubmittedJob};
+use saltern_fleet::jobs;
+use saltern_fleet::process::kill_all_of;
 use saltern_jepsen::real::faults::count_fired;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
-use saltern_lab::fleet::jobs;
-use saltern_lab::fleet::process::kill_all_of;
 use saltern_minion::executor::JobSpec;
 use saltern_wire::job::Progress;
 use saltern_wire::job::Progress::{Failed, Interrupted, Returned};

@@ -4,8 +4,8 @@
 use crate::support::namespace;
 use anyhow::ensure;
 use saltern_bench::links::testbed::{SLOW_LINK, Testbed, on_host};
+use saltern_fleet::jobs;
 use saltern_jepsen::real::eventually;
-use saltern_lab::fleet::jobs;
 use saltern_lab::net::AddressChange;
 use saltern_lab::net::access::AccessLink;
 use saltern_wire::io::TransportKind;

@@ -6,11 +6,11 @@
 //! list.
 
 use anyhow::{Context, ensure};
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::{Fleet, FleetPlan, jobs};
 use saltern_jepsen::real::{
     RealCluster, SETTLE_TIMEOUT, SLOW_ELECTIONS, describe_output, faults, swarm,
 };
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{ListMinions, ShowClusterStatus};
 use saltern_api_types::{ClusterStatus, MinionList};
 use saltern_bench::links::testbed::{SLOW_LINK, Testbed};
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_lab::net::access::AccessLink;
 
 /// Runs the test `name` of this module in a mount and a network namespace of its own.

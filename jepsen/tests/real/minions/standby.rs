@@ -6,11 +6,11 @@
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{ListMinions, ShowClusterStatus, StreamEvents};
 use saltern_api_types::{ClusterStatus, MinionList, Presence};
+use saltern_fleet::burst::Burst;
+use saltern_fleet::jobs;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
 };
-use saltern_lab::fleet::burst::Burst;
-use saltern_lab::fleet::jobs;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
@@ -354,7 +354,7 @@ fn others_of(number: usize) -> [usize; 2] {
 fn process_of(
     test_cluster: &RealCluster,
     number: usize,
-) -> anyhow::Result<&saltern_lab::fleet::process::Process> {
+) -> anyhow::Result<&saltern_fleet::process::Process> {
     test_cluster.cluster.fleet.masters[number].process.as_ref().context("it runs")
 }
 

@@ -7,9 +7,9 @@
 
 use anyhow::{Context, ensure};
 use saltern_api_types::JobView;
+use saltern_fleet::jobs;
+use saltern_fleet::swarm::{Swarm, SwarmPlan};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
-use saltern_lab::fleet::jobs;
-use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;

@@ -6,8 +6,8 @@
 use crate::support::minion_builds::{broken_minion, other_minion};
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
-use saltern_lab::fleet::process::Process;
 use saltern_wire::binary::BinaryId;
 use std::fs;
 use std::path::{Path, PathBuf};

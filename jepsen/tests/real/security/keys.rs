@@ -5,8 +5,8 @@ use saltern_api_types::endpoints::{
     AcceptKeys, DeleteKeys, Endpoint, ListKeys, ListMinions, RejectKeys,
 };
 use saltern_api_types::{KeyChanges, KeyDecision, KeySelection, KeyView, MinionList};
+use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
-use saltern_lab::fleet::jobs;
 use saltern_model::key::KeyState;
 use saltern_wire::MinionId;
 use std::time::Duration;

@@ -11,11 +11,11 @@
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::StreamJobEvents;
 use saltern_api_types::{JobEvent, SubmitJobRequest};
+use saltern_fleet::jobs;
 use saltern_jepsen::attack::fleet::memory;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, SLOW_ELECTIONS, swarm,
 };
-use saltern_lab::fleet::jobs;
 use saltern_pubsub::call::{MinionCredentials, Session, SessionSender};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_system::clock::{SystemClock, SystemEntropy};

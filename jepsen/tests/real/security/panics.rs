@@ -4,9 +4,9 @@
 use crate::support::http::{exchange, request};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::faults::FaultControl;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
-use saltern_lab::fleet::process::Process;
 use serde_json::json;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;

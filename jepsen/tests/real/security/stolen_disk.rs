@@ -5,9 +5,9 @@
 use crate::support::backup_steps::{master_command, restore_backup, save_backup};
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::ShowClusterStatus;
+use saltern_fleet::jobs;
 use saltern_jepsen::attack::thief::Thief;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
-use saltern_lab::fleet::jobs;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::{Address, Clock};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! The machine on which an operator types `salt-ssh`, without a cluster.
 
 use crate::support::shell::check_command_output;
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -2,7 +2,7 @@
 
 use crate::support::shell::check_command_output;
 use crate::support::ssh_host;
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use saltern_lab::ssh::{SshHost, System};
 use serde_json::{Value, json};
 use std::fs;

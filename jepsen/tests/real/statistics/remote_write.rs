@@ -2,8 +2,8 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS};
-use saltern_lab::fleet::process::Process;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;

@@ -12,7 +12,7 @@ pub mod prometheus;
 pub mod shell;
 pub mod ssh_host;
 
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use std::path::PathBuf;
 
 /// Returns the programs of the release in the directory `SALTERN_OLD_PROGRAMS`. Without that

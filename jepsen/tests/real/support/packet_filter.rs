@@ -5,7 +5,7 @@
 
 use crate::support::namespace;
 use anyhow::{Context, ensure};
-use saltern_lab::fleet::ports::Ports;
+use saltern_fleet::ports::Ports;
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};

@@ -2,8 +2,8 @@
 
 use super::shell::Shell;
 use anyhow::Context;
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::RealCluster;
-use saltern_lab::fleet::process::Process;
 use std::fs;
 use std::path::Path;
 

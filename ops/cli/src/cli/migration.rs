@@ -7,7 +7,7 @@ use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH, installation};
 use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
-use saltern_lab::markup::escape_xml;
+use saltern_drill::markup::escape_xml;
 use saltern_wire::migration::{Assessment, FindingKind, TestCase};
 use saltern_wire::text::plural;
 use saltern_wire::{Decoder, Value};

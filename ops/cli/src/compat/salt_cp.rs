@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use saltern_api_types::SubmitJobRequest;
 use saltern_api_types::endpoints::{Endpoint, SubmitJob};
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_repository::boundary::Boundary;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{MinionId, Value};

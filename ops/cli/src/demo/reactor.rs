@@ -12,7 +12,7 @@ use saltern_api_types::endpoints::{Endpoint, ListJobs, SendEvent};
 use saltern_api_types::event::SendEventRequest;
 use saltern_api_types::query::JobListQuery;
 use saltern_client::Client;
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_fleet::bring_up::Cluster;
 use saltern_wire::Map;
 use saltern_wire::event::Cause;
 use serde::Serialize;

@@ -116,7 +116,7 @@ impl FailoverReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_lab::measure::percentile;
+    use saltern_fleet::measure::percentile;
     use saltern_model::automation::rollout::RolloutStatus;
 
     #[test]

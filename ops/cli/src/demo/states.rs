@@ -6,7 +6,7 @@
 
 use super::DemoNarrator;
 use anyhow::{Context, ensure};
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_fleet::bring_up::Cluster;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use super::states::Terminal;
 use anyhow::Context;
 use saltern_api_types::endpoints::ShowHostStatistics;
 use saltern_api_types::statistics::HostStatistics;
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_fleet::bring_up::Cluster;
 
 /// The configuration with which the demo's minions sample often enough to fill a graph quickly.
 pub(super) const MINION_CONFIG: &str = "statistics_interval: 10\n";

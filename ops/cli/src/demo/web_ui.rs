@@ -1,8 +1,8 @@
 //! Finds the address of the demo cluster's web UI, and checks that the token that the demo prints
 //! can sign in there.
 
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::web_session::WebSession;
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::web_session::WebSession;
 
 /// The address of a web UI and a token with which signing in succeeded.
 #[derive(Debug, Clone, serde::Serialize)]

@@ -3,7 +3,7 @@
 
 use super::Recovery;
 use crate::note::Note;
-use saltern_lab::measure::longest_gap;
+use saltern_fleet::measure::longest_gap;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the longest pause between acknowledged writes, first across all masters and then for

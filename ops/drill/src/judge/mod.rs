@@ -23,7 +23,7 @@ use crate::note::{JobKind, Note, Phase};
 use crate::scenario::Objectives;
 use gaps::{minion_gaps, recovery, write_gaps};
 use lost::{Examples, check_jobs, count_writes_and_reads, find_lost_writes};
-use saltern_lab::measure::Spread;
+use saltern_fleet::measure::Spread;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 
 use super::Report;
 use crate::judge::Verdict;
-use saltern_lab::markup::escape_xml;
+use crate::markup::escape_xml;
 use std::fmt::Write as _;
 
 /// Renders `report` as JUnit XML. A missed objective or a violated guarantee is a failed test case.

@@ -3,11 +3,11 @@
 
 use super::{Report, series};
 use crate::judge::{Findings, Verdict};
+use crate::markup::html_page;
 use crate::note::Note;
+use crate::timeline::draw;
 use maud::{Markup, html};
-use saltern_lab::markup::html_page;
-use saltern_lab::measure::Spread;
-use saltern_lab::timeline::draw;
+use saltern_fleet::measure::Spread;
 use saltern_wire::time::human_millis;
 
 /// The most lines of the drill's log that are shown. A longer log mostly repeats itself.

@@ -2,7 +2,7 @@
 //! module does no I/O.
 
 use crate::note::{Note, OperationOutcome, Phase};
-use saltern_lab::timeline::{Band, PlottedOutcome, Series, consecutive_bands};
+use crate::timeline::{Band, PlottedOutcome, Series, consecutive_bands};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Builds the timeline of a drill from its observations: writes, phases, faults, leaders, attached

@@ -11,7 +11,7 @@ use saltern_api_types::endpoints::{
 use saltern_api_types::event::SendEventRequest;
 use saltern_api_types::query::ReactionsQuery;
 use saltern_api_types::reactor::{AutomationChanges, PushAutomationsRequest};
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::{JobId, Map, Value};
 use serde_json::json;

@@ -7,7 +7,7 @@ use super::{GRACE_PERIOD, REQUEST_TIMEOUT, Workload, value_of};
 use crate::clients::with_request_timeout;
 use crate::note::{Task, WorkloadOutcome};
 use saltern_api_types::endpoints::{Endpoint, PreviewRollout, ShowRollout, StartRollout};
-use saltern_lab::fleet::jobs;
+use saltern_fleet::jobs;
 use saltern_model::automation::rollout::{
     RolloutPreview, RolloutRequest, RolloutStatus, RolloutView, StopReason,
 };

@@ -1,7 +1,7 @@
 //! A figure is one measurement of a benchmark, optionally compared with a performance goal.
 
 use super::Output;
-use saltern_lab::measure::load;
+use saltern_fleet::measure::load;
 use serde::Serialize;
 use std::time::Duration;
 

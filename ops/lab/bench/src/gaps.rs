@@ -2,9 +2,9 @@
 
 use super::figure::Figure;
 use anyhow::Context;
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::measure::percentile;
-use saltern_lab::probe::{FailoverProbe, attached_to, leader_of};
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::measure::percentile;
+use saltern_fleet::probe::{FailoverProbe, attached_to, leader_of};
 use saltern_wire::io::Clock;
 use std::time::Duration;
 

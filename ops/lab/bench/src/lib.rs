@@ -35,8 +35,8 @@ pub mod threads;
 pub mod work;
 
 use figure::Figure;
-use saltern_lab::fleet::FleetPlan;
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_fleet::FleetPlan;
+use saltern_fleet::bring_up::Cluster;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;
 

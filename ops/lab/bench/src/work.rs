@@ -3,9 +3,9 @@
 use super::MINIONS;
 use super::figure::Figure;
 use anyhow::Context;
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::jobs;
-use saltern_lab::measure::percentile;
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::jobs;
+use saltern_fleet::measure::percentile;
 use saltern_wire::io::Clock;
 use std::process::{Command, Stdio};
 use std::time::Duration;

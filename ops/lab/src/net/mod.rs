@@ -29,10 +29,10 @@ mod switch;
 mod tun;
 
 use super::namespaces::{MissingPrerequisite, tool};
-use crate::fleet::process::MEMBER_VARIABLE;
 use access::AccessLink;
 use grudge::Grudge;
 use impairments::LinkConditions;
+use saltern_fleet::process::MEMBER_VARIABLE;
 use saltern_wire::cast;
 use std::collections::BTreeSet;
 use std::io::Write;

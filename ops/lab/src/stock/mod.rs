@@ -7,8 +7,8 @@
 //! The directory is both the configuration directory and Salt's `root_dir`. Dropping a [`Daemon`]
 //! kills all of its processes, including its jobs.
 
-use crate::fleet::process::{self, DIR_VARIABLE, Process};
-use crate::fleet::{Environment, FleetError, make_dir, write};
+use saltern_fleet::process::{self, DIR_VARIABLE, Process};
+use saltern_fleet::{Environment, FleetError, make_dir, write};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 //! replies to a request.
 
 use anyhow::Context;
-use saltern_lab::fleet::ports::Ports;
+use saltern_fleet::ports::Ports;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

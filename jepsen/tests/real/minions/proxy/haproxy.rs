@@ -10,13 +10,13 @@ use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::KeyView;
 use saltern_api_types::endpoints::ListKeys;
+use saltern_fleet::FleetPlan;
+use saltern_fleet::binaries::Binaries;
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::process::Process;
 use saltern_jepsen::real::net::grudge::Grudge;
 use saltern_jepsen::real::net::{self, LinkKind, Net};
 use saltern_jepsen::real::{RealCluster, SLOW_ELECTIONS, assert_exact, eventually};
-use saltern_lab::fleet::FleetPlan;
-use saltern_lab::fleet::binaries::Binaries;
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::process::Process;
 use std::path::Path;
 use std::time::Duration;
 

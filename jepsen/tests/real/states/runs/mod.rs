@@ -8,8 +8,8 @@ pub mod reboot;
 
 use crate::support::shell::Shell;
 use saltern_api_types::{JobState, JobView};
+use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
-use saltern_lab::fleet::jobs;
 use std::fs;
 use std::path::PathBuf;
 

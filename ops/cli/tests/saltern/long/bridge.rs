@@ -2,8 +2,8 @@
 //! `assess --against-salt`, and shadow mode (which compares dry runs of Saltern and Salt).
 
 use crate::migration::sandbox::{MinionSandbox, PYTHON_TREE};
-use saltern_lab::fleet::FleetPlan;
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_fleet::FleetPlan;
+use saltern_fleet::bring_up::Cluster;
 use serde_json::{Value, json};
 use std::process::Command;
 

@@ -3,7 +3,7 @@
 //! Every host must get the same id, grains, top file results, pillar and low state. Each
 //! installation then changes one imported option, which the comparison has to notice.
 
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use std::process::Command;
 
 #[track_caller]

@@ -1,7 +1,7 @@
 //! A sandbox for migration tests: a temporary directory with state trees and a minion's
 //! configuration, in which shell lines run the compiled programs.
 
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;

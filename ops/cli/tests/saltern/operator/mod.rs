@@ -18,8 +18,8 @@ mod schema;
 pub mod tutorials;
 
 use anyhow::{Context, bail, ensure};
-use saltern_lab::fleet::FleetPlan;
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_fleet::FleetPlan;
+use saltern_fleet::bring_up::Cluster;
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};

@@ -17,7 +17,7 @@
 
 use anyhow::{Context, ensure};
 use regex::Regex;
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use saltern_lab::ssh::{SshHost, System};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -10,7 +10,7 @@ use crate::markdown::shell_lines;
 use clap::{CommandFactory, Parser};
 use saltern_cli::cli::Cli;
 use saltern_cli::compat;
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use std::path::{Path, PathBuf};
 
 /// Returns whether `word` names one of Saltern's programs, including the Salt-compatible ones.

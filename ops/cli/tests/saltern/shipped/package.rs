@@ -2,7 +2,7 @@
 //! themselves need a release build, and are in the module `packaged`.
 
 use super::{describe_output, run};
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 
 #[test]
 fn programs_that_would_not_start_on_an_old_system_are_refused() {

@@ -1,6 +1,6 @@
 //! Tests how the programs write to the systemd journal and to pipes.
 
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -18,8 +18,7 @@ fn values<'a>(unit: &'a str, name: &str) -> Vec<&'a str> {
 
 #[test]
 fn units_start_existing_programs_with_valid_arguments() {
-    let built =
-        saltern_lab::fleet::binaries::Binaries::find().expect("cargo build --workspace --bins");
+    let built = saltern_fleet::binaries::Binaries::find().expect("cargo build --workspace --bins");
     for (name, program) in
         [("saltern-master.service", &built.master), ("saltern-minion.service", &built.minion)]
     {

@@ -6,7 +6,7 @@ use crate::fleet::testbed::FLEET_TIMEOUT;
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{PauseAutomation, ResumeAutomation};
 use saltern_api_types::event::SendEventRequest;
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_fleet::bring_up::Cluster;
 use saltern_lab::postgres::Postgres;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::Clock;

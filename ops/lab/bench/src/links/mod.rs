@@ -11,7 +11,7 @@ pub mod testbed;
 use super::Output;
 use super::figure::{Figure, Goal, LimitKind};
 use anyhow::{bail, ensure};
-use saltern_lab::measure::percentile;
+use saltern_fleet::measure::percentile;
 use saltern_lab::namespaces;
 use saltern_lab::net::AddressChange;
 use saltern_lab::net::access::AccessLink;

@@ -6,10 +6,10 @@
 
 use anyhow::{Context, anyhow, ensure};
 use saltern_api_types::{JobState, SubmitJobRequest};
-use saltern_lab::fleet::binaries::Binaries;
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::process::Process;
-use saltern_lab::fleet::{FleetPlan, jobs};
+use saltern_fleet::binaries::Binaries;
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::process::Process;
+use saltern_fleet::{FleetPlan, jobs};
 use saltern_lab::namespaces::tool;
 use saltern_lab::net::access::AccessLink;
 use saltern_lab::net::impairments::LinkConditions;

@@ -9,7 +9,7 @@ use super::{Directories, SwarmArguments, saltern};
 use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::Testbed;
 use anyhow::{Context, ensure};
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_fleet::bring_up::Cluster;
 use saltern_wire::Map;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};

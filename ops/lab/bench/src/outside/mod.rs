@@ -18,8 +18,8 @@ pub mod writes;
 
 use crate::Output;
 use crate::fleet::testbed::{Layout, MASTERS, Testbed};
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::process;
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::process;
 use std::path::PathBuf;
 use tempfile::TempDir;
 

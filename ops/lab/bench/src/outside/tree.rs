@@ -2,7 +2,7 @@
 //! states: a directory, a template that reads the pillar, and eight small files.
 
 use super::saltern;
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_fleet::bring_up::Cluster;
 use std::fs;
 use std::path::Path;
 

@@ -2,7 +2,7 @@
 
 use super::group::{REQUEST_TIMEOUT, RaftGroup};
 use anyhow::Context;
-use saltern_lab::measure::percentile;
+use saltern_fleet::measure::percentile;
 use serde_json::json;
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 use super::member::{Member, MemberResponse, SOCKET};
 use crate::threads::ThreadCounters;
 use anyhow::Context;
-use saltern_lab::fleet::binaries::Binaries;
-use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{DIR_PLACEHOLDER, Environment, FleetPlan};
-use saltern_lab::relay::Distances;
+use saltern_fleet::binaries::Binaries;
+use saltern_fleet::bring_up::Cluster;
+use saltern_fleet::relay::Distances;
+use saltern_fleet::{DIR_PLACEHOLDER, Environment, FleetPlan};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -28,7 +28,7 @@ use super::figure::Figure;
 use gaps::LeaderChange;
 use group::{MEMBERS, REQUEST_TIMEOUT, RaftGroup};
 use member::MemberResponse;
-use saltern_lab::relay::Distances;
+use saltern_fleet::relay::Distances;
 use saltern_system::clock::SystemClock;
 use serde_json::json;
 use std::path::PathBuf;

@@ -6,7 +6,7 @@
 use crate::peer;
 use crate::states::check_unchanged;
 use anyhow::{Context, ensure};
-use saltern_lab::fleet::binaries::Binaries;
+use saltern_fleet::binaries::Binaries;
 use saltern_lab::ssh::SshAccess;
 use saltern_wire::Value;
 use serde_json::json;

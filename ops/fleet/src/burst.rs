@@ -3,8 +3,8 @@
 //! Each time a job starts on a minion, it creates a file whose name has the job's number and the
 //! minion's id. The disk therefore shows how often a job ran, whatever masters and minions report.
 
-use crate::fleet::jobs;
-use crate::fleet::process::MEMBER_VARIABLE;
+use crate::jobs;
+use crate::process::MEMBER_VARIABLE;
 use saltern_api_types::{JobState, JobView, SubmittedJob};
 use saltern_client::{Client, ClientError};
 use saltern_wire::target::TargetKind;

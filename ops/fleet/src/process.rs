@@ -1,7 +1,7 @@
 //! Starts, observes, freezes and kills one master or minion process. The process is killed when its
 //! handle is dropped.
 
-use crate::fleet::Environment;
+use crate::Environment;
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
 use std::fs::File;

@@ -1,6 +1,6 @@
 //! Picks loopback addresses and ports that no other process uses.
 
-use crate::fleet::FleetError;
+use crate::FleetError;
 use saltern_wire::cast;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 

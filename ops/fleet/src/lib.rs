@@ -14,15 +14,23 @@
 //! separately. If the plan sets distances between regions, the masters communicate through a relay
 //! that delays their traffic.
 //!
-//! This module does not know what the processes do. It only writes their configuration and starts,
+//! A [`Fleet`] does not know what the processes do. It only writes their configuration and starts,
 //! kills, freezes and restarts them.
+//!
+//! The demo, drills, benchmarks and tests use this crate. [`relay`] adds the latency of distant
+//! regions, [`probe`] observes a cluster during a fault, and [`measure`] computes gaps and
+//! percentiles. The crate links neither the master nor the minion. It runs their programs and uses
+//! the API.
 
 pub mod binaries;
 pub mod bring_up;
 pub mod burst;
 pub mod jobs;
+pub mod measure;
 pub mod ports;
+pub mod probe;
 pub mod process;
+pub mod relay;
 pub mod swarm;
 pub mod web_session;
 
@@ -487,10 +495,12 @@ impl Drop for Fleet {
     }
 }
 
-pub(crate) fn make_dir(path: &Path) -> Result<(), FleetError> {
+/// Creates the directory `path` with its parents. The error names the path.
+pub fn make_dir(path: &Path) -> Result<(), FleetError> {
     std::fs::create_dir_all(path).map_err(|source| FleetError::File { path: path.into(), source })
 }
 
-pub(crate) fn write(path: &Path, text: &str) -> Result<(), FleetError> {
+/// Writes `text` to the file `path`. The error names the path.
+pub fn write(path: &Path, text: &str) -> Result<(), FleetError> {
     std::fs::write(path, text).map_err(|source| FleetError::File { path: path.into(), source })
 }

@@ -4,7 +4,7 @@
 //! Every step polls the masters' API with a timeout. An error names either the process that exited,
 //! with its log, or the condition that never became true.
 
-use crate::fleet::{Fleet, FleetError, FleetPlan};
+use crate::{Fleet, FleetError, FleetPlan};
 use saltern_api_types::endpoints::{
     AcceptKeys, Call, CreateJoinToken, Endpoint, ListKeys, ListMinions, ShowClusterStatus,
     ShowMinion,

@@ -1,7 +1,7 @@
 //! Observes a cluster during a fault. The probes measure for how long no write is acknowledged, and
 //! when minions attach to another master.
 
-use crate::fleet::bring_up::Cluster;
+use crate::bring_up::Cluster;
 use crate::measure::longest_gap;
 use anyhow::Context;
 use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ListMinions, ShowClusterStatus};

@@ -7,6 +7,7 @@
 
 use super::bring_up::Cluster;
 use super::process::{DIR_VARIABLE, MEMBER_VARIABLE};
+use saltern_wire::Decoder;
 use saltern_wire::testing::swarm::{SwarmCommandResult, SwarmEvent, SwarmLine, SwarmStats};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -143,7 +144,7 @@ impl Swarm {
             let mut lines = BufReader::new(stdout).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 // Ignore send errors: the handle may already have been dropped.
-                match serde_json::from_str(&line) {
+                match Decoder::ANSWER.json(&line) {
                     // Ignore the periodic statistics, which are no reply to a command.
                     Ok(SwarmLine::Figures(_)) => {}
                     Ok(SwarmLine::Event(event)) => drop(event_sender.send(event)),

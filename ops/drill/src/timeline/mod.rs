@@ -3,7 +3,7 @@
 
 pub mod draw;
 
-use crate::measure::Spread;
+use saltern_fleet::measure::Spread;
 
 /// The maximum number of time steps in a timeline. More could not be told apart on a page.
 const POINTS_MAX: u64 = 240;
