@@ -173,7 +173,6 @@ impl Engine {
         let run_context = Rc::new(RunContext {
             location,
             remote,
-
             bridged: BridgeState::new(data_dir.clone()),
             roots: Arc::new(LocalRoots::of_files(&settings)),
             templates: Arc::new(TemplateHost {

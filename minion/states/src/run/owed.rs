@@ -108,7 +108,7 @@ pub(super) struct Promise {
 
 impl Engine {
     /// Passes the reactions that earlier runs owe to `run`, unless the option turns this off.
-    /// `test` is whether the run must write nothing.
+    /// `test` is whether the run must write nothing. A mock run must not call this.
     pub(super) fn load_owed_reactions(&self, run: &mut Run, test: bool) {
         if !self.remembers_reactions() {
             return;

@@ -10,8 +10,8 @@
 //! 5. A master is asked. A freeze refuses the run, and so does the lack of an answer.
 //! 6. A hold leaves out an automatic run.
 //!
-//! The first two rules also apply to functions that run no states, so a job meets them once before
-//! its engine exists (see [`super::run`]).
+//! The first two rules also apply to functions that run no states, so [`super::run`] checks them
+//! before the engine exists. In shadow mode, that check is the stricter one.
 
 use super::controls::blackout_message;
 use crate::policy::shadow_message;
