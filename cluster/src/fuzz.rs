@@ -8,7 +8,6 @@ use axum::http::Uri;
 use saltern_api::routes::extract::FreshnessQuery;
 use saltern_api::routes::key::{Decision, select};
 use saltern_api_types::endpoints::{Endpoint, ListJobs, ListKeys, ListMine};
-
 use saltern_api_types::moves::MoveRequest;
 use saltern_api_types::query::{JobListQuery, MineQuery};
 use saltern_api_types::{

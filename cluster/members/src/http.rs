@@ -11,7 +11,6 @@ use saltern_api_types::REQUEST_HEADER;
 use saltern_api_types::endpoints::{Call, EncodedCall};
 use saltern_wire::RequestId;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
-
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
 

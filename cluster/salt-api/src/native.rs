@@ -14,7 +14,6 @@ use saltern_api_types::login::{LoginRequest, NewLogin};
 use saltern_api_types::{Answer, ApiError, ApiErrorBody, ApiErrorCode, REQUEST_HEADER, sse};
 use saltern_wire::io::{Clock, Entropy, draw};
 use saltern_wire::{Decoder, RequestId};
-
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;

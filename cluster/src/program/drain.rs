@@ -9,7 +9,6 @@ use saltern_config::Config;
 use saltern_members::http::send_call;
 use saltern_system::stdio;
 use saltern_wire::Decoder;
-
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

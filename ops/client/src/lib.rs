@@ -24,7 +24,6 @@
 //! the error is [`ApiErrorCode::Unknown`] and names the request id with which to find out.
 
 pub mod connect;
-
 mod login;
 pub mod server;
 pub mod sse;
@@ -40,7 +39,6 @@ use saltern_api_types::endpoints::{Call, Download, EncodedCall, Events, Method};
 use saltern_api_types::{Answer, ApiError, ApiErrorBody, ApiErrorCode};
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::{Decoder, LogIndex, RequestId};
-
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;

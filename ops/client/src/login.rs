@@ -8,7 +8,6 @@ use crate::{AttemptError, Client, ClientError, decode_response, encode, summariz
 use saltern_api_types::Answer;
 use saltern_api_types::ApiErrorCode::{Denied, NoQuorum, Unavailable};
 use saltern_api_types::endpoints::Call;
-
 use serde::de::DeserializeOwned;
 
 impl Client {

@@ -10,7 +10,6 @@ use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, ndjson, nested};
-
 use saltern_api_types::{MissingMinion, SubmitJobRequest, SubmittedJob};
 use saltern_salt_cli::salt_call::bridge_hint;
 use saltern_wire::batch::{Batch, BatchSize};

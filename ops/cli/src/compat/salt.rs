@@ -13,7 +13,6 @@ use crate::cli::submission::{JobReporter, WaitEnd, WaitOptions, submit_and_repor
 use crate::cli::tally::Tally;
 use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session, lookup};
-
 use saltern_api_types::waiting::missing_text;
 use saltern_api_types::{MissingMinion, ReturnView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};

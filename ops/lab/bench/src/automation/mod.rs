@@ -9,13 +9,12 @@ mod returner;
 mod schedules;
 mod workflows;
 
-use saltern_api_types::event::SendEventRequest;
-
 use super::figure::{Figure, Goal, LimitKind};
 use super::fleet::testbed::{FLEET_TIMEOUT, MASTERS, Testbed};
 use super::{Output, fleet, peer};
 use anyhow::{Context, bail, ensure};
 use saltern_api_types::endpoints::{Endpoint, PushAutomations, SendEvent, StreamEvents};
+use saltern_api_types::event::SendEventRequest;
 use saltern_api_types::reactor::PushAutomationsRequest;
 use saltern_client::sse::EventStream;
 use saltern_fleet::FleetPlan;
