@@ -32,7 +32,7 @@ pub struct ReplyTally {
     pub stale: usize,
     /// The number of requests that were refused or got no reply.
     pub refused: usize,
-    /// A description (time, query and log index) of each reply that claimed to be up to date but
+    /// A description (time, mode and log index) of each reply that claimed to be up to date but
     /// lacked a committed change.
     pub wrong: Vec<String>,
 }
@@ -50,8 +50,8 @@ impl StalenessWatcher {
         let spawn_client = |index: usize| {
             // Half of the clients make consistent reads, which may be refused but must never be
             // stale.
-            let query = if index.is_multiple_of(2) { "" } else { "consistent=true" };
-            tokio::spawn(query_repeatedly(socket.clone(), query, rejected.to_owned(), jid))
+            let is_consistent = !index.is_multiple_of(2);
+            tokio::spawn(query_repeatedly(socket.clone(), is_consistent, rejected.to_owned(), jid))
         };
         Self { clients: (0..CLIENTS).map(spawn_client).collect() }
     }
@@ -74,15 +74,15 @@ impl StalenessWatcher {
     }
 }
 
-/// Repeatedly reads the minion keys and the jobs from the master at `socket`, with the URL
-/// parameters `query`, and tallies the replies. An up-to-date reply shows the key of the minion
-/// `rejected` as rejected, or lists the job `jid`.
+/// Repeatedly reads the minion keys and the jobs from the master at `socket`, and tallies the
+/// replies. An up-to-date reply shows the key of the minion `rejected` as rejected, or lists the
+/// job `jid`.
 ///
 /// Runs for [`WATCH_DURATION`], or for up to [`SETTLE_TIMEOUT`] while no reply has claimed to be up
 /// to date.
 async fn query_repeatedly(
     socket: PathBuf,
-    query: &'static str,
+    is_consistent: bool,
     rejected: String,
     jid: JobId,
 ) -> ReplyTally {
@@ -95,17 +95,17 @@ async fn query_repeatedly(
         // as its last reply, which would hide stale replies.
         let client =
             || Client::new(vec![Server::Unix(socket.clone())], Arc::new(SystemEntropy), None);
-        let call = if query.is_empty() { ListKeys.into() } else { ListKeys.consistent() };
+        let call = if is_consistent { ListKeys.consistent() } else { ListKeys.into() };
         let keys = client().send(call).await.ok();
         let took = clock.monotonic() - began;
-        tally.record(keys, query, took, |keys| {
+        tally.record(keys, is_consistent, took, |keys| {
             keys.iter()
                 .any(|key| key.minion.as_str() == rejected && key.state == KeyState::Rejected)
         });
-        let call = if query.is_empty() { ListJobs.into() } else { ListJobs.consistent() };
+        let call = if is_consistent { ListJobs.consistent() } else { ListJobs.into() };
         let jobs = client().send(call).await.ok();
         let took = clock.monotonic() - began;
-        tally.record(jobs, query, took, |page| page.jobs.iter().any(|job| job.jid == jid));
+        tally.record(jobs, is_consistent, took, |page| page.jobs.iter().any(|job| job.jid == jid));
     }
 
     tally
@@ -117,7 +117,7 @@ impl ReplyTally {
     fn record<T>(
         &mut self,
         reply: Option<Answer<T>>,
-        query: &str,
+        is_consistent: bool,
         elapsed: Duration,
         is_up_to_date: impl Fn(&T) -> bool,
     ) {
@@ -126,8 +126,8 @@ impl ReplyTally {
             return;
         };
 
-        // A consistent read (a non-empty query) must be up to date even if it is marked as stale.
-        if reply.stale_ms.is_some() && query.is_empty() {
+        // A consistent read must be up to date even if it is marked as stale.
+        if reply.stale_ms.is_some() && !is_consistent {
             self.stale += 1;
             return;
         }
@@ -135,7 +135,7 @@ impl ReplyTally {
         self.fresh += 1;
         if !is_up_to_date(&reply.value) {
             self.wrong.push(format!(
-                "after {} ms, {query:?}, revision {}",
+                "after {} ms, consistent={is_consistent}, revision {}",
                 elapsed.as_millis(),
                 reply.revision
             ));
