@@ -215,7 +215,7 @@ async fn start_member_with_mesh(
 
 /// Waits until the member's Raft state satisfies `condition`, and returns that state. Panics with
 /// `description` on timeout.
-async fn wait_until(
+async fn wait_for_state(
     group: &Group,
     description: &str,
     condition: impl Fn(&LeaderState) -> bool,
@@ -246,12 +246,13 @@ async fn start_three_voters(net: &Arc<TestNetwork>, tasks: &TaskTracker) -> Vec<
     groups[0].bootstrap(ids[0], &address(ids[0])).await.expect("the first member");
 
     // Members cannot be changed before the first membership is committed.
-    wait_until(&groups[0], "a leader that has settled", |_| groups[0].leading().is_settled).await;
+    wait_for_state(&groups[0], "a leader that has settled", |_| groups[0].leading().is_settled)
+        .await;
 
     // Add each other member as a learner, and promote it once it has caught up.
     for id in &ids[1..] {
         groups[0].add_learner(*id, &address(*id)).await.expect("a learner");
-        wait_until(&groups[0], "the learner to catch up", |state| {
+        wait_for_state(&groups[0], "the learner to catch up", |state| {
             state.matched.get(id).copied().flatten() >= Some(state.last_log)
         })
         .await;
@@ -259,7 +260,7 @@ async fn start_three_voters(net: &Arc<TestNetwork>, tasks: &TaskTracker) -> Vec<
     }
 
     for group in &groups {
-        wait_until(group, "three voters and a leader", |state| {
+        wait_for_state(group, "three voters and a leader", |state| {
             state.voters.len() == 3 && state.leader == Some(ids[0])
         })
         .await;
@@ -324,12 +325,14 @@ async fn leadership_is_handed_over_on_request() {
     let before = groups[0].leader_state();
 
     groups[0].transfer(MasterId(2)).await.expect("the transfer is requested");
-    let after = wait_until(&groups[1], "leadership", |state| state.is_self).await;
+    let after = wait_for_state(&groups[1], "leadership", |state| state.is_self).await;
 
     assert!(after.term > before.term, "a new term began");
 
-    wait_until(&groups[0], "the old leader to follow", |state| state.leader == Some(MasterId(2)))
-        .await;
+    wait_for_state(&groups[0], "the old leader to follow", |state| {
+        state.leader == Some(MasterId(2))
+    })
+    .await;
     commit_entry(&groups[1]).await;
 }
 
@@ -342,7 +345,7 @@ async fn a_member_that_rejoins_after_a_partition_does_not_depose_the_leader() {
 
     // Isolate master 3 for many failed dials, while the other two commit entries.
     net.isolated.lock().insert(MasterId(3));
-    wait_until(&groups[2], "the silence to be noticed", |_| {
+    wait_for_state(&groups[2], "the silence to be noticed", |_| {
         net.refused_dials.load(Ordering::Relaxed) > 20
     })
     .await;
@@ -353,7 +356,8 @@ async fn a_member_that_rejoins_after_a_partition_does_not_depose_the_leader() {
     let written = groups[0].leader_state().last_log;
     net.isolated.lock().clear();
     let rejoined =
-        wait_until(&groups[2], "the member to catch up", |state| state.applied >= written).await;
+        wait_for_state(&groups[2], "the member to catch up", |state| state.applied >= written)
+            .await;
 
     // Pre-vote has kept master 3 from raising its term.
     assert_eq!(rejoined.term, before.term, "its pre-vote was refused, so its term is unchanged");
@@ -366,7 +370,7 @@ async fn a_member_that_rejoins_after_a_partition_does_not_depose_the_leader() {
 async fn wait_for_heartbeats(group: &Group, beats: usize) -> Option<Duration> {
     let mut last = None;
     for _ in 0..beats {
-        wait_until(group, "a heartbeat that confirms the follower is up to date", |_| {
+        wait_for_state(group, "a heartbeat that confirms the follower is up to date", |_| {
             group.up_to_date_at() > last
         })
         .await;
@@ -388,7 +392,7 @@ async fn hanging_follower_disks_do_not_cause_an_election() {
     let hanging = [2, 3].map(|id| net.disk(MasterId(id)).hang());
     let leader = groups[0].clone();
     let written = tokio::spawn(async move { commit_entry(&leader).await });
-    wait_until(&groups[1], "an entry that the follower cannot persist", |state| {
+    wait_for_state(&groups[1], "an entry that the follower cannot persist", |state| {
         state.last_log > before.last_log
     })
     .await;
@@ -398,7 +402,7 @@ async fn hanging_follower_disks_do_not_cause_an_election() {
     wait_for_heartbeats(&groups[1], 15).await;
     let has_recent_quorum =
         |state: &LeaderState| state.quorum_age.is_some_and(|age| age < Duration::from_millis(500));
-    wait_until(&groups[0], "a majority that answers", has_recent_quorum).await;
+    wait_for_state(&groups[0], "a majority that answers", has_recent_quorum).await;
     assert!(!written.is_finished(), "the write must wait until a majority has persisted it");
 
     // Once the disks work again, the write commits in the same term.
@@ -428,7 +432,7 @@ async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_
 
     // A follower that is cut off gets no further confirmation, while the other follower does.
     net.isolated.lock().insert(MasterId(3));
-    wait_until(&groups[2], "the silence to be noticed", |_| {
+    wait_for_state(&groups[2], "the silence to be noticed", |_| {
         net.refused_dials.load(Ordering::Relaxed) > 5
     })
     .await;
@@ -457,7 +461,7 @@ async fn a_control_proposal_does_not_wait_for_a_flood_of_bulk_proposals() {
     let id = MasterId(1);
     let (group, mesh) = start_member_with_mesh(id, &net, &tasks).await;
     group.bootstrap(id, &address(id)).await.expect("the only member");
-    wait_until(&group, "a leader", |state| state.is_self).await;
+    wait_for_state(&group, "a leader", |state| state.is_self).await;
 
     let shares = Keyring::of_shares(None);
     let consensus = Consensus::new(

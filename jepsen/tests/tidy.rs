@@ -21,6 +21,7 @@ mod tidy {
     mod phases;
     pub mod source;
     mod structure;
+    mod waits;
     mod wording;
 }
 
@@ -34,6 +35,7 @@ use tidy::source::{File, contains_word, repository, strip_comments_and_literals,
 const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-formats", "jepsen/formats", 0),
     ("saltern-skip", "jepsen/skip", 0),
+    ("saltern-wait", "ops/lab/wait", 0),
     ("saltern-reference", "pubsub/reference", 0),
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-history", "jepsen/history", 2),

@@ -2,25 +2,13 @@
 //! them. These tests have their own binary because they count the descriptors of the whole process.
 
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
+use saltern_wait::Wait;
 use saltern_wire::io::{Address, Capability, Fanout, Listener, Transport};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-/// Polls `condition` until it is true. Panics after 20 seconds, naming `what`.
-async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let wait = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    assert!(
-        tokio::time::timeout(Duration::from_secs(20), wait).await.is_ok(),
-        "{what}: not within 20 s"
-    );
-}
 
 fn open_descriptors() -> usize {
     std::fs::read_dir("/proc/self/fd").expect("proc").count()
@@ -30,13 +18,14 @@ fn open_descriptors() -> usize {
 async fn stable_descriptor_count() -> usize {
     let mut previous = open_descriptors();
     let mut unchanged_polls = 0;
-    wait_until("descriptors settle", || {
-        let current = open_descriptors();
-        unchanged_polls = if current == previous { unchanged_polls + 1 } else { 0 };
-        previous = current;
-        unchanged_polls == 10
-    })
-    .await;
+    Wait::new("descriptors settle")
+        .assert(|| {
+            let current = open_descriptors();
+            unchanged_polls = if current == previous { unchanged_polls + 1 } else { 0 };
+            previous = current;
+            unchanged_polls == 10
+        })
+        .await;
     previous
 }
 
@@ -108,7 +97,7 @@ async fn a_connection_costs_a_master_one_descriptor() {
         ));
     }
 
-    wait_until("all subscribers are admitted", || fanout.subscribers() == EACH).await;
+    Wait::new("all subscribers are admitted").assert(|| fanout.subscribers() == EACH).await;
     let connections = 2 * EACH;
     let added = stable_descriptor_count().await - before;
 
@@ -190,7 +179,7 @@ async fn descriptors_are_released_and_running_out_is_survived() {
             send_oversized_frame(&fanout.address()).await;
         }
 
-        wait_until("subscribers leave", || fanout.subscribers() == 0).await;
+        Wait::new("subscribers leave").assert(|| fanout.subscribers() == 0).await;
         let now = stable_descriptor_count().await;
         if round == 1 {
             assert!(
@@ -223,7 +212,7 @@ async fn descriptors_are_released_and_running_out_is_survived() {
 
     // Accepting fails, but backs off instead of spinning.
     let counters = transport.counters();
-    wait_until("accepting fails", || counters.accept_failed.load(Relaxed) > 0).await;
+    Wait::new("accepting fails").assert(|| counters.accept_failed.load(Relaxed) > 0).await;
     assert!(counters.accept_failed.load(Relaxed) < 100, "accepting pauses between failures");
 
     // Once descriptors are available again, the master serves links and has leaked nothing.

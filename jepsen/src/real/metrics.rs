@@ -2,6 +2,7 @@
 
 use super::{RealCluster, SETTLE_TIMEOUT};
 use anyhow::Context;
+use saltern_wait::Wait;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -38,23 +39,16 @@ impl RealCluster {
     ///
     /// Fails if any master is not running, or if the sessions do not appear within a minute.
     pub async fn wait_for_standby_sessions(&self, minions: usize) -> anyhow::Result<()> {
-        let mut standby_count = 0.0;
-        let poll = async {
-            loop {
-                let masters = 0..self.cluster.fleet.masters.len();
-                let counts: anyhow::Result<Vec<f64>> =
-                    masters.map(|master| self.metric(master, "saltern_sessions_standby")).collect();
-                standby_count = counts?.into_iter().sum();
-                if standby_count >= minions as f64 {
-                    return Ok(());
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
+        let mut wait = Wait::new("second sessions").within(SETTLE_TIMEOUT).every(POLL_INTERVAL);
+        loop {
+            let masters = 0..self.cluster.fleet.masters.len();
+            let counts: anyhow::Result<Vec<f64>> =
+                masters.map(|master| self.metric(master, "saltern_sessions_standby")).collect();
+            let standby_count: f64 = counts?.into_iter().sum();
+            if standby_count >= minions as f64 {
+                return Ok(());
             }
-        };
-
-        let waited = tokio::time::timeout(SETTLE_TIMEOUT, poll).await;
-        waited.unwrap_or_else(|_| {
-            Err(anyhow::anyhow!("only {standby_count} of {minions} have a second session"))
-        })
+            wait.pause(format!("only {standby_count} of {minions} have one")).await?;
+        }
     }
 }

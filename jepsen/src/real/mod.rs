@@ -35,6 +35,7 @@ use saltern_fleet::binaries::Binaries;
 use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::burst::{Burst, Tally};
 use saltern_fleet::relay::Distances;
+use saltern_wait::Wait;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -136,11 +137,13 @@ impl RealCluster {
     ///
     /// Fails if that master reports no leader within [`SETTLE_TIMEOUT`].
     pub async fn leader(&self, via: usize) -> anyhow::Result<usize> {
-        let leader = eventually(async || {
-            let status = self.cluster.client(via).send(ShowClusterStatus).await?;
-            status.value.leader.context("no master leads")
-        })
-        .await?;
+        let leader = Wait::here()
+            .within(SETTLE_TIMEOUT)
+            .until_ok(async || {
+                let status = self.cluster.client(via).send(ShowClusterStatus).await?;
+                status.value.leader.context("no master leads")
+            })
+            .await?;
         let number = self.cluster.fleet.masters.iter().position(|master| master.name == leader);
         number.context("the reported leader is not a master of this cluster")
     }
@@ -150,18 +153,20 @@ impl RealCluster {
     ///
     /// Fails if that does not happen within [`SETTLE_TIMEOUT`].
     pub async fn master_of(&self, via: usize, minion: &str) -> anyhow::Result<usize> {
-        let name = eventually(async || {
-            let list = self.cluster.client(via).send(ListMinions).await?;
-            let view = list.value.minions.into_iter().find(|view| view.id.as_str() == minion);
-            let view = view.with_context(|| format!("{minion} is not in the list"))?;
-            anyhow::ensure!(
-                view.presence == Presence::Connected,
-                "{minion} is {:?}",
-                view.presence
-            );
-            view.master.context("the connected minion has no master")
-        })
-        .await?;
+        let name = Wait::here()
+            .within(SETTLE_TIMEOUT)
+            .until_ok(async || {
+                let list = self.cluster.client(via).send(ListMinions).await?;
+                let view = list.value.minions.into_iter().find(|view| view.id.as_str() == minion);
+                let view = view.with_context(|| format!("{minion} is not in the list"))?;
+                anyhow::ensure!(
+                    view.presence == Presence::Connected,
+                    "{minion} is {:?}",
+                    view.presence
+                );
+                view.master.context("the connected minion has no master")
+            })
+            .await?;
         let number = self.cluster.fleet.masters.iter().position(|master| master.name == name);
         number.context("the minion's master is not a master of this cluster")
     }
@@ -257,33 +262,6 @@ fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
         addresses: options.addresses.clone(),
         programs: options.programs.clone(),
         environment,
-    }
-}
-
-/// Calls `check` every 100 ms until it succeeds, and returns its result.
-///
-/// Fails with the last error of `check` after [`SETTLE_TIMEOUT`].
-pub async fn eventually<T>(check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    eventually_within(SETTLE_TIMEOUT, check).await
-}
-
-/// Calls `check` every 100 ms until it succeeds, and returns its result.
-///
-/// Fails with the last error of `check` after `timeout`.
-pub async fn eventually_within<T>(
-    timeout: Duration,
-    mut check: impl AsyncFnMut() -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    let mut deadline = std::pin::pin!(tokio::time::sleep(timeout));
-    loop {
-        let error = match check().await {
-            Ok(value) => return Ok(value),
-            Err(error) => error,
-        };
-        tokio::select! {
-            () = &mut deadline => return Err(error),
-            () = tokio::time::sleep(Duration::from_millis(100)) => {}
-        }
     }
 }
 

@@ -13,6 +13,7 @@ use saltern_api_types::query::{JobListQuery, MineQuery};
 use saltern_api_types::{ApiErrorCode, JobSummary, JobView};
 use saltern_client::{Client, ClientError};
 use saltern_history::Op;
+use saltern_wait::Wait;
 use saltern_wire::JobId;
 use saltern_wire::cast;
 use saltern_wire::target::Target;
@@ -35,23 +36,22 @@ const PAGE_SIZE: usize = 500;
 /// Waits until every master reports that no job is open. On timeout this only logs an error,
 /// because the final reads then show the open jobs and the checker reports them.
 pub async fn wait_until_settled(context: &ClientContext) {
-    let settled = async {
-        for number in 0..context.masters() {
-            loop {
-                let mut client = context.client_of(number);
-                let query =
-                    JobListQuery { active: true, limit: Some(1), ..JobListQuery::default() };
-                let page = client.send(ListJobs.query(&query).consistent()).await;
-                if page.is_ok_and(|page| page.value.jobs.is_empty()) {
-                    break;
-                }
-                tokio::time::sleep(Duration::from_millis(100)).await;
+    let mut wait = Wait::new("no open job").within(SETTLE_TIMEOUT);
+    let query = JobListQuery { active: true, limit: Some(1), ..JobListQuery::default() };
+    for number in 0..context.masters() {
+        loop {
+            let mut client = context.client_of(number);
+            let request = client.send(ListJobs.query(&query).consistent());
+            let page = tokio::time::timeout(SETTLE_TIMEOUT, request).await;
+            if matches!(page, Ok(Ok(page)) if page.value.jobs.is_empty()) {
+                break;
+            }
+
+            if wait.pause("jobs are open").await.is_err() {
+                tracing::error!("jobs are open after {} s", SETTLE_TIMEOUT.as_secs());
+                return;
             }
         }
-    };
-
-    if tokio::time::timeout(SETTLE_TIMEOUT, settled).await.is_err() {
-        tracing::error!("jobs are open after {} s", SETTLE_TIMEOUT.as_secs());
     }
 }
 
@@ -221,23 +221,16 @@ pub(super) async fn retry<T, F>(mut request: impl FnMut() -> F) -> anyhow::Resul
 where
     F: Future<Output = Result<T, ClientError>>,
 {
-    let mut last_error = None;
-    let retrying = async {
-        loop {
-            match request().await {
-                Ok(response) => return response,
-                Err(error) => last_error = Some(error),
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+    let mut wait = Wait::new("an answer").within(READ_TIMEOUT).every(Duration::from_millis(50));
+    loop {
+        let error = match tokio::time::timeout(READ_TIMEOUT, request()).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => error,
+            Err(_) => anyhow::bail!("no answer within {} s", READ_TIMEOUT.as_secs()),
+        };
+        if wait.pause(&error).await.is_err() {
+            return Err(error.into());
         }
-    };
-
-    match tokio::time::timeout(READ_TIMEOUT, retrying).await {
-        Ok(response) => Ok(response),
-        Err(_) => match last_error {
-            Some(error) => Err(error.into()),
-            None => anyhow::bail!("no answer within {} s", READ_TIMEOUT.as_secs()),
-        },
     }
 }
 

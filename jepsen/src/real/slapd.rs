@@ -5,6 +5,7 @@ use anyhow::{bail, ensure};
 use saltern_fleet::Environment;
 use saltern_fleet::ports::{host_of, network_of};
 use saltern_fleet::process::Process;
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -95,7 +96,6 @@ impl Slapd {
     }
 
     /// Starts a directory with `users` and the further entries in `ldif`.
-    #[expect(clippy::disallowed_methods, reason = "the preparation blocks anyway")]
     pub fn start_with(users: &[(&str, &[&str])], ldif: &str) -> anyhow::Result<Self> {
         let root = saltern_lab::ssh::cache_dir()?.join("slapd");
         let program = root.join("usr/sbin/slapd");
@@ -123,14 +123,18 @@ impl Slapd {
         let arguments = arguments.map(String::from);
         let mut process = Process::start("slapd", &program, &arguments, dir.path(), &environment)?;
 
-        for _ in 0..3000 {
-            if TcpStream::connect(ldap).is_ok() {
-                return Ok(Self { process, ldaps_url, ldap_url, uncertified_url, dir });
-            }
-            ensure!(process.try_wait().is_none(), "slapd has exited: {}", process.read_log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        bail!("slapd does not listen: {}", process.read_log())
+        let wait = Wait::new("a connection").pauses_max(3000).every(Duration::from_millis(20));
+        let waited = wait.blocking_until_ok(|| match TcpStream::connect(ldap) {
+            Ok(_) => Ok(true),
+            Err(_) if process.try_wait().is_some() => Ok(false),
+            Err(error) => Err(error.into()),
+        });
+        let Ok(is_listening) = waited else {
+            bail!("slapd does not listen: {}", process.read_log())
+        };
+        ensure!(is_listening, "slapd has exited: {}", process.read_log());
+
+        Ok(Self { process, ldaps_url, ldap_url, uncertified_url, dir })
     }
 
     /// Returns the path of a file of the server, such as `ca.pem` or `other-ca.pem`.

@@ -20,7 +20,7 @@ use super::net::{self, LinkKind, Net};
 use super::transports::Transports;
 use crate::real::client_context::{ClientContext, OpOutcome};
 use crate::real::disks::Disks;
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use futures::future::join_all;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -33,6 +33,7 @@ use saltern_fleet::process::Process;
 use saltern_fleet::swarm::{Swarm, SwarmPlan};
 use saltern_fleet::{DIR_PLACEHOLDER, FleetPlan, Master};
 use saltern_history::Op;
+use saltern_wait::Wait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -356,17 +357,12 @@ impl Testbed {
     ///
     /// Fails if there is none after [`UP_TIMEOUT`].
     pub async fn wait_for_leader(&self) -> anyhow::Result<usize> {
-        let deadline = self.context.now() + UP_TIMEOUT;
+        let mut wait = Wait::new("a leader").within(UP_TIMEOUT).every(Duration::from_millis(50));
         loop {
             if let Some(leader) = self.leader().await {
                 return Ok(leader);
             }
-            ensure!(
-                self.context.now() < deadline,
-                "no master leads for {} s",
-                UP_TIMEOUT.as_secs()
-            );
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            wait.pause("no master leads").await?;
         }
     }
 

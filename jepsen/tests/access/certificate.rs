@@ -3,7 +3,7 @@
 use crate::fixture::Fixture;
 use crate::shell::check_command_output;
 use anyhow::ensure;
-use saltern_jepsen::real::eventually;
+use saltern_wait::Wait;
 use std::path::Path;
 use std::process::Command;
 
@@ -61,7 +61,7 @@ async fn only_a_valid_pair_replaces_the_certificate() -> anyhow::Result<()> {
         ("cp new.crt own.crt", "does not match the private key"),
     ] {
         check(change, &[])?;
-        eventually(async || check(&pinned, &[reason])).await?;
+        Wait::here().until_ok(async || check(&pinned, &[reason])).await?;
         check("trusting old.crt", &["reload_failing 1"])?;
         ensure!(fixture.log(0).contains(reason), "the log lacks {reason:?}");
     }
@@ -70,7 +70,9 @@ async fn only_a_valid_pair_replaces_the_certificate() -> anyhow::Result<()> {
     let expiry = "date +%s -d \"$(openssl x509 -in new.crt -noout -enddate | cut -d= -f2)\"";
     let expiry = format!("expiry_timestamp_seconds {}", check(expiry, &[])?);
     check("cp new.key own.key", &[])?;
-    eventually(async || check("trusting new.crt", &["reload_failing 0", &expiry])).await?;
+    Wait::here()
+        .until_ok(async || check("trusting new.crt", &["reload_failing 0", &expiry]))
+        .await?;
     let status = check(&format!("({pinned}) 2>&1"), &["master-2"])?;
     ensure!(!status.contains("own.crt"), "{status}");
 

@@ -6,9 +6,9 @@ use anyhow::{Context, bail, ensure};
 use saltern_api_types::endpoints::{Endpoint, ShowAccess, ShowCaller, SubmitJob};
 use saltern_fleet::binaries::Binaries;
 use saltern_identity::{Ldap, LoginError};
-use saltern_jepsen::real::eventually;
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_system::disk::SystemDisk;
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use serde_json::json;
 use std::io::{Read, Write};
@@ -351,7 +351,7 @@ async fn users_get_the_permissions_of_their_groups_and_an_outage_stops_no_token(
     check_outage()?;
 
     slapd.process.thaw();
-    eventually(async || fixture.log_in(0, "ldap", "operator2", PASSWORD)).await?;
+    Wait::here().until_ok(async || fixture.log_in(0, "ldap", "operator2", PASSWORD)).await?;
     slapd.process.kill();
     check_outage()?;
 

@@ -7,7 +7,7 @@ use crate::logins::Stream;
 use crate::namespace;
 use crate::shell::check_command_output;
 use anyhow::ensure;
-use saltern_jepsen::real::eventually;
+use saltern_wait::Wait;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
@@ -92,11 +92,13 @@ async fn local_users_have_the_permissions_of_their_current_groups() -> anyhow::R
     set_member(&fixture, "guest")?;
     stream.wait_for_end()?;
     check(OPERATOR, ping, 77, "has the role viewer")?;
-    eventually(async || check(GUEST, ping, 0, "True")).await?;
+    Wait::here().until_ok(async || check(GUEST, ping, 0, "True")).await?;
 
     // A user who matches no rule any more is removed.
     set_member(&fixture, "")?;
-    eventually(async || check(GUEST, "key list", 77, "uid 64302 is not allowed")).await?;
+    Wait::here()
+        .until_ok(async || check(GUEST, "key list", 77, "uid 64302 is not allowed"))
+        .await?;
     let tokens = fixture.shell.check_output("saltern token list", 0, &["local:operator1"])?;
     ensure!(!tokens.contains("local:guest"), "{tokens}");
     Ok(())

@@ -6,7 +6,8 @@ use saltern_api_types::endpoints::{
     Endpoint, ListLoginMethods, ListMinions, LogIn, LogOut, ShowAccess, ShowCaller, StreamEvents,
 };
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
-use saltern_jepsen::real::{SETTLE_TIMEOUT, describe_output, eventually};
+use saltern_jepsen::real::{SETTLE_TIMEOUT, describe_output};
+use saltern_wait::Wait;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -166,8 +167,11 @@ async fn check_ends_of_a_login(fixture: &Fixture) -> anyhow::Result<()> {
 
     // This login expires long before its user's record does.
     fixture.push_rules(&format!("token_expire: 1s\n{RULES}"))?;
-    let brief = eventually(async || fixture.log_in(0, "ldap", "operator1", PASSWORD)).await?;
-    eventually(async || fixture.get(1, &brief, ShowCaller::PATH)?.expect_status(401)).await?;
+    let brief =
+        Wait::here().until_ok(async || fixture.log_in(0, "ldap", "operator1", PASSWORD)).await?;
+    Wait::here()
+        .until_ok(async || fixture.get(1, &brief, ShowCaller::PATH)?.expect_status(401))
+        .await?;
     fixture.get(1, &second, ShowCaller::PATH)?.expect_status(200)?;
 
     fixture.push_rules(&RULES.replace("web", "db"))?;
@@ -201,11 +205,12 @@ async fn guesses_are_limited_and_reported_and_reveal_nothing() -> anyhow::Result
     assert_eq!((&statuses[..10], &statuses[12..]), (&[401; 10][..], &[429; 12][..]));
 
     // The guesser cannot tell a right password any more, but the user is not locked out.
-    eventually(async || {
-        try_from(&fixture, 2, ["ldap", "operator1", WRONG])?;
-        try_from(&fixture, 2, ["ldap", "Operator1", PASSWORD])?.expect_status(429)
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            try_from(&fixture, 2, ["ldap", "operator1", WRONG])?;
+            try_from(&fixture, 2, ["ldap", "Operator1", PASSWORD])?.expect_status(429)
+        })
+        .await?;
     try_from(&fixture, 3, ["ldap", "operator1", PASSWORD])?.expect_status(200)?;
 
     // Every failure is counted, but the audit log gets only the first twenty or so.

@@ -4,8 +4,8 @@ use crate::clients::PORT;
 use crate::fixture::Fixture;
 use crate::shell::check_command_output;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::eventually;
 use saltern_lab::ssh::cache_dir;
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use serde_json::json;
 use std::process::{Child, Command, Stdio};
@@ -63,7 +63,7 @@ async fn jobs_run_once_although_the_leader_is_killed(fixture: &mut Fixture) -> a
     for master in survivors {
         waiting.push(start_held_job(fixture, master)?);
     }
-    eventually(async || expect_starts(fixture, 3)).await?;
+    Wait::here().until_ok(async || expect_starts(fixture, 3)).await?;
     fixture.real.kill_master(leader)?;
 
     // Two more requests arrive without waiting for the election.
@@ -84,16 +84,22 @@ async fn jobs_run_once_although_the_leader_is_killed(fixture: &mut Fixture) -> a
         let mut command = pepper(fixture, leader, &["--client", "runner", function, argument])?;
         Ok(finish(command.spawn()?)?["return"][0]["data"]["return"].take())
     };
-    let jobs = eventually(async || runner("jobs.list_jobs", "search_function=cmd.shell")).await?;
+    let jobs = Wait::here()
+        .until_ok(async || runner("jobs.list_jobs", "search_function=cmd.shell"))
+        .await?;
     let jobs = jobs.as_object().context("the jobs are not a map")?;
     ensure!(jobs.len() == 5, "{jobs:?}");
     for jid in jobs.keys() {
-        eventually(async || {
-            let returns = runner("jobs.lookup_jid", jid)?;
-            ensure!(MINIONS.iter().all(|minion| returns[*minion] == "done"), "{jid}: {returns}");
-            Ok(())
-        })
-        .await?;
+        Wait::here()
+            .until_ok(async || {
+                let returns = runner("jobs.lookup_jid", jid)?;
+                ensure!(
+                    MINIONS.iter().all(|minion| returns[*minion] == "done"),
+                    "{jid}: {returns}"
+                );
+                Ok(())
+            })
+            .await?;
     }
     expect_starts(fixture, 5)
 }

@@ -1,11 +1,12 @@
 //! A stock minion whose master's clock jumps. The minion ignores publications whose serial numbers,
 //! which follow the cluster's time, do not increase.
 
-use crate::fleet::{StockFleet, patiently};
+use crate::fleet::{StockFleet, TIMEOUT};
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::SETTLE_TIMEOUT;
 use saltern_jepsen::real::nemesis::clock;
 use saltern_lab::stock::Release;
+use saltern_wait::Wait;
 use serde_json::json;
 use std::process::Command;
 
@@ -44,5 +45,5 @@ async fn a_stock_minion_runs_jobs_during_a_jump_and_after_a_restore() -> anyhow:
 async fn start_master(fleet: &mut StockFleet) -> anyhow::Result<()> {
     fleet.real.start_master(0)?;
     fleet.real.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
-    patiently(async || fleet.call("web", "test.ping")).await.map(drop)
+    Wait::here().within(TIMEOUT).until_ok(async || fleet.call("web", "test.ping")).await.map(drop)
 }

@@ -1,7 +1,7 @@
 //! Masters fail while a stock minion runs a job. The job runs once, its return is recorded, and the
 //! minion stays reachable without help.
 
-use crate::fleet::{Masters, StockFleet, patiently, wait_for_return};
+use crate::fleet::{Masters, StockFleet, TIMEOUT, wait_for_return};
 use crate::held_job::HeldJob;
 use anyhow::{Context, ensure};
 use saltern_api_types::Presence;
@@ -13,6 +13,7 @@ use saltern_jepsen::real::SETTLE_TIMEOUT;
 use saltern_jepsen::real::faults::{FaultControl, count_fired};
 use saltern_lab::stock::{Daemon, Release};
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::io::Clock;
 
 /// The id of the minion.
@@ -138,7 +139,10 @@ impl Scenario {
         job.release()?;
         let mut ping = jobs::for_all("test.ping", &[]);
         ping.ttl_ms = Some(600_000);
-        let jid = patiently(async || Ok(jobs::submit(&mut client, &ping).await?.jid)).await?;
+        let jid = Wait::here()
+            .within(TIMEOUT)
+            .until_ok(async || Ok(jobs::submit(&mut client, &ping).await?.jid))
+            .await?;
         let pong = wait_for_return(&mut client, jid).await.context(format!("{fault:?}"))?;
         ensure!(pong.value == true, "{fault:?}: {pong:?}");
         let reached = clock.monotonic();

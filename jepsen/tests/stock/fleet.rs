@@ -10,6 +10,7 @@ use saltern_fleet::{Environment, jobs, ports};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS};
 use saltern_lab::stock::{Daemon, Release, Salt};
 use saltern_model::key::KeyState;
+use saltern_wait::Wait;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use serde_json::json;
@@ -19,7 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The longest wait for a stock minion. Some of its own timeouts last a minute.
-const TIMEOUT: Duration = Duration::from_secs(180);
+pub const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The number of lines from the end of each log that a test prints.
 const LOG_LINES: usize = 40;
@@ -102,14 +103,19 @@ impl StockFleet {
 
     /// Waits until both of a master's ports for stock minions are open, or both are closed.
     pub async fn wait_for_ports(&self, master: usize, open: bool) -> anyhow::Result<()> {
-        patiently(async || {
-            for address in [self.request_address(master), self.publish_address(master)] {
-                let connected = tokio::net::TcpStream::connect(address).await;
-                ensure!(connected.is_ok() == open, "connecting to {address} gives {connected:?}");
-            }
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .within(TIMEOUT)
+            .until_ok(async || {
+                for address in [self.request_address(master), self.publish_address(master)] {
+                    let connected = tokio::net::TcpStream::connect(address).await;
+                    ensure!(
+                        connected.is_ok() == open,
+                        "connecting to {address} gives {connected:?}"
+                    );
+                }
+                Ok(())
+            })
+            .await
     }
 
     /// Starts a minion that is attached to all masters, accepts its key and waits until it is
@@ -187,30 +193,38 @@ impl StockFleet {
 
     /// Waits until every master lists a key of the minion in `state`.
     pub async fn wait_for_key(&self, id: &str, state: KeyState) -> anyhow::Result<()> {
-        patiently(async || {
-            for master in self.masters() {
-                let mut client = self.real.cluster.client(master);
-                let keys: Vec<KeyView> = client.send(ListKeys).await?.value;
-                let is_listed =
-                    keys.iter().any(|key| key.minion.as_str() == id && key.state == state);
-                ensure!(is_listed, "no key of {id} is {state:?}: {keys:?}");
-            }
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .within(TIMEOUT)
+            .until_ok(async || {
+                for master in self.masters() {
+                    let mut client = self.real.cluster.client(master);
+                    let keys: Vec<KeyView> = client.send(ListKeys).await?.value;
+                    let is_listed =
+                        keys.iter().any(|key| key.minion.as_str() == id && key.state == state);
+                    ensure!(is_listed, "no key of {id} is {state:?}: {keys:?}");
+                }
+                Ok(())
+            })
+            .await
     }
 
     /// Waits until every master reports the minion with `presence`.
     pub async fn wait_for_presence(&self, id: &str, presence: Presence) -> anyhow::Result<()> {
-        patiently(async || {
-            for master in self.masters() {
-                let mut client = self.real.cluster.client(master);
-                let view: MinionView = client.send(ShowMinion { id: id.parse()? }).await?.value;
-                ensure!(view.presence == presence, "{id} is {:?}, not {presence:?}", view.presence);
-            }
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .within(TIMEOUT)
+            .until_ok(async || {
+                for master in self.masters() {
+                    let mut client = self.real.cluster.client(master);
+                    let view: MinionView = client.send(ShowMinion { id: id.parse()? }).await?.value;
+                    ensure!(
+                        view.presence == presence,
+                        "{id} is {:?}, not {presence:?}",
+                        view.presence
+                    );
+                }
+                Ok(())
+            })
+            .await
     }
 
     /// Runs `salt <id> <arguments>` in the shell, and returns the minion's value.
@@ -308,17 +322,12 @@ pub fn salt_call(minion: &Daemon, arguments: &[&str]) -> anyhow::Result<Value> {
 
 /// Waits until the master of `client` has the return of a job that has one minion.
 pub async fn wait_for_return(client: &mut Client, jid: JobId) -> anyhow::Result<ReturnView> {
-    patiently(async || {
-        let mut job = jobs::look_up(client, jid).await?;
-        let returned = job.returns.pop_first().map(|(_, returned)| returned);
-        returned.with_context(|| format!("the job has no return: {job:?}"))
-    })
-    .await
-}
-
-/// Calls `check` until it succeeds, and returns its result.
-///
-/// Fails with the last error of `check` after [`TIMEOUT`].
-pub async fn patiently<T>(check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    saltern_jepsen::real::eventually_within(TIMEOUT, check).await
+    Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || {
+            let mut job = jobs::look_up(client, jid).await?;
+            let returned = job.returns.pop_first().map(|(_, returned)| returned);
+            returned.with_context(|| format!("the job has no return: {job:?}"))
+        })
+        .await
 }

@@ -1,9 +1,10 @@
 //! A job that records each of its starts, and runs until the test releases it.
 
-use crate::fleet::{StockFleet, patiently, wait_for_return};
+use crate::fleet::{StockFleet, TIMEOUT, wait_for_return};
 use anyhow::{Context, ensure};
 use saltern_client::Client;
 use saltern_fleet::jobs;
+use saltern_wait::Wait;
 use saltern_wire::JobId;
 use saltern_wire::job::Progress;
 use saltern_wire::target::TargetKind;
@@ -45,12 +46,14 @@ impl HeldJob {
 
     /// Waits until the job has started.
     pub async fn wait_for_start(&self) -> anyhow::Result<Start> {
-        patiently(async || {
-            let starts = self.starts();
-            let (master, pid) = starts.split_once(' ').context("the job has not started")?;
-            Ok(Start { master: master.parse()?, pid: pid.trim().parse()? })
-        })
-        .await
+        Wait::here()
+            .within(TIMEOUT)
+            .until_ok(async || {
+                let starts = self.starts();
+                let (master, pid) = starts.split_once(' ').context("the job has not started")?;
+                Ok(Start { master: master.parse()?, pid: pid.trim().parse()? })
+            })
+            .await
     }
 
     /// Lets the job finish.

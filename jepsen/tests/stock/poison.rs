@@ -3,7 +3,7 @@
 //! A stranger is refused. For every other sender, the map must be stored unchanged, and all masters
 //! must still return it after a restart. The test is here because a stock minion is one of them.
 
-use crate::fleet::{StockFleet, patiently, salt};
+use crate::fleet::{StockFleet, TIMEOUT, salt};
 use crate::shell::check_command_output;
 use anyhow::{Context, bail, ensure};
 use saltern_api_types::endpoints::{
@@ -19,6 +19,7 @@ use saltern_model::key::KeyState;
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_system::clock::SystemEntropy;
+use saltern_wait::Wait;
 use saltern_wire::crypto::Identity;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::function::Invocation;
@@ -166,22 +167,24 @@ async fn check_masters(
     for master in fleet.masters() {
         let mut client = fleet.real.cluster.client(master);
         for ((path, parameters), map) in stored {
-            patiently(async || {
-                let target = if parameters.is_empty() {
-                    path.clone()
-                } else {
-                    format!("{path}?{parameters}")
-                };
-                let text = client
-                    .send(ApiCall::<Answer<Value>>::raw(Method::Get, &target, None))
-                    .await?
-                    .value
-                    .to_string();
-                ensure!(text.contains(map.to_string().trim_matches(['{', '}'])), "{text:.500}");
-                Ok(())
-            })
-            .await
-            .with_context(|| format!("master {master}: {path}?{parameters}"))?;
+            Wait::here()
+                .within(TIMEOUT)
+                .until_ok(async || {
+                    let target = if parameters.is_empty() {
+                        path.clone()
+                    } else {
+                        format!("{path}?{parameters}")
+                    };
+                    let text = client
+                        .send(ApiCall::<Answer<Value>>::raw(Method::Get, &target, None))
+                        .await?
+                        .value
+                        .to_string();
+                    ensure!(text.contains(map.to_string().trim_matches(['{', '}'])), "{text:.500}");
+                    Ok(())
+                })
+                .await
+                .with_context(|| format!("master {master}: {path}?{parameters}"))?;
         }
     }
 
@@ -366,15 +369,17 @@ async fn send_to_runners(
         );
 
         // A request with the same id waits for the same call.
-        patiently(async || {
-            let text = fleet.shell.run(&line)?;
-            let response = &Decoder::ANSWER.json::<Value>(&text)?["value"];
-            ensure!(response.is_object(), "{text:.500}");
-            ensure!(echo.is_none_or(|path| response.pointer(path) == Some(map)), "{text:.500}");
-            Ok(())
-        })
-        .await
-        .context(function)?;
+        Wait::here()
+            .within(TIMEOUT)
+            .until_ok(async || {
+                let text = fleet.shell.run(&line)?;
+                let response = &Decoder::ANSWER.json::<Value>(&text)?["value"];
+                ensure!(response.is_object(), "{text:.500}");
+                ensure!(echo.is_none_or(|path| response.pointer(path) == Some(map)), "{text:.500}");
+                Ok(())
+            })
+            .await
+            .context(function)?;
     }
     Ok(vec![events(&sent), events(&announced)])
 }
@@ -484,17 +489,19 @@ async fn post_json(fleet: &StockFleet, path: &str, body: Value) -> anyhow::Resul
 
 /// Waits until `count` jobs match the `filter`, and returns their reads.
 async fn find_jobs(fleet: &StockFleet, filter: &str, count: usize) -> anyhow::Result<Vec<Read>> {
-    patiently(async || {
-        let call = ApiCall::<Answer<JobPage>>::raw(
-            Method::Get,
-            &format!("{}?{filter}", ListJobs::PATH),
-            None,
-        );
-        let page = fleet.real.cluster.client(0).send(call).await?.value;
-        ensure!(page.jobs.len() == count, "{} jobs match {filter}", page.jobs.len());
-        Ok(page.jobs.iter().map(|summary| job(summary.jid)).collect())
-    })
-    .await
+    Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || {
+            let call = ApiCall::<Answer<JobPage>>::raw(
+                Method::Get,
+                &format!("{}?{filter}", ListJobs::PATH),
+                None,
+            );
+            let page = fleet.real.cluster.client(0).send(call).await?.value;
+            ensure!(page.jobs.len() == count, "{} jobs match {filter}", page.jobs.len());
+            Ok(page.jobs.iter().map(|summary| job(summary.jid)).collect())
+        })
+        .await
 }
 
 fn request_id(seed: &str) -> String {
@@ -563,7 +570,7 @@ async fn attach(fleet: &StockFleet, id: &str) -> anyhow::Result<Session> {
 /// Makes `call`, and repeats it for as long as the cluster cannot serve it.
 async fn call(session: &mut Session, call: Call) -> anyhow::Result<CallResponse> {
     let message = ToMaster::Call { sequence: 1, deadline_ms: 10_000, call };
-    let reply = patiently(async || {
+    let reply = Wait::here().within(TIMEOUT).until_ok(async || {
         session.sender.send(&message).await?;
         loop {
             if let ToMinion::Reply { result, .. } = session.receiver.recv().await? {

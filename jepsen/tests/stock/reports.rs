@@ -1,13 +1,14 @@
 //! What a stock minion sends to three masters at once: events, the returns of its own runs, mine
 //! values and peer calls. Each takes effect once.
 
-use crate::fleet::{StockFleet, patiently, salt_call};
+use crate::fleet::{StockFleet, TIMEOUT, salt_call};
 use crate::shell::check_command_output;
 use anyhow::ensure;
 use saltern_api_types::endpoints::ShowMinion;
 use saltern_api_types::{JobPage, JobSummary, MinionView};
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use serde_json::json;
 
@@ -69,12 +70,14 @@ pub async fn check(release: Release) -> anyhow::Result<()> {
 
 /// Waits until the stock minion `id` is attached to `count` masters.
 pub async fn wait_for_masters(fleet: &StockFleet, id: &str, count: usize) -> anyhow::Result<()> {
-    patiently(async || {
-        let view: MinionView = fleet.client().send(ShowMinion { id: id.parse()? }).await?.value;
-        ensure!(view.masters.len() == count, "{id} is attached to {:?}", view.masters);
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || {
+            let view: MinionView = fleet.client().send(ShowMinion { id: id.parse()? }).await?.value;
+            ensure!(view.masters.len() == count, "{id} is attached to {:?}", view.masters);
+            Ok(())
+        })
+        .await
 }
 
 /// Waits for `count` events whose tags match `glob`, and returns their data.
@@ -82,12 +85,17 @@ pub async fn wait_for_masters(fleet: &StockFleet, id: &str, count: usize) -> any
 /// Fails if there are more.
 pub async fn events(fleet: &StockFleet, glob: &str, count: usize) -> anyhow::Result<Vec<Value>> {
     let list = format!("saltern event list --tag '{glob}' -o ndjson");
-    let lines = patiently(async || {
-        let lines = fleet.shell.run(&list)?;
-        ensure!(lines.lines().count() >= count, "fewer than {count} events match {glob}: {lines}");
-        Ok(lines)
-    })
-    .await?;
+    let lines = Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || {
+            let lines = fleet.shell.run(&list)?;
+            ensure!(
+                lines.lines().count() >= count,
+                "fewer than {count} events match {glob}: {lines}"
+            );
+            Ok(lines)
+        })
+        .await?;
 
     ensure!(lines.lines().count() == count, "more than {count} events match {glob}: {lines}");
     lines.lines().map(|line| Ok(serde_json::from_str::<Value>(line)?["data"].take())).collect()
@@ -143,15 +151,19 @@ async fn check_events(fleet: &StockFleet) -> anyhow::Result<()> {
 
 /// Checks that each run of a schedule has one job, which fails like the run.
 async fn check_schedule(fleet: &StockFleet) -> anyhow::Result<()> {
-    let jobs = patiently(async || {
-        // Salt obeys `schedule.run_job` once for each master, so the runs are counted on the host.
-        let runs: usize = fleet.shell.run("wc -l < $LAB/runs")?.parse()?;
-        let jobs = runs_of(fleet, "count")?;
-        let is_complete = runs > 0 && jobs.len() == runs && jobs.iter().all(|job| job.failed == 1);
-        ensure!(is_complete, "{runs} runs have these jobs: {jobs:?}");
-        Ok(jobs)
-    })
-    .await?;
+    let jobs = Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || {
+            // Salt obeys `schedule.run_job` once for each master, so the runs are counted on the
+            // host.
+            let runs: usize = fleet.shell.run("wc -l < $LAB/runs")?.parse()?;
+            let jobs = runs_of(fleet, "count")?;
+            let is_complete =
+                runs > 0 && jobs.len() == runs && jobs.iter().all(|job| job.failed == 1);
+            ensure!(is_complete, "{runs} runs have these jobs: {jobs:?}");
+            Ok(jobs)
+        })
+        .await?;
 
     assert_eq!(jobs[0].keywords["python_shell"], true);
     assert_eq!(fleet.wait_for_return(jobs[0].jid).await?.value, "(secret)");
@@ -189,23 +201,27 @@ fn check_salt_call(fleet: &StockFleet, minion: &Daemon) -> anyhow::Result<()> {
 
 async fn check_restart(fleet: &StockFleet) -> anyhow::Result<()> {
     events(fleet, START, 2).await?;
-    patiently(async || {
-        let jobs = runs_of(fleet, "startup_states")?;
-        ensure!(jobs.len() == 1 && jobs[0].failed == 1, "{jobs:?}");
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || {
+            let jobs = runs_of(fleet, "startup_states")?;
+            ensure!(jobs.len() == 1 && jobs[0].failed == 1, "{jobs:?}");
+            Ok(())
+        })
+        .await
 }
 
 /// Checks that all masters and minions see the values that `web` writes through one master.
 async fn check_mine(fleet: &StockFleet) -> anyhow::Result<()> {
     let wait_until_readable = async |expected: Value| {
-        patiently(async || {
-            let read = fleet.call("minion-1", "mine.get web open,own,leak,deleted,new")?;
-            ensure!(read == expected, "the native minion reads {read}");
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .within(TIMEOUT)
+            .until_ok(async || {
+                let read = fleet.call("minion-1", "mine.get web open,own,leak,deleted,new")?;
+                ensure!(read == expected, "the native minion reads {read}");
+                Ok(())
+            })
+            .await
     };
 
     evaluate(

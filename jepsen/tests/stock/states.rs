@@ -1,8 +1,9 @@
 //! Tests of the files, the pillar and the secrets of stock minions.
 
-use crate::fleet::{StockFleet, patiently};
+use crate::fleet::{StockFleet, TIMEOUT};
 use anyhow::ensure;
 use saltern_lab::stock::Release;
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use serde_json::json;
 
@@ -153,19 +154,24 @@ fn check_other_requests(fleet: &StockFleet) -> anyhow::Result<()> {
 /// Changes both trees during a state run. The run keeps its revisions, but a refresh does not.
 async fn check_pinning(fleet: &StockFleet) -> anyhow::Result<()> {
     let jid = fleet.submit("web", "state.apply", &["held".into()]).await?;
-    patiently(async || Ok(std::fs::metadata(fleet.dir().join("web/held"))?)).await?;
+    Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || Ok(std::fs::metadata(fleet.dir().join("web/held"))?))
+        .await?;
 
     fleet.shell.run(
         "cd $LAB && sed -i s/first/second/ salt/edition pillar/app.sls && \
          saltern files push salt && saltern files push pillar --pillar",
     )?;
     fleet.call("web", "saltutil.refresh_pillar")?;
-    patiently(async || {
-        let stored = render(fleet, "edition: {{ pillar.get('edition') }}")?;
-        ensure!(stored["edition"] == "second", "{stored}");
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || {
+            let stored = render(fleet, "edition: {{ pillar.get('edition') }}")?;
+            ensure!(stored["edition"] == "second", "{stored}");
+            Ok(())
+        })
+        .await?;
     fleet.shell.run("touch $LAB/web/released")?;
 
     let returned = fleet.wait_for_return(jid).await?;

@@ -1,6 +1,6 @@
 //! Tests of what operators see of the gateway and of a stock minion.
 
-use crate::fleet::{Masters, StockFleet, patiently};
+use crate::fleet::{Masters, StockFleet, TIMEOUT};
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{
     Endpoint, ListHosts, PerformDrillStep, ShowClusterStatus, ShowForecast, ShowMinion,
@@ -9,6 +9,7 @@ use saltern_api_types::query::{ForecastQuery, HostQuery};
 use saltern_api_types::{ClusterStatus, MinionView};
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::Release;
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use serde_json::json;
 
@@ -105,24 +106,28 @@ async fn cut_a_master_off(fleet: &StockFleet) -> anyhow::Result<()> {
 
 /// Waits until every master reports that the minion is connected to exactly `expected`.
 async fn wait_for_masters(fleet: &StockFleet, expected: &[&str]) -> anyhow::Result<()> {
-    patiently(async || {
-        for master in fleet.masters() {
-            let mut client = fleet.real.cluster.client(master);
-            let view: MinionView = client.send(ShowMinion { id: "web".parse()? }).await?.value;
-            ensure!(view.masters == expected, "web is connected to {:?}", view.masters);
-        }
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || {
+            for master in fleet.masters() {
+                let mut client = fleet.real.cluster.client(master);
+                let view: MinionView = client.send(ShowMinion { id: "web".parse()? }).await?.value;
+                ensure!(view.masters == expected, "web is connected to {:?}", view.masters);
+            }
+            Ok(())
+        })
+        .await
 }
 
 async fn wait_for_finding(fleet: &StockFleet, finding: &str) -> anyhow::Result<()> {
-    patiently(async || {
-        let findings = doctor(fleet)?;
-        ensure!(findings.contains(finding), "{finding:?} is missing from:\n{findings}");
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .within(TIMEOUT)
+        .until_ok(async || {
+            let findings = doctor(fleet)?;
+            ensure!(findings.contains(finding), "{finding:?} is missing from:\n{findings}");
+            Ok(())
+        })
+        .await
 }
 
 fn doctor(fleet: &StockFleet) -> anyhow::Result<String> {

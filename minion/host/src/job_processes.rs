@@ -140,6 +140,7 @@ fn has_env_entry(pid: Pid, env_entry: &str) -> bool {
 mod tests {
     use super::*;
     use procfs::FromRead;
+    use saltern_wait::Wait;
     use saltern_wire::LogicalTime;
 
     #[test]
@@ -156,7 +157,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "this test has no runtime for a sleep to block")]
     fn a_session_of_another_program_is_left_alone() {
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
 
@@ -169,17 +169,18 @@ mod tests {
             .expect("setsid and sleep");
         let session = unrelated.id();
         let leads_session = || session_members(i64::from(session)).expect("read").len() == 1;
-        let mut attempts = 0;
-        while !leads_session() && attempts < 500 {
-            std::thread::sleep(std::time::Duration::from_millis(10));
-            attempts += 1;
-        }
+        let wait =
+            Wait::new("a session").pauses_max(500).every(std::time::Duration::from_millis(10));
+        let waited = wait.blocking_until_ok(|| {
+            anyhow::ensure!(leads_session(), "the child has none of its own");
+            Ok(())
+        });
 
         let killed_count = kill_job_processes(jid, session).expect("the processes can be listed");
         let is_alive = unrelated.try_wait().expect("our own child").is_none();
         unrelated.kill().expect("our own child");
         unrelated.wait().expect("our own child");
-        assert!(attempts < 500, "the child never started its own session");
+        waited.expect("the child starts its own session");
         assert_eq!((killed_count, is_alive), (0, true));
     }
 }

@@ -5,6 +5,7 @@ use crate::modules::dir::{MinionDataDir, RUN_LOCK_FILE};
 use saltern_states::KnownSecrets;
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_system::disk::SystemDisk;
+use saltern_wait::Wait;
 use serde_json::json;
 use std::fs::File;
 use std::io::Write;
@@ -74,25 +75,20 @@ impl Minion {
         selected.map(|event| event.data.clone()).collect()
     }
 
-    async fn wait_until(&self, condition: impl Fn() -> bool) {
-        for _ in 0..6000 {
-            if condition() {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        panic!("the condition never held: {:?}", self.handle.status());
+    async fn wait_for_beacons(&self, condition: impl Fn() -> bool) {
+        let waited = Wait::new("the beacons").pauses_max(6000).until(condition).await;
+        waited.unwrap_or_else(|error| panic!("{error}: {:?}", self.handle.status()));
     }
 
     async fn wait_for_state(&self, name: &str, state: BeaconState) {
         let has_state = || self.handle.status().get(name).is_some_and(|own| own.state == state);
-        self.wait_until(has_state).await;
+        self.wait_for_beacons(has_state).await;
     }
 
     /// Waits for three more checks of the beacon `tick`.
     async fn wait_for_ticks(&self) {
         let before = self.events("tick/").len();
-        self.wait_until(|| self.events("tick/").len() >= before + 3).await;
+        self.wait_for_beacons(|| self.events("tick/").len() >= before + 3).await;
     }
 }
 
@@ -142,7 +138,7 @@ async fn a_failure_is_announced_once_and_secrets_are_masked() {
     assert_eq!(minion.events("_error/log"), [failure]);
 
     minion.append("log", "the password is correct-horse");
-    minion.wait_until(|| !minion.events("log/line").is_empty()).await;
+    minion.wait_for_beacons(|| !minion.events("log/line").is_empty()).await;
     minion.wait_for_state("log", BeaconState::Running).await;
     let line = minion.events("log/line")[0]["raw"].to_string();
     assert!(line.contains("the password is") && !line.contains("horse"), "{line}");
@@ -159,7 +155,7 @@ async fn a_beacon_that_blocks_holds_up_no_other_one() {
     assert!(shell.args(["-c", script]).current_dir(minion.dir.path()).status().unwrap().success());
 
     minion.configure(json!({"service": [{"services": {"shop": {}}}], "tick": tick(json!({}))}));
-    minion.wait_until(|| minion.dir.path().join("began").exists()).await;
+    minion.wait_for_beacons(|| minion.dir.path().join("began").exists()).await;
     minion.wait_for_ticks().await;
 
     // The check is reported once it has taken too long.
@@ -186,7 +182,7 @@ async fn a_beacon_pauses_during_a_state_run_if_it_asks_for_that() {
     assert!(minion.events("careful/").is_empty());
 
     drop(run);
-    minion.wait_until(|| !minion.events("careful/").is_empty()).await;
+    minion.wait_for_beacons(|| !minion.events("careful/").is_empty()).await;
 }
 
 #[tokio::test]

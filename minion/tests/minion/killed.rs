@@ -6,6 +6,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, pr
 use saltern_minion::dir::MinionDataDir;
 use saltern_minion::executor::JobSpec;
 use saltern_system::disk::SystemDisk;
+use saltern_wait::Wait;
 use saltern_wire::io::Disk;
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::{JobId, decode};
@@ -89,14 +90,15 @@ fn supervisor_of(root: &Path, jid: JobId) -> Option<Pid> {
 /// attached and accepted. Panics after 30 seconds.
 async fn wait_until_responsive(cluster: &mut FakeCluster, master: &crate::common::Master) {
     let ping = cluster.job("test.ping", vec![]);
-    for _ in 0..600 {
-        master.offer(&ping, &master.identity);
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        if cluster.state().returns.contains_key(&ping.jid) {
-            return;
+    let wait = Wait::new("the minion answers").pauses_max(600).every(Duration::from_millis(50));
+    wait.assert(|| {
+        let has_answered = cluster.state().returns.contains_key(&ping.jid);
+        if !has_answered {
+            master.offer(&ping, &master.identity);
         }
-    }
-    panic!("the minion never answered");
+        has_answered
+    })
+    .await;
 }
 
 /// Each job runs in its own supervisor process. After the minion is killed, a job whose supervisor

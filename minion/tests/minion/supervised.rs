@@ -8,6 +8,7 @@ use saltern_minion::executor::JobSpec;
 use saltern_minion::supervisor::SupervisedExecutor;
 use saltern_minion::{Agent, AgentHandle, Config, Executor};
 use saltern_system::disk::SystemDisk;
+use saltern_wait::Wait;
 use saltern_wire::io::Disk;
 use saltern_wire::job::{Job, OutcomeKind};
 use saltern_wire::session::KeyStatus;
@@ -20,23 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_saltern-minion");
-
-/// Polls `probe` in real time until it returns `Some`, and returns that value. Panics with
-/// `description` after 30 seconds.
-async fn poll_until<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
-    let wait = async {
-        loop {
-            if let Some(value) = probe() {
-                return value;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-
-    tokio::time::timeout(Duration::from_secs(30), wait)
-        .await
-        .unwrap_or_else(|_| panic!("never came: {description}"))
-}
 
 fn open_data_dir(root: &Path) -> MinionDataDir {
     MinionDataDir::open(Arc::new(SystemDisk), root).expect("opens")
@@ -97,7 +81,7 @@ async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
     let minion = start_minion(&cluster, cluster.config(root.path(), &[1])).await;
     let job = cluster.job("test.sleep", vec![json!(600)]);
     master.offer(&job, &master.identity);
-    let spec = poll_until("the start", || read_start_marker(root.path(), job.jid)).await;
+    let spec = Wait::new("the start").assert_some(|| read_start_marker(root.path(), job.jid)).await;
     kill_process(pid_of(&spec), Signal::KILL).expect("ours");
     assert_eq!(cluster.outcome(job.jid).await.kind, OutcomeKind::Interrupted);
 
@@ -133,7 +117,7 @@ async fn a_state_run_that_ends_early_reports_the_states_that_changed_or_failed()
         );
         let job = cluster.job("state.template_str", vec![json!(sls)]);
         master.offer(&job, &master.identity);
-        let last_state = poll_until("the last state", || waits.exists().then_some(()));
+        let last_state = Wait::new("the last state").assert(|| waits.exists());
         serve_until(root.path(), &minion, last_state).await;
 
         let spec = read_start_marker(root.path(), job.jid).expect("started");
@@ -172,7 +156,7 @@ async fn a_job_outlives_its_agent_and_the_next_agent_sends_the_result() {
     );
     let job = cluster.job("cmd.run", vec![json!(command)]);
     master.offer(&job, &master.identity);
-    poll_until("the start", || run_log.exists().then_some(())).await;
+    Wait::new("the start").assert(|| run_log.exists()).await;
 
     // Restart the agent. The new agent finds the job running.
     first.stop().await;
@@ -211,13 +195,12 @@ async fn kill_9_of_its_parent_does_not_end_a_job() {
         input.display()
     );
     let mut parent = Command::new("sh").args(["-c", &script]).spawn().expect("started");
-    let spec = poll_until("the start", || read_start_marker(root.path(), job.jid)).await;
+    let spec = Wait::new("the start").assert_some(|| read_start_marker(root.path(), job.jid)).await;
 
     parent.kill().expect("killed with -9");
     parent.wait().expect("reaped");
-    poll_until("the outcome", || dir.outbox().join(job.jid.to_string()).exists().then_some(()))
-        .await;
-    poll_until("the supervisor's end", || is_gone(pid_of(&spec)).then_some(())).await;
+    Wait::new("the outcome").assert(|| dir.outbox().join(job.jid.to_string()).exists()).await;
+    Wait::new("the supervisor's end").assert(|| is_gone(pid_of(&spec))).await;
 }
 
 /// A supervisor is the process that runs one job. It refuses to start if the job was started
@@ -272,15 +255,16 @@ async fn kill_job_ends_a_command_with_everything_it_started() {
     let job = cluster
         .job("cmd.run", vec![json!(format!("sleep 600 & echo $! > {}; wait", child.display()))]);
     master.offer(&job, &master.identity);
-    let pid =
-        poll_until("the child", || std::fs::read_to_string(&child).ok()?.trim().parse().ok()).await;
+    let pid = Wait::new("the child")
+        .assert_some(|| std::fs::read_to_string(&child).ok()?.trim().parse().ok())
+        .await;
     let pid = Pid::from_raw(pid).expect("a pid");
     let kill = cluster.job("saltutil.kill_job", vec![json!(job.jid)]);
     master.offer(&kill, &master.identity);
     let outcome = cluster.outcome(job.jid).await;
     assert!(!outcome.success && outcome.value.to_string().contains("kill_job"), "{outcome:?}");
 
-    poll_until("the child's end", || is_gone(pid).then_some(())).await;
+    Wait::new("the child's end").assert(|| is_gone(pid)).await;
     minion.stop().await;
 }
 
@@ -314,12 +298,14 @@ async fn orphans_of_a_killed_supervisor_are_killed_before_the_job_is_reported_in
         }
 
         master.offer(&job, &master.identity);
-        let pids = poll_until("the children", || std::fs::read_to_string(&children).ok()).await;
+        let pids =
+            Wait::new("the children").assert_some(|| std::fs::read_to_string(&children).ok()).await;
         let pids: Vec<Pid> = pids
             .split_whitespace()
             .map(|pid| Pid::from_raw(pid.parse().expect("a pid")).expect("a pid"))
             .collect();
-        let spec = poll_until("the mark", || read_start_marker(root.path(), job.jid)).await;
+        let spec =
+            Wait::new("the mark").assert_some(|| read_start_marker(root.path(), job.jid)).await;
 
         let first = if agent_lives {
             Some(first)
@@ -334,13 +320,14 @@ async fn orphans_of_a_killed_supervisor_are_killed_before_the_job_is_reported_in
         let minion = if let Some(first) = first {
             first
         } else {
-            poll_until("a beat of the orphaned command", || {
-                let before = std::fs::metadata(&beats).ok()?.len();
-                #[expect(clippy::disallowed_methods, reason = "the condition cannot await")]
-                std::thread::sleep(Duration::from_millis(100));
-                (std::fs::metadata(&beats).ok()?.len() > before).then_some(())
-            })
-            .await;
+            Wait::new("a beat of the orphaned command")
+                .assert_some(|| {
+                    let before = std::fs::metadata(&beats).ok()?.len();
+                    #[expect(clippy::disallowed_methods, reason = "the condition cannot await")]
+                    std::thread::sleep(Duration::from_millis(100));
+                    (std::fs::metadata(&beats).ok()?.len() > before).then_some(())
+                })
+                .await;
             start_minion(&cluster, cluster.config(root.path(), &[1])).await
         };
 

@@ -2,10 +2,11 @@
 //! peers.
 
 use crate::support::{
-    any_port, connect_pair, lenient_limits, test_bytes, wait_until, within_timeout, zmq_transport,
+    TEST_TIMEOUT, any_port, connect_pair, lenient_limits, test_bytes, within_timeout, zmq_transport,
 };
 use bytes::Bytes;
 use saltern_pubsub::zmq::{ConnectionLimits, ProxyCounters, ZmqTransport};
+use saltern_wait::Wait;
 use saltern_wire::io::{Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -150,7 +151,10 @@ async fn an_oversized_or_invalid_frame_after_the_handshake_closes_the_connection
         send_and_await_close(&fanout, &[subscriber.clone(), frame].concat()).await;
     }
 
-    wait_until("oversized", || count(&master.counters.oversized) == 4).await;
+    Wait::new("oversized")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.oversized) == 4)
+        .await;
 
     // Send a truncated heartbeat, a multi-frame message, reserved flags and an unknown command.
     for frame in
@@ -159,7 +163,10 @@ async fn an_oversized_or_invalid_frame_after_the_handshake_closes_the_connection
         send_and_await_close(&session, &[dealer.as_slice(), frame].concat()).await;
     }
 
-    wait_until("bad frames", || count(&master.counters.bad_frame) == 4).await;
+    Wait::new("bad frames")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.bad_frame) == 4)
+        .await;
     master.assert_still_serves().await;
 }
 
@@ -173,13 +180,19 @@ async fn a_peer_identity_and_a_wrong_socket_type_are_refused() {
     };
     send_and_await_close(&session, &with_identity(b"DEALER")).await;
     send_and_await_close(&fanout, &with_identity(b"SUB")).await;
-    wait_until("identities", || count(&master.counters.bad_identity) == 2).await;
+    Wait::new("identities")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.bad_identity) == 2)
+        .await;
 
     send_and_await_close(&session, &[greeting(), ready(&[("Socket-Type", b"SUB")])].concat()).await;
     send_and_await_close(&fanout, &[greeting(), ready(&[("Socket-Type", b"XSUB")])].concat()).await;
     send_and_await_close(&session, &[greeting(), ready(&[])].concat()).await;
     send_and_await_close(&fanout, &[greeting(), b"\x04\x05\x04PING".to_vec()].concat()).await;
-    wait_until("sockets", || count(&master.counters.bad_frame) == 4).await;
+    Wait::new("sockets")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.bad_frame) == 4)
+        .await;
     master.assert_still_serves().await;
 }
 
@@ -224,8 +237,11 @@ async fn garbage_before_or_after_the_greeting_closes_the_connection() {
 
     // Every attempt is counted. The two HTTP requests count as bad greetings.
     let counters = &master.counters;
-    wait_until("greetings", || count(&counters.bad_greeting) == attacks + 2).await;
-    wait_until("frames", || count(&counters.bad_frame) == attacks).await;
+    Wait::new("greetings")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&counters.bad_greeting) == attacks + 2)
+        .await;
+    Wait::new("frames").within(TEST_TIMEOUT).assert(|| count(&counters.bad_frame) == attacks).await;
     master.assert_still_serves().await;
 }
 
@@ -263,7 +279,10 @@ async fn an_unfinished_handshake_times_out() {
     }
 
     // All six time out and are closed.
-    wait_until("time-outs", || count(&master.counters.timed_out) == 6).await;
+    Wait::new("time-outs")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.timed_out) == 6)
+        .await;
     for mut stream in held {
         let _ =
             within_timeout("the ZMTP proxy closes it", stream.read_to_end(&mut Vec::new())).await;
@@ -289,7 +308,10 @@ async fn a_subscriber_without_a_valid_capability_is_disconnected() {
         send_and_await_close(&fanout, &[subscriber.as_slice(), subscription].concat()).await;
     }
 
-    wait_until("capabilities", || count(&master.counters.bad_capability) == 4).await;
+    Wait::new("capabilities")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.bad_capability) == 4)
+        .await;
     master.assert_still_serves().await;
 }
 
@@ -305,7 +327,10 @@ async fn a_capability_of_another_master_is_refused_and_its_sender_is_not_named_a
     .await;
 
     assert!(subscribed.is_err());
-    wait_until("the count", || count(&master.counters.misrouted) == 1).await;
+    Wait::new("the count")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.misrouted) == 1)
+        .await;
     assert_eq!(master.transport.violations().top(), []);
     master.assert_still_serves().await;
 }
@@ -321,10 +346,16 @@ async fn a_subscriber_that_sends_data_after_admission_is_disconnected() {
     hello.extend_from_slice(&capability.0);
     let mut stream = TcpStream::connect((fanout.host(), fanout.port())).await.expect("connect");
     stream.write_all(&hello).await.expect("write");
-    wait_until("the subscriber is admitted", || master.fanout.subscribers() == 2).await;
+    Wait::new("the subscriber is admitted")
+        .within(TEST_TIMEOUT)
+        .assert(|| master.fanout.subscribers() == 2)
+        .await;
 
     stream.write_all(b"\x00\x01\x01").await.expect("write");
-    wait_until("the subscriber is disconnected", || master.fanout.subscribers() == 1).await;
+    Wait::new("the subscriber is disconnected")
+        .within(TEST_TIMEOUT)
+        .assert(|| master.fanout.subscribers() == 1)
+        .await;
     assert_eq!(count(&master.counters.bad_frame), 1);
     master.assert_still_serves().await;
 }
@@ -352,8 +383,14 @@ async fn excess_unauthenticated_connections_are_refused_and_the_rest_are_served(
         flood.push(TcpStream::connect((session.host(), session.port())).await.expect("connect"));
     }
 
-    wait_until("the flood is refused", || count(&master.counters.refused_unproven) == 12).await;
+    Wait::new("the flood is refused")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.refused_unproven) == 12)
+        .await;
     drop(flood);
-    wait_until("the flood is gone", || count(&master.counters.closed) >= 8).await;
+    Wait::new("the flood is gone")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.closed) >= 8)
+        .await;
     master.assert_still_serves().await;
 }

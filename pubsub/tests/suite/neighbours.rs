@@ -3,8 +3,9 @@
 //! offenders' addresses.
 
 use crate::attacks::{TestMaster, count, greeting, ready};
-use crate::support::{connect_pair, lenient_limits, wait_until, within_timeout};
+use crate::support::{TEST_TIMEOUT, connect_pair, lenient_limits, within_timeout};
 use saltern_pubsub::zmq::ConnectionLimits;
+use saltern_wait::Wait;
 use saltern_wire::io::{Address, Link, Transport};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -106,12 +107,15 @@ async fn a_well_behaved_peer_is_served_during_attacks() {
 
     // Once the attacks are under way, the well-behaved peer still gets every reply.
     let counters = master.counters.clone();
-    wait_until("violations began", || {
-        count(&counters.refused_rate) > 0 && count(&counters.bad_greeting) > 20
-    })
-    .await;
+    Wait::new("violations began")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&counters.refused_rate) > 0 && count(&counters.bad_greeting) > 20)
+        .await;
     assert_gets_replies(&mut good_peer).await;
-    wait_until("the peer that never reads is evicted", || count(&counters.evicted) > 0).await;
+    Wait::new("the peer that never reads is evicted")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&counters.evicted) > 0)
+        .await;
 
     // The offenders are listed with their addresses and reasons.
     let violations = master.transport.violations().top();

@@ -2,8 +2,9 @@
 //! minion.
 
 use crate::attacks::{TestMaster, count, greeting, long_frame_header, ready, send_and_await_close};
-use crate::support::{lenient_limits, wait_until, within_timeout, zmq_transport};
+use crate::support::{TEST_TIMEOUT, lenient_limits, within_timeout, zmq_transport};
 use saltern_pubsub::zmq::{ConnectionLimits, Violation};
+use saltern_wait::Wait;
 use saltern_wire::io::{Address, Capability, Transport, TransportError};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -35,10 +36,12 @@ async fn offenders_are_named_with_address_port_and_reason() {
     // From 127.0.0.77, send an invalid greeting.
     let mut other_peer = connect_from(77, &session).await;
     other_peer.write_all(&[0; 64]).await.expect("write");
-    wait_until("all are counted", || {
-        count(&master.counters.bad_greeting) == 1 && count(&master.counters.oversized) == 4
-    })
-    .await;
+    Wait::new("all are counted")
+        .within(TEST_TIMEOUT)
+        .assert(|| {
+            count(&master.counters.bad_greeting) == 1 && count(&master.counters.oversized) == 4
+        })
+        .await;
 
     let violation = |last_octet, port, reason, count| Violation {
         address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, last_octet)),
@@ -82,10 +85,10 @@ async fn one_address_does_not_take_what_others_need() {
 
     // The flood hits both per-address limits, and other addresses are still served.
     let counters = master.counters.clone();
-    wait_until("excess connections are refused", || {
-        count(&counters.refused_address) > 0 && count(&counters.refused_rate) > 0
-    })
-    .await;
+    Wait::new("excess connections are refused")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&counters.refused_address) > 0 && count(&counters.refused_rate) > 0)
+        .await;
     let violations = master.transport.violations().top();
     let is_listed = |reason| {
         violations.iter().any(|violation| {
@@ -108,7 +111,10 @@ async fn an_unauthenticated_flood_is_evicted_for_real_minions() {
         }
     }
 
-    wait_until("the flood is accepted", || count(&master.counters.accepted) >= 60).await;
+    Wait::new("the flood is accepted")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.accepted) >= 60)
+        .await;
 
     // Real minions get in long before the flood's handshakes time out.
     master.assert_still_serves().await;
@@ -220,10 +226,16 @@ async fn a_minion_rejects_and_records_a_peer_that_is_not_a_master() {
             }
         }
 
-        wait_until(what, || {
-            transport.violations().top().iter().any(|violation| violation.port == address.port())
-        })
-        .await;
+        Wait::new(what)
+            .within(TEST_TIMEOUT)
+            .assert(|| {
+                transport
+                    .violations()
+                    .top()
+                    .iter()
+                    .any(|violation| violation.port == address.port())
+            })
+            .await;
     }
 
     // A subscription fails and is recorded if the fake master does not confirm it with an empty

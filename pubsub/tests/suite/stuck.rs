@@ -3,10 +3,11 @@
 
 use crate::attacks::{TestMaster, count, greeting, long_frame_header, ready};
 use crate::support::{
-    connect_pair, fast_forward, lenient_limits, test_bytes, wait_until, within_timeout,
+    TEST_TIMEOUT, connect_pair, fast_forward, lenient_limits, test_bytes, within_timeout,
 };
 use bytes::Bytes;
 use saltern_pubsub::zmq::ConnectionLimits;
+use saltern_wait::Wait;
 use saltern_wire::io::{Address, Capability, TransportError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -44,7 +45,10 @@ async fn a_stalled_subscriber_is_disconnected_even_if_its_queue_is_short() {
     ];
 
     stream.write_all(&hello.concat()).await.expect("write");
-    wait_until("the subscriber is admitted", || master.fanout.subscribers() == 2).await;
+    Wait::new("the subscriber is admitted")
+        .within(TEST_TIMEOUT)
+        .assert(|| master.fanout.subscribers() == 2)
+        .await;
 
     // Publish more than the two TCP sockets can buffer, but far less than the queue's limit.
     let mut published = 0;
@@ -55,7 +59,10 @@ async fn a_stalled_subscriber_is_disconnected_even_if_its_queue_is_short() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    wait_until("the peer is disconnected", || count(&master.counters.evicted) == 1).await;
+    Wait::new("the peer is disconnected")
+        .within(TEST_TIMEOUT)
+        .assert(|| count(&master.counters.evicted) == 1)
+        .await;
     assert_eq!(master.fanout.subscribers(), 1);
     master.assert_still_serves().await;
 }

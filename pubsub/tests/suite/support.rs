@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
+use saltern_wait::Wait;
 use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport, TransportError,
     TransportKind,
@@ -113,21 +114,11 @@ pub async fn within_timeout<T>(what: &str, future: impl Future<Output = T>) -> T
     }
 }
 
-/// Polls `condition` until it is true. Panics with `what` in the message after the test timeout.
-pub async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    within_timeout(what, async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
-}
-
 /// Polls `condition` until it is true, with tokio's clock paused so that timeouts fire without a
 /// real wait.
 pub async fn fast_forward(what: &str, condition: impl FnMut() -> bool) {
     tokio::time::pause();
-    wait_until(what, condition).await;
+    Wait::new(what).within(TEST_TIMEOUT).every(Duration::from_millis(5)).assert(condition).await;
     tokio::time::resume();
 }
 

@@ -1,12 +1,13 @@
 //! Tests of the guarantees that links and fan-outs give, run over every transport.
 
 use crate::support::{
-    any_port, connect_pair, drain_until_error, lenient_limits, test_bytes, transports, wait_until,
-    within_timeout, zmq_transport,
+    TEST_TIMEOUT, any_port, connect_pair, drain_until_error, lenient_limits, test_bytes,
+    transports, within_timeout, zmq_transport,
 };
 use bytes::Bytes;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::zmq::ConnectionLimits;
+use saltern_wait::Wait;
 use saltern_wire::io::{Address, Capability, Transport, TransportError};
 use saltern_wire::limits::{FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS, NOISE_MESSAGE_BYTES_MAX};
 use std::time::Duration;
@@ -279,7 +280,7 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
 
         // Dropping the fan-out ends the remaining subscription and frees the port.
         drop(subscribers);
-        wait_until(name, || fanout.subscribers() == 0).await;
+        Wait::new(name).within(TEST_TIMEOUT).assert(|| fanout.subscribers() == 0).await;
         let capability = Capability([77; 16]);
         fanout.admit(capability);
         let mut last =
@@ -330,7 +331,7 @@ async fn a_capability_is_valid_once_and_until_it_is_revoked() {
         fanout.publish(Bytes::from_static(b"for the other"));
         assert_eq!(within_timeout(name, second.recv()).await.expect(name), "for the other");
 
-        wait_until(name, || fanout.subscribers() == 1).await;
+        Wait::new(name).within(TEST_TIMEOUT).assert(|| fanout.subscribers() == 1).await;
 
         // A capability that is revoked before use is rejected.
         let unused = Capability([3; 16]);

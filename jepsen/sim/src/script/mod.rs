@@ -114,7 +114,7 @@ impl Session {
     /// Waits for a random number of milliseconds in `range`.
     pub async fn sleep(&mut self, range: Range<u64>) {
         let end = self.now.get() + Duration::from_millis(self.rng.random_range(range));
-        poll_until(|| (self.now.get() >= end).then_some(())).await;
+        when_ready(|| (self.now.get() >= end).then_some(())).await;
     }
 
     /// Sends `request` to one random master after another, until one gives a definite reply.
@@ -185,7 +185,7 @@ impl Session {
         let (queue, _) = self.choose_master()?;
         let ticket = queue.send(request.clone());
         let end = self.now.get() + REPLY_TIMEOUT;
-        poll_until(|| {
+        when_ready(|| {
             let response = queue.take_response(ticket);
             (response.is_some() || self.now.get() >= end).then_some(response)
         })
@@ -209,6 +209,6 @@ fn allow_conflict(result: Result<Option<JobId>, ApiError>) -> Result<(), ApiErro
 }
 
 /// Waits until `ready` returns a value. It needs no waker, because scripts are polled at each step.
-async fn poll_until<T>(ready: impl Fn() -> Option<T>) -> T {
+async fn when_ready<T>(ready: impl Fn() -> Option<T>) -> T {
     std::future::poll_fn(|_| ready().map_or(Poll::Pending, Poll::Ready)).await
 }

@@ -16,6 +16,7 @@
 mod shutdown;
 
 use super::testbed::Member;
+use saltern_wait::Wait;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
@@ -147,20 +148,10 @@ impl Disk {
         run("mount", &["-o", "loop"], &[&self.image, &self.mount_point])
     }
 
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the disk commands block anyway, and the pause between attempts is short"
-    )]
     fn unmount(&self) -> Result<(), String> {
-        let mut tries = 0;
-        while let Err(error) = run("umount", &[], &[&self.mount_point]) {
-            tries += 1;
-            if tries == UNMOUNT_TRIES {
-                return Err(error);
-            }
-            std::thread::sleep(UNMOUNT_PAUSE);
-        }
-        Ok(())
+        let unmount = || run("umount", &[], &[&self.mount_point]).map_err(anyhow::Error::msg);
+        let wait = Wait::new("the disk is unmounted").pauses_max(UNMOUNT_TRIES - 1);
+        wait.every(UNMOUNT_PAUSE).blocking_until_ok(unmount).map_err(|error| error.to_string())
     }
 }
 

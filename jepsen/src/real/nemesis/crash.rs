@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use rand::RngExt;
 use saltern_fleet::Environment;
 use saltern_fleet::process::Process;
+use saltern_wait::Wait;
 use saltern_wire::testing::fault::{POINTS, Point, Program};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -218,7 +219,7 @@ impl Crash {
             victims.insert(testbed.name(leader));
         }
 
-        let deadline = testbed.context.now() + FIRE_TIMEOUT;
+        let mut wait = Wait::new("the fault fires").within(FIRE_TIMEOUT).every(POLL);
         loop {
             // Check for the exit before reading the log, which is complete once the process has
             // exited.
@@ -233,12 +234,10 @@ impl Crash {
             }
 
             // A fault that has not fired must not stay armed.
-            if testbed.context.now() > deadline {
+            if wait.pause("it has not fired").await.is_err() {
                 kill(testbed, victim);
                 return Ok(None);
             }
-
-            tokio::time::sleep(POLL).await;
         }
     }
 
@@ -259,9 +258,11 @@ impl Crash {
             status.members.iter().filter_map(|member| member.last_log).max()
         };
         let target_index = last_log().await.map(|from| from + self.purged_after);
-        let deadline = testbed.context.now() + WAIT_TIMEOUT;
-        while last_log().await < target_index && testbed.context.now() < deadline {
-            tokio::time::sleep(10 * POLL).await;
+        let mut wait = Wait::new("more entries").within(WAIT_TIMEOUT).every(10 * POLL);
+        while last_log().await < target_index {
+            if wait.pause("the log is too short").await.is_err() {
+                return;
+            }
         }
     }
 
@@ -351,10 +352,10 @@ fn control(testbed: &Testbed, member: Member) -> FaultControl {
 /// started.
 async fn arm(testbed: &Testbed, member: Member, fault: &str) -> anyhow::Result<()> {
     let control = control(testbed, member);
-    let deadline = testbed.context.now() + WAIT_TIMEOUT;
-    while control.hits().is_err() && testbed.context.now() < deadline {
-        tokio::time::sleep(POLL).await;
-    }
+    let wait = Wait::new("the control socket").within(WAIT_TIMEOUT).every(POLL);
+
+    // After a timeout, arming fails with the reason.
+    let _ = wait.until(|| control.hits().is_ok()).await;
     control.arm(fault)
 }
 

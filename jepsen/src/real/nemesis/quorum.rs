@@ -12,6 +12,7 @@ use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use saltern_api_types::endpoints::{Endpoint, ListSettings};
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use std::ops::Range;
 use std::time::Duration;
@@ -121,7 +122,9 @@ impl Nemesis for QuorumLoss {
 ///
 /// Fails if that takes longer than [`QUIESCE_TIMEOUT`].
 async fn wait_until_caught_up(testbed: &Testbed, survivor: usize) -> anyhow::Result<()> {
-    let deadline = testbed.context.now() + QUIESCE_TIMEOUT;
+    let mut wait = Wait::new("the survivor catches up")
+        .within(QUIESCE_TIMEOUT)
+        .every(Duration::from_millis(50));
     loop {
         let mut newest = 0;
         for number in testbed.running() {
@@ -137,11 +140,7 @@ async fn wait_until_caught_up(testbed: &Testbed, survivor: usize) -> anyhow::Res
             return Ok(());
         }
 
-        ensure!(
-            testbed.context.now() < deadline,
-            "{} holds {applied} of {newest} entries",
-            testbed.name(survivor)
-        );
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        let name = testbed.name(survivor);
+        wait.pause(format!("{name} holds {applied} of {newest} entries")).await?;
     }
 }

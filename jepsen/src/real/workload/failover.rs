@@ -6,6 +6,7 @@ use crate::real::testbed::leader_of;
 use saltern_fleet::swarm::Swarm;
 use saltern_history::Op;
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,7 +68,7 @@ pub async fn wait_for_all(context: &WorkloadContext, swarm: &mut Swarm, timeout:
     // Whether each minion is attached, or `None` until the history has a record about it.
     let mut attached: BTreeMap<String, Option<bool>> =
         context.swarm.iter().map(|minion| (minion.clone(), None)).collect();
-    let deadline = client_context.now() + timeout;
+    let mut wait = Wait::new("the swarm attaches").within(timeout).every(POLL_INTERVAL);
     loop {
         record_swarm_events(context, swarm);
         let new_records = client_context.history.since(records_seen);
@@ -81,11 +82,9 @@ pub async fn wait_for_all(context: &WorkloadContext, swarm: &mut Swarm, timeout:
         if attached.values().all(|attached| *attached == Some(true)) {
             return;
         }
-        if client_context.now() > deadline {
+        if wait.pause("a minion is detached").await.is_err() {
             break;
         }
-
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     // Detached minions already have a record. Add one for the minions that never reported.

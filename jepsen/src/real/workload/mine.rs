@@ -11,6 +11,7 @@ use saltern_api_types::endpoints::{Endpoint, ListMine, ShowJob, SubmitJob};
 use saltern_api_types::query::MineQuery;
 use saltern_client::Client;
 use saltern_history::Op;
+use saltern_wait::Wait;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Value};
@@ -96,12 +97,8 @@ async fn send(
     job.keywords.insert("mine_function".into(), "cmd.run".into());
     let written = client_context.write(rng, SubmitJob.body(&job)).await;
     let WriteOutcome::Done(submitted) = written else { return OpOutcome::Unknown };
-    match tokio::time::timeout(WAIT, wait_for_commit(client_context, submitted.value.jid, rng))
-        .await
-    {
-        Ok(Some(revision)) => OpOutcome::Done(revision),
-        Ok(None) | Err(_) => OpOutcome::Unknown,
-    }
+    let revision = wait_for_commit(client_context, submitted.value.jid, rng).await;
+    revision.map_or(OpOutcome::Unknown, OpOutcome::Done)
 }
 
 /// Replaces the file at `path` with `counter` atomically, so that a job never reads a partial
@@ -112,12 +109,13 @@ fn write_counter_file(path: &Path, counter: u64) -> std::io::Result<()> {
 
 /// Polls a `mine.send` job until it is done. Returns the revision of the last read if the minion
 /// returned `true`, which means that its mine value is committed. Returns `None` for any other
-/// result.
+/// result, and after [`WAIT`].
 async fn wait_for_commit(
     client_context: &ClientContext,
     jid: JobId,
     rng: &mut ChaCha8Rng,
 ) -> Option<u64> {
+    let mut wait = Wait::new("the end of the job").within(WAIT).every(Duration::from_millis(60));
     loop {
         let mut client = client_context.client(rng, None);
         let response = client_context.read(client.send(ShowJob { jid })).await;
@@ -128,7 +126,7 @@ async fn wait_for_commit(
             return (returned.success && returned.value == Value::Bool(true))
                 .then_some(response.revision.0);
         }
-        tokio::time::sleep(Duration::from_millis(60)).await;
+        wait.pause("it is open").await.ok()?;
     }
 }
 

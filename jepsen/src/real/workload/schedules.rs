@@ -18,6 +18,7 @@ use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::io::Clock;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, Map, Value};
@@ -290,7 +291,7 @@ async fn change_own_schedules(
     job.keywords = serde_json::from_value(keywords)?;
     let jid = context.client_of(0).send(SubmitJob.body(&job)).await?.value.jid;
 
-    let deadline = context.now() + CATCH_UP_TIMEOUT;
+    let mut wait = Wait::new("the returns").within(CATCH_UP_TIMEOUT).every(POLL_INTERVAL);
     loop {
         if let (_, Some(view)) = read_job(context, 0, jid).await?
             && is_done(&view)
@@ -299,7 +300,6 @@ async fn change_own_schedules(
             ensure!(succeeded == minions.len(), "{function} failed: {:?}", view.returns);
             return Ok(());
         }
-        ensure!(context.now() < deadline, "{function} has not returned in the job {jid}");
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wait.pause(format!("{function} has not returned in the job {jid}")).await?;
     }
 }

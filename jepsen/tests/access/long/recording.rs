@@ -5,8 +5,8 @@ use crate::clients::{API_DIR, PORT, listener_options, replay};
 use crate::fixture::curl;
 use anyhow::ensure;
 use saltern_fleet::ports::{Ports, host_of, network_of};
-use saltern_jepsen::real::eventually_within;
 use saltern_lab::stock::{Daemon, Release, Salt};
+use saltern_wait::Wait;
 use saltern_wire::id::MASTER_ID;
 use serde_json::json;
 use std::path::Path;
@@ -61,11 +61,13 @@ async fn stock_salt_api_gives_the_recorded_responses() -> anyhow::Result<()> {
     minion.start()?;
 
     let url = format!("http://{address}:{PORT}");
-    eventually_within(START_TIMEOUT, async || {
-        ensure!(minion.log().contains("ready to receive requests"), "{}", minion.log());
-        curl(&url, &[])
-    })
-    .await?;
+    Wait::here()
+        .within(START_TIMEOUT)
+        .until_ok(async || {
+            ensure!(minion.log().contains("ready to receive requests"), "{}", minion.log());
+            curl(&url, &[])
+        })
+        .await?;
 
     // The silent minion only needs an accepted key.
     let accepted = master.dir.join("pki/minions");

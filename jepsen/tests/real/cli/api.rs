@@ -5,8 +5,9 @@
 use anyhow::{Context, ensure};
 use saltern_api_types::SubmitJobRequest;
 use saltern_fleet::jobs;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_model::audit::DONE;
+use saltern_wait::Wait;
 use saltern_wire::JobId;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -336,28 +337,22 @@ async fn submit_with_retry(
     test_cluster: &RealCluster,
     job: &SubmitJobRequest,
 ) -> anyhow::Result<JobId> {
-    let submitting = async {
-        loop {
-            match jobs::submit(&mut test_cluster.cluster.client_of(&[1, 2]), job).await {
-                Ok(submitted) => return submitted.jid,
-                Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
-            }
+    let mut wait =
+        Wait::new("a master takes a job").within(TIMEOUT).every(Duration::from_millis(200));
+    loop {
+        match jobs::submit(&mut test_cluster.cluster.client_of(&[1, 2]), job).await {
+            Ok(submitted) => return Ok(submitted.jid),
+            Err(error) => wait.pause(error).await?,
         }
-    };
-    tokio::time::timeout(TIMEOUT, submitting).await.context("no master takes a job")
+    }
 }
 
 /// Waits until the event watcher has written an event with `tag` to `file`.
 async fn wait_for_event(file: &Path, tag: &str) -> anyhow::Result<()> {
-    let seen = async {
-        while !read_events(file)?.iter().any(|(_, event_tag)| event_tag == tag) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        anyhow::Ok(())
-    };
-    tokio::time::timeout(TIMEOUT, seen)
+    let wait = Wait::new(format!("the event {tag}")).within(TIMEOUT);
+    wait.every(Duration::from_millis(50))
+        .try_until(async || Ok(read_events(file)?.iter().any(|(_, event_tag)| event_tag == tag)))
         .await
-        .with_context(|| format!("the event {tag} did not arrive"))?
 }
 
 /// Checks that `saltern event watch` continues at another master when its own master dies, and that
@@ -392,15 +387,16 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
 
     // Submit jobs until the watcher reports one. From that job on, it must report every job.
     let mut early_jids = Vec::new();
-    let first = eventually(async || {
-        ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
-        early_jids.push(submit_with_retry(&test_cluster, &job).await?);
-        let events = read_events(&events_file)?;
-        let is_reported =
-            |jid: &JobId| events.iter().any(|(_, tag)| tag.contains(&format!("/{jid}/new")));
-        early_jids.iter().copied().find(is_reported).context("the watcher has reported no job")
-    })
-    .await?;
+    let first = Wait::here()
+        .until_ok(async || {
+            ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
+            early_jids.push(submit_with_retry(&test_cluster, &job).await?);
+            let events = read_events(&events_file)?;
+            let is_reported =
+                |jid: &JobId| events.iter().any(|(_, tag)| tag.contains(&format!("/{jid}/new")));
+            early_jids.iter().copied().find(is_reported).context("the watcher has reported no job")
+        })
+        .await?;
 
     // Submit 30 more jobs, and kill the watcher's master in the middle.
     let mut jids: Vec<JobId> = early_jids.into_iter().skip_while(|jid| *jid != first).collect();

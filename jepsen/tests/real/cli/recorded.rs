@@ -10,12 +10,11 @@ use saltern_api_types::event::SendEventRequest;
 use saltern_api_types::query::JobListQuery;
 use saltern_client::Client;
 use saltern_client::sse::EventStream;
-use saltern_jepsen::real::{
-    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, eventually,
-};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::postgres::Postgres;
 use saltern_model::event::Event;
 use saltern_sls::data;
+use saltern_wait::Wait;
 use saltern_wire::Map;
 use saltern_wire::id::MASTER_ID;
 use saltern_wire::target::Glob;
@@ -417,16 +416,18 @@ impl Stage {
     /// events up to that point.
     async fn settle(&mut self) -> anyhow::Result<()> {
         let client = &mut self.client;
-        eventually(async || {
-            let rules = client.send(ListAutomations).await?;
-            let query = JobListQuery { active: true, ..JobListQuery::default() };
-            let jobs = client.send(ListJobs.query(&query)).await?;
-            let is_idle = rules.value.automations.iter().all(|view| view.status.lag_events == 0);
-            ensure!(is_idle && jobs.value.jobs.is_empty(), "still busy: {rules:?} {jobs:?}");
-            ensure!(rules.revision == jobs.revision, "the cluster is still changing");
-            Ok(())
-        })
-        .await?;
+        Wait::here()
+            .until_ok(async || {
+                let rules = client.send(ListAutomations).await?;
+                let query = JobListQuery { active: true, ..JobListQuery::default() };
+                let jobs = client.send(ListJobs.query(&query)).await?;
+                let is_idle =
+                    rules.value.automations.iter().all(|view| view.status.lag_events == 0);
+                ensure!(is_idle && jobs.value.jobs.is_empty(), "still busy: {rules:?} {jobs:?}");
+                ensure!(rules.revision == jobs.revision, "the cluster is still changing");
+                Ok(())
+            })
+            .await?;
 
         let markers = select(&self.seen, "marker", &[]).len();
         self.client

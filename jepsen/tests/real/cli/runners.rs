@@ -4,7 +4,8 @@
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
+use saltern_wait::Wait;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -246,8 +247,9 @@ saltern files push --reactor reactor && saltern automation push rules.yaml --yes
 
     // The template sees only the minions that its rule may target.
     shell.run("salt-run event.send report")?;
-    let request =
-        eventually(async || server.requests_to("/report").pop().context("no request")).await?;
+    let request = Wait::here()
+        .until_ok(async || server.requests_to("/report").pop().context("no request"))
+        .await?;
     ensure!(request.ends_with("\r\n\r\nminion-1"), "{request}");
     shell.retry("saltern reactor history report -o json | grep 'does more than read'").map(drop)
 }
@@ -272,7 +274,7 @@ async fn a_request_whose_master_dies_is_unknown_and_is_not_repeated() -> anyhow:
     let line = format!("salt-run http.query {}/hang timeout=15", server.url);
     let mut command = shell.command(&line);
     let waiting = tokio::task::spawn_blocking(move || command.output());
-    eventually(async || server.requests_to("/hang").pop().context("no request")).await?;
+    Wait::here().until_ok(async || server.requests_to("/hang").pop().context("no request")).await?;
     let leader = test_cluster.leader(0).await?;
     test_cluster.kill_master(leader)?;
 

@@ -7,10 +7,11 @@ use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{Endpoint, ListSettings};
 use saltern_consensus::raft::{StoredEntry, force_new_cluster};
 use saltern_jepsen::real::testbed::PLANTED_BUG_VARIABLE;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Engine, Table};
 use saltern_store::{FlushBy, Stores};
+use saltern_wait::Wait;
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ async fn check_replicas_are_equal(test_cluster: &mut RealCluster) -> anyhow::Res
             ensure!(revision >= newest, "master {master} has only applied entry {revision}");
             Ok(())
         };
-        eventually(has_caught_up).await?;
+        Wait::here().until_ok(has_caught_up).await?;
     }
     stop_masters(test_cluster).await?;
 
@@ -133,12 +134,13 @@ async fn check_skipping(tag: &str, logged: &str, symptom: &str) -> anyhow::Resul
 
     let process = test_cluster.cluster.fleet.masters[0].process.take();
     let process = process.context("it was started")?;
-    eventually(async || {
-        shell.run(&format!("! timeout 3 saltern event send {tag}"))?;
-        ensure!(process.read_log().contains(logged), "the master has not applied the event");
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            shell.run(&format!("! timeout 3 saltern event send {tag}"))?;
+            ensure!(process.read_log().contains(logged), "the master has not applied the event");
+            Ok(())
+        })
+        .await?;
     process.kill();
 
     let expected = [tag, symptom];

@@ -7,8 +7,9 @@ use saltern_api_types::clock::ClockStatus;
 use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::nemesis::clock::{self, NO_SKEW};
-use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::schema;
+use saltern_wait::Wait;
 use std::process::Command;
 use std::time::Duration;
 
@@ -252,17 +253,18 @@ impl ClockLab {
     /// Waits until the first master reports an unconfirmed jump or, without `has_jump`, a cluster
     /// time that agrees with the clocks.
     async fn wait_for_jump(&self, has_jump: bool) -> anyhow::Result<()> {
-        eventually(async || {
-            let mut client = self.test_cluster.cluster.client(0);
-            let status = client.send(ShowClusterStatus).await?.value;
-            let ClockStatus { time, clocks, jump_ms } = status.clock.context("no clock")?;
-            let clocks = clocks.context("no majority")?;
-            let distance = clocks.since(time).max(time.since(clocks));
-            ensure!(jump_ms.is_some() == has_jump, "a jump of {jump_ms:?} ms");
-            ensure!(has_jump || distance < Duration::from_secs(60), "{time} at {clocks}");
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .until_ok(async || {
+                let mut client = self.test_cluster.cluster.client(0);
+                let status = client.send(ShowClusterStatus).await?.value;
+                let ClockStatus { time, clocks, jump_ms } = status.clock.context("no clock")?;
+                let clocks = clocks.context("no majority")?;
+                let distance = clocks.since(time).max(time.since(clocks));
+                ensure!(jump_ms.is_some() == has_jump, "a jump of {jump_ms:?} ms");
+                ensure!(has_jump || distance < Duration::from_secs(60), "{time} at {clocks}");
+                Ok(())
+            })
+            .await
     }
 
     /// Checks that everything from [`Self::start`] is still there and works.

@@ -7,7 +7,8 @@ use saltern_api_types::endpoints::{AcceptKeys, Endpoint, SendEvent};
 use saltern_api_types::event::SendEventRequest;
 use saltern_api_types::{KeyDecision, KeySelection};
 use saltern_jepsen::real::faults::{FAULTS, FaultControl};
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS};
+use saltern_wait::Wait;
 use saltern_wire::enrolment::{EnrolmentSecret, secret_id_of};
 use saltern_wire::target::Target;
 use saltern_wire::{Map, Value};
@@ -66,7 +67,7 @@ async fn enrol(test_cluster: &mut RealCluster, master: usize, number: usize) -> 
     let select = KeySelection::Glob(cluster.fleet.minions[number].id.to_string());
     let decision = KeyDecision { select, include_decided: false };
     let mut client = cluster.client(master);
-    eventually(async || Ok(client.send(AcceptKeys.body(&decision)).await?)).await?;
+    Wait::here().until_ok(async || Ok(client.send(AcceptKeys.body(&decision)).await?)).await?;
     Ok(())
 }
 
@@ -97,7 +98,7 @@ async fn a_lagging_master_deletes_the_keys_that_it_has_not_heard_of() -> anyhow:
     environment.insert(FAULTS.into(), "snapshot.rename.before=sleep:3000".into());
     test_cluster.start_master(follower)?;
     let keys_at = |master| request(&test_cluster, master, "GET /v1/keys", &[], "");
-    let known = eventually(async || keys_at(follower)).await?.json();
+    let known = Wait::here().until_ok(async || keys_at(follower)).await?.json();
     ensure!(
         !accepted(&known["value"]).contains(&"minion-2"),
         "the follower has caught up: {known}"
@@ -293,12 +294,13 @@ async fn a_retried_acceptance_names_the_contested_minions() -> anyhow::Result<()
         cluster.fleet.write_minion_config(number, &cluster.ca_fingerprint)?;
         cluster.fleet.start_minion(number)?;
     }
-    eventually(async || {
-        let keys = request(&test_cluster, 0, "GET /v1/keys", &[], "")?.json();
-        ensure!(keys["value"].as_array().map(Vec::len) == Some(3), "{keys}");
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let keys = request(&test_cluster, 0, "GET /v1/keys", &[], "")?.json();
+            ensure!(keys["value"].as_array().map(Vec::len) == Some(3), "{keys}");
+            Ok(())
+        })
+        .await?;
 
     let accept = || write(&test_cluster, 0, "2", "POST /v1/keys/accept", &json!({"select": "all"}));
     let first = accept()?.json();
@@ -375,11 +377,12 @@ async fn every_route_that_writes_catches_up_first() -> anyhow::Result<()> {
         let route = route.replace(['{', '}'], "");
         request(&test_cluster, 0, &route, &["authorization: Bearer wrong"], "")
     };
-    eventually(async || {
-        ensure!(send("POST /v1/events")?.status == 503, "the master still has a quorum");
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            ensure!(send("POST /v1/events")?.status == 503, "the master still has a quorum");
+            Ok(())
+        })
+        .await?;
 
     for route in &routes {
         let response = send(route)?;

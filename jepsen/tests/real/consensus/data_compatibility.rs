@@ -10,9 +10,10 @@ use saltern_fleet::Environment;
 use saltern_fleet::binaries::Binaries;
 use saltern_fleet::process::Process;
 use saltern_jepsen::real::nemesis::clock;
-use saltern_jepsen::real::{SETTLE_TIMEOUT, describe_output, eventually};
+use saltern_jepsen::real::{SETTLE_TIMEOUT, describe_output};
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Engine, Table};
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use saltern_wire::feature_level::LEVEL;
 use serde::Deserialize;
@@ -121,12 +122,13 @@ impl Fixture {
         ensure!(!expectations.is_empty(), "the fixture expects nothing for {stage:?}");
 
         for Expectation { command, output, .. } in expectations {
-            eventually(async || {
-                let actual = self.saltern(&command)?;
-                ensure!(contains_json(&actual, &output), "{command}: {actual} lacks {output}");
-                Ok(())
-            })
-            .await?;
+            Wait::here()
+                .until_ok(async || {
+                    let actual = self.saltern(&command)?;
+                    ensure!(contains_json(&actual, &output), "{command}: {actual} lacks {output}");
+                    Ok(())
+                })
+                .await?;
         }
         Ok(())
     }
@@ -161,7 +163,9 @@ pub async fn check_archive(archive: &Path, address: &str) -> anyhow::Result<()> 
     fixture.require(Stage::Local).await?;
 
     // The minion delivers the return in its outbox and runs new jobs, at this version's level.
-    eventually(async || fixture.saltern(&format!("cluster activate-level {LEVEL} --yes"))).await?;
+    Wait::here()
+        .until_ok(async || fixture.saltern(&format!("cluster activate-level {LEVEL} --yes")))
+        .await?;
     let minion = fixture.start("minion", &fixture.binaries.minion)?;
     fixture.require(Stage::Connected).await?;
     minion.kill();

@@ -11,6 +11,7 @@ use saltern_api_types::endpoints::{ChangeSetting, Endpoint, ListSettings};
 use saltern_fleet::jobs;
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -103,15 +104,10 @@ impl Fixture {
     /// Waits until a write through `master` fails with the full-disk error. After a timeout,
     /// returns the result of one last check.
     async fn wait_for_disk_full_error(&self, master: usize) -> anyhow::Result<()> {
-        let polling = tokio::time::timeout(TIMEOUT, async {
-            loop {
-                match self.expect_disk_full_error(master) {
-                    Ok(()) => return,
-                    Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
-                }
-            }
-        });
-        if polling.await.is_err() { self.expect_disk_full_error(master) } else { Ok(()) }
+        let wait = Wait::new("the error of a full disk").within(TIMEOUT);
+        wait.every(Duration::from_millis(200))
+            .until_ok(async || self.expect_disk_full_error(master))
+            .await
     }
 
     /// Tries to make `candidate` the leader by killing and restarting the current leader, up to

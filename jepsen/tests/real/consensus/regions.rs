@@ -13,10 +13,11 @@ use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::probe::{WriteProbe, write};
 use saltern_fleet::relay::Distances;
 use saltern_fleet::{Fleet, FleetPlan, jobs};
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_model::profile::Profile;
 use saltern_model::settings::Settings;
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use saltern_wire::master::MasterState;
@@ -60,22 +61,14 @@ async fn wait_for_status(
     limit: Duration,
     condition: impl Fn(&ClusterStatus) -> bool,
 ) -> anyhow::Result<ClusterStatus> {
-    let mut last_seen = String::from("nothing");
-    let poll = async {
-        loop {
-            match status(test_cluster, master).await {
-                Ok(status) if condition(&status) => return status,
-                Ok(status) => last_seen = format!("{status:?}"),
-                Err(error) => last_seen = error.to_string(),
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-
-    let result = tokio::time::timeout(limit, poll).await;
-    result.map_err(|_| {
-        anyhow::anyhow!("waited {limit:?} for {description} in vain; last seen: {last_seen}")
-    })
+    Wait::new(description)
+        .within(limit)
+        .until_ok(async || {
+            let status = status(test_cluster, master).await?;
+            anyhow::ensure!(condition(&status), "{status:?}");
+            Ok(status)
+        })
+        .await
 }
 
 /// Returns whether the leader is in `region`.
@@ -363,15 +356,16 @@ async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> 
     assert_eq!(view.returns.len(), 1, "{view:?}");
 
     // The learner serves consistent reads.
-    eventually(async || {
-        let keys = cluster.client(2).send(ListKeys.consistent()).await?;
-        anyhow::ensure!(
-            (keys.value.len(), keys.stale_ms) == (1, None),
-            "the learner's read is stale or incomplete"
-        );
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let keys = cluster.client(2).send(ListKeys.consistent()).await?;
+            anyhow::ensure!(
+                (keys.value.len(), keys.stale_ms) == (1, None),
+                "the learner's read is stale or incomplete"
+            );
+            Ok(())
+        })
+        .await?;
 
     // Without the voters, the learner marks its reads as stale and rejects consistent ones.
     for voter in &mut cluster.fleet.masters[..2] {

@@ -11,6 +11,7 @@ use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, describe_output};
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Direction, Engine, KeyRange, Kv, Table};
+use saltern_wait::Wait;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use std::io::{Read, Write};
@@ -60,25 +61,6 @@ async fn set_config(
     let mut client = test_cluster.cluster.client_of(masters);
     client.send(ChangeSetting { name: name.to_string() }.body(&serde_json::json!(value))).await?;
     Ok(())
-}
-
-/// Polls `condition` until it is true. `description` names it in the timeout error.
-async fn wait_until(
-    description: &str,
-    mut condition: impl FnMut() -> anyhow::Result<bool>,
-) -> anyhow::Result<()> {
-    let poll = async {
-        loop {
-            if condition()? {
-                return Ok(());
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-
-    tokio::time::timeout(TIMEOUT, poll)
-        .await
-        .with_context(|| format!("waited for {description} in vain"))?
 }
 
 /// Returns the number of bytes of an incoming snapshot that have arrived in the data directory
@@ -141,10 +123,13 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
         set_config(&test_cluster, &others, "job_ttl_ms", 60_000 + value).await?;
     }
 
-    wait_until("a snapshot that purges the log", || {
-        Ok(read_metric(&test_cluster, leader, "saltern_snapshot_index")? > applied + 100.0)
-    })
-    .await?;
+    Wait::new("a snapshot that purges the log")
+        .within(TIMEOUT)
+        .every(Duration::from_millis(20))
+        .try_until(async || {
+            Ok(read_metric(&test_cluster, leader, "saltern_snapshot_index")? > applied + 100.0)
+        })
+        .await?;
     let before = test_cluster.cluster.client(leader).send(ShowClusterStatus).await?.value;
 
     // Keep writing in the background during the transfer.
@@ -170,7 +155,10 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
     // Start the follower, kill it in the middle of the transfer, and start it again.
     test_cluster.start_master(follower)?;
     let data = test_cluster.cluster.fleet.masters[follower].data();
-    wait_until("a part of the snapshot", || Ok(received_snapshot_bytes(&data) >= ARRIVED_BYTES))
+    Wait::new("a part of the snapshot")
+        .within(TIMEOUT)
+        .every(Duration::from_millis(20))
+        .try_until(async || Ok(received_snapshot_bytes(&data) >= ARRIVED_BYTES))
         .await?;
     test_cluster.kill_master(follower)?;
     let partial = received_snapshot_bytes(&data);
@@ -178,14 +166,20 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
 
     // Heartbeats to an offline master go unanswered, so count only from here on.
     let unanswered = read_metric(&test_cluster, leader, "saltern_heartbeats_unanswered_total")?;
-    wait_until("the transfer to resume", || {
-        Ok(log_of(&test_cluster, follower).contains("receiving a Raft snapshot"))
-    })
-    .await?;
-    wait_until("the snapshot to be installed", || {
-        Ok(log_of(&test_cluster, follower).contains("installed a Raft snapshot"))
-    })
-    .await?;
+    Wait::new("the transfer to resume")
+        .within(TIMEOUT)
+        .every(Duration::from_millis(20))
+        .try_until(async || {
+            Ok(log_of(&test_cluster, follower).contains("receiving a Raft snapshot"))
+        })
+        .await?;
+    Wait::new("the snapshot to be installed")
+        .within(TIMEOUT)
+        .every(Duration::from_millis(20))
+        .try_until(async || {
+            Ok(log_of(&test_cluster, follower).contains("installed a Raft snapshot"))
+        })
+        .await?;
 
     // The resumed transfer must reuse at least half of the bytes that had arrived.
     let reused = read_metric(&test_cluster, follower, "saltern_snapshot_reused_bytes_total")?;
@@ -255,12 +249,15 @@ async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> 
     let entries = read_metric(&test_cluster, 0, "saltern_raft_applied_index")?;
     ensure!(entries < 1000.0, "{entries} entries would be enough for a snapshot by themselves");
 
-    wait_until("a snapshot, and the log to be short", || {
-        let index = read_metric(&test_cluster, 0, "saltern_snapshot_index")?;
-        let log = read_metric(&test_cluster, 0, "saltern_raft_log_bytes")?;
-        Ok(index > 0.0 && log < 3.0 * 1024.0 * 1024.0)
-    })
-    .await?;
+    Wait::new("a snapshot, and the log to be short")
+        .within(TIMEOUT)
+        .every(Duration::from_millis(20))
+        .try_until(async || {
+            let index = read_metric(&test_cluster, 0, "saltern_snapshot_index")?;
+            let log = read_metric(&test_cluster, 0, "saltern_raft_log_bytes")?;
+            Ok(index > 0.0 && log < 3.0 * 1024.0 * 1024.0)
+        })
+        .await?;
 
     // The return is still readable after its log entry was purged.
     let view = jobs::look_up(&mut test_cluster.cluster.client(0), view.summary.jid).await?;
@@ -316,10 +313,13 @@ async fn a_master_with_diverged_state_exits_and_can_rejoin() -> anyhow::Result<(
         set_config(&test_cluster, &[0, 1, 2], "job_ttl_ms", 60_000 + value).await?;
     }
 
-    wait_until("a snapshot at the victim", || {
-        Ok(read_metric(&test_cluster, victim, "saltern_snapshot_index")? > before)
-    })
-    .await?;
+    Wait::new("a snapshot at the victim")
+        .within(TIMEOUT)
+        .every(Duration::from_millis(20))
+        .try_until(async || {
+            Ok(read_metric(&test_cluster, victim, "saltern_snapshot_index")? > before)
+        })
+        .await?;
 
     // Change a stored return. The offline check cannot detect that.
     test_cluster.kill_master(victim)?;

@@ -10,7 +10,6 @@ use rand_chacha::ChaCha8Rng;
 use saltern_api_types::endpoints::{Endpoint, ListJobs};
 use saltern_api_types::query::JobListQuery;
 use saltern_fleet::process::Process;
-use saltern_jepsen::real::eventually_within;
 use saltern_jepsen::real::nemesis::kill::{Kill, KillMinion, VictimGroup};
 use saltern_jepsen::real::nemesis::partition::{Partition, apply_partition};
 use saltern_jepsen::real::nemesis::pause::Pause;
@@ -21,6 +20,7 @@ use saltern_jepsen::real::settle::read_job;
 use saltern_jepsen::real::testbed::Testbed;
 use saltern_lab::postgres::Postgres;
 use saltern_lab::stock::Daemon;
+use saltern_wait::Wait;
 use saltern_wire::job::Progress;
 use std::ops::Range;
 use std::sync::Arc;
@@ -80,7 +80,9 @@ impl Faults {
 
         let healed_ms = now_ms();
         testbed.context.sleep_random(&mut self.rng, CALM_MS).await;
-        eventually_within(END_TIMEOUT, async || check_stock_recovered(testbed, healed_ms).await)
+        Wait::here()
+            .within(END_TIMEOUT)
+            .until_ok(async || check_stock_recovered(testbed, healed_ms).await)
             .await?;
 
         let nemesis = self.nemeses[turn].as_mut();

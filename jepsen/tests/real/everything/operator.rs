@@ -9,6 +9,7 @@ use saltern_api_types::{Answer, JobState, JobView, SubmitJobRequest};
 use saltern_fleet::jobs;
 use saltern_jepsen::real::client_context::{ClientContext, WriteOutcome};
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::JobId;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
@@ -171,13 +172,13 @@ impl Operator {
         condition: impl Fn(&T) -> bool,
     ) -> anyhow::Result<T> {
         let mut rng = self.context.rng(POLL_STREAM);
-        let deadline = self.context.now() + END_TIMEOUT;
+        let mut wait = Wait::new("the expected response").within(END_TIMEOUT).every(POLL_INTERVAL);
+        tokio::time::sleep(POLL_INTERVAL).await;
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
             let mut client = self.context.client(&mut rng, None);
             match self.context.read(client.send(call.clone())).await.map(|answer| answer.value) {
                 Some(response) if condition(&response) => return Ok(response),
-                last => anyhow::ensure!(self.context.now() < deadline, "{call} is stuck: {last:?}"),
+                last => wait.pause(format!("{call} is stuck: {last:?}")).await?,
             }
         }
     }

@@ -12,6 +12,7 @@ use saltern_api_types::query::JobListQuery;
 use saltern_fleet::jobs;
 use saltern_history::overlap;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, execution_log};
+use saltern_wait::Wait;
 use saltern_wire::JobId;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -26,23 +27,6 @@ const BATCH_SIZE: usize = MINIONS / 10;
 /// Returns how many minions have started the command.
 fn started_count(log: &Path) -> anyhow::Result<usize> {
     Ok(execution_log::read(log)?.len())
-}
-
-/// Polls `condition` until it returns true. Fails after [`SETTLE_TIMEOUT`], naming `what` in the
-/// error.
-async fn wait_until(
-    what: &str,
-    mut condition: impl AsyncFnMut() -> anyhow::Result<bool>,
-) -> anyhow::Result<()> {
-    let poll = async {
-        while !condition().await? {
-            tokio::time::sleep(Duration::from_millis(30)).await;
-        }
-        anyhow::Ok(())
-    };
-    tokio::time::timeout(SETTLE_TIMEOUT, poll)
-        .await
-        .with_context(|| format!("waited for {what}"))?
 }
 
 /// Returns the batch status of a job. Fails if the job is not a batch.
@@ -81,11 +65,10 @@ async fn a_batch_completes_after_its_leader_and_its_cli_are_killed() -> anyhow::
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
-    wait_until(
-        "some minions to start the job",
-        async || Ok(started_count(&log)? >= 2 * BATCH_SIZE),
-    )
-    .await?;
+    Wait::new("some minions to start the job")
+        .every(Duration::from_millis(30))
+        .try_until(async || Ok(started_count(&log)? >= 2 * BATCH_SIZE))
+        .await?;
     cli.kill()?;
     cli.wait()?;
 
@@ -101,18 +84,22 @@ async fn a_batch_completes_after_its_leader_and_its_cli_are_killed() -> anyhow::
     // The batch continues under the new leader, which also honours a pause.
     let mut client = test_cluster.cluster.client_of(&survivors);
     allow(begun + BATCH_SIZE)?;
-    wait_until("the batch to continue", async || Ok(started_count(&log)? >= begun + BATCH_SIZE))
+    Wait::new("the batch to continue")
+        .every(Duration::from_millis(30))
+        .try_until(async || Ok(started_count(&log)? >= begun + BATCH_SIZE))
         .await?;
     let paused = test_cluster.saltern(&survivors, &["job", "pause", &jid.to_string()])?;
     ensure!(paused.status.success(), "{}", describe_output(&paused));
 
     // Let the running minions finish. The paused batch must start no others.
     allow(MINIONS)?;
-    wait_until("the running minions to finish", async || {
-        batch_of(&jobs::look_up(&mut client, jid).await?)
-            .map(|batch| batch.status.paused && batch.running == 0)
-    })
-    .await?;
+    Wait::new("the running minions to finish")
+        .every(Duration::from_millis(30))
+        .try_until(async || {
+            batch_of(&jobs::look_up(&mut client, jid).await?)
+                .map(|batch| batch.status.paused && batch.running == 0)
+        })
+        .await?;
     let view = jobs::look_up(&mut client, jid).await?;
     let batch = batch_of(&view)?;
     ensure!(

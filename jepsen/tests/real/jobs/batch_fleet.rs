@@ -14,6 +14,7 @@ use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, swarm,
 };
 use saltern_model::batch::{BatchView, EndReason};
+use saltern_wait::Wait;
 use saltern_wire::JobId;
 use saltern_wire::batch::Batch;
 use saltern_wire::job::Progress;
@@ -46,16 +47,10 @@ impl BatchFleet {
 
     /// Waits until at least `count` minions have started the job.
     async fn wait_for_starts(&mut self, jid: JobId, count: u64) -> anyhow::Result<()> {
-        let poll = async {
-            while self.job_stats(jid).await?.count < count {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-            anyhow::Ok(())
-        };
-
-        tokio::time::timeout(SETTLE_TIMEOUT, poll)
+        let wait = Wait::new(format!("{count} begin {jid}")).within(SETTLE_TIMEOUT);
+        wait.every(Duration::from_millis(20))
+            .try_until(async || Ok(self.job_stats(jid).await?.count >= count))
             .await
-            .with_context(|| format!("waited for {count} to begin {jid}"))?
     }
 
     /// Kills the current leader and returns its index.
@@ -87,21 +82,17 @@ impl BatchFleet {
         what: &str,
         condition: impl Fn(&BatchView) -> bool,
     ) -> anyhow::Result<BatchView> {
-        let poll = async {
-            loop {
-                // The request may fail during an election.
-                if let Ok(view) = self.look_up_job(killed, jid).await
-                    && let Some(batch) = view.summary.batch.filter(|batch| condition(batch))
-                {
-                    return batch;
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
+        let wait = Wait::new(format!("{jid} is {what}"))
+            .within(SETTLE_TIMEOUT)
+            .every(Duration::from_millis(20));
 
-        tokio::time::timeout(SETTLE_TIMEOUT, poll)
-            .await
-            .with_context(|| format!("waited for {jid} to be {what}"))
+        // The request may fail during an election.
+        wait.until_ok(async || {
+            let batch = self.look_up_job(killed, jid).await?.summary.batch.context("no batch")?;
+            ensure!(condition(&batch), "{batch:?}");
+            Ok(batch)
+        })
+        .await
     }
 
     /// Waits until the job has a final result for every minion, and returns the job. Queries a

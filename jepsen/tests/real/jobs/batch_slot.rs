@@ -8,8 +8,9 @@ use saltern_api_types::SubmitJobRequest;
 use saltern_fleet::jobs;
 use saltern_history::overlap;
 use saltern_jepsen::real::{
-    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, SLOW_ELECTIONS, eventually, execution_log,
+    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, SLOW_ELECTIONS, execution_log,
 };
+use saltern_wait::Wait;
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::job::Progress;
 use std::path::Path;
@@ -72,26 +73,28 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     .jid;
 
     // The first host's slot expires and goes to the second host. The two must not overlap.
-    eventually(async || {
-        let executions = execution_log::read(&log)?;
-        ensure!(
-            executions.iter().any(|execution| execution.minion == second.minion),
-            "the second host has not started"
-        );
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let executions = execution_log::read(&log)?;
+            ensure!(
+                executions.iter().any(|execution| execution.minion == second.minion),
+                "the second host has not started"
+            );
+            Ok(())
+        })
+        .await?;
     std::fs::remove_file(&hold)?;
 
-    let executions = eventually(async || {
-        let executions = execution_log::read(&log)?;
-        ensure!(
-            executions.iter().all(|execution| execution.end > execution.start),
-            "still running: {executions:?}"
-        );
-        Ok(executions)
-    })
-    .await?;
+    let executions = Wait::here()
+        .until_ok(async || {
+            let executions = execution_log::read(&log)?;
+            ensure!(
+                executions.iter().all(|execution| execution.end > execution.start),
+                "still running: {executions:?}"
+            );
+            Ok(executions)
+        })
+        .await?;
     overlap::check(&jid.to_string(), 1, &executions)?;
 
     // Prove that the first host did receive the offer: once its packets get through again, it
@@ -99,15 +102,16 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     ensure!(packet_filter::dropped()? > 0, "no packet was dropped");
     packet_filter::heal()?;
 
-    eventually(async || {
-        let minion_log = std::fs::read_to_string(cut_off.log())?;
-        ensure!(
-            minion_log.contains("batched job not started"),
-            "the first host's claim was not denied"
-        );
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let minion_log = std::fs::read_to_string(cut_off.log())?;
+            ensure!(
+                minion_log.contains("batched job not started"),
+                "the first host's claim was not denied"
+            );
+            Ok(())
+        })
+        .await?;
 
     let view = jobs::wait(&mut client, jid, SETTLE_TIMEOUT).await?;
     let missing: Vec<_> =

@@ -4,7 +4,8 @@
 use crate::states::pillar::PillarLab;
 use anyhow::{Context, Result, ensure};
 use saltern_api_types::endpoints::ListMinions;
-use saltern_jepsen::real::{RealClusterOptions, eventually};
+use saltern_jepsen::real::RealClusterOptions;
+use saltern_wait::Wait;
 use saltern_wire::pillar::MASK;
 use std::fs;
 use std::process::{Child, Stdio};
@@ -47,7 +48,9 @@ impl Background {
 
     /// Waits until the command has exited with 0.
     async fn succeeds(&mut self) -> Result<()> {
-        let status = eventually(async || self.0.try_wait()?.context("it is still running")).await?;
+        let status = Wait::here()
+            .until_ok(async || self.0.try_wait()?.context("it is still running"))
+            .await?;
         ensure!(status.success(), "the command ended with {status}");
         Ok(())
     }
@@ -71,14 +74,15 @@ fn followed_script(lab: &PillarLab, name: &str, script: &str) -> Result<String> 
 }
 
 /// Waits until `$LAB/<name>.err` contains `text`, and returns its content.
-async fn wait_for(lab: &PillarLab, name: &str, text: &str) -> Result<String> {
+async fn wait_for_output(lab: &PillarLab, name: &str, text: &str) -> Result<String> {
     let path = lab.test_cluster.dir.path().join(format!("{name}.err"));
-    eventually(async || {
-        let shown = fs::read_to_string(&path)?;
-        ensure!(shown.contains(text), "{text:?} is not in {shown:.2000}");
-        Ok(shown)
-    })
-    .await
+    Wait::here()
+        .until_ok(async || {
+            let shown = fs::read_to_string(&path)?;
+            ensure!(shown.contains(text), "{text:?} is not in {shown:.2000}");
+            Ok(shown)
+        })
+        .await
 }
 
 /// Returns the lines that minion-1's command printed, from the live output `shown`.
@@ -131,12 +135,12 @@ fn a_job_that_nobody_follows_records_nothing(lab: &PillarLab) -> Result<()> {
 async fn lines_cross_masters_without_the_log(lab: &PillarLab, via: usize) -> Result<()> {
     let script = "echo first; gate many; seq -f 'counted-%g' 3000; gate counted";
     let mut client = Background::start(lab, "log", &[via], &followed_script(lab, "log", script)?)?;
-    wait_for(lab, "log", "minion-1 | first\n").await?;
+    wait_for_output(lab, "log", "minion-1 | first\n").await?;
 
     // Only the leader's clock ticks enter the log meanwhile.
     let before = log_index(lab, via).await?;
     lab.write("many", "")?;
-    let shown = wait_for(lab, "log", "minion-1 | counted-3000\n").await?;
+    let shown = wait_for_output(lab, "log", "minion-1 | counted-3000\n").await?;
     ensure!(printed_lines(&shown).len() == 3001);
     ensure!(log_index(lab, via).await? - before < 1000);
     for master in &lab.test_cluster.cluster.fleet.masters {
@@ -158,13 +162,13 @@ async fn a_split_secret_is_masked(lab: &PillarLab, via: usize) -> Result<()> {
                   base64 -w 12 word; echo .; echo end";
     let arguments = followed_script(lab, "secret", script)?;
     let mut client = Background::start(lab, "secret", &[via], &arguments)?;
-    wait_for(lab, "secret", "minion-1 | ready\n").await?;
+    wait_for_output(lab, "secret", "minion-1 | ready\n").await?;
     lab.write("half", "")?;
-    wait_for(lab, "secret", "minion-1 | again\n").await?;
+    wait_for_output(lab, "secret", "minion-1 | again\n").await?;
     lab.write("letter", "")?;
     client.succeeds().await?;
 
-    let shown = wait_for(lab, "secret", &format!("minion-1 | word: {MASK}\n")).await?;
+    let shown = wait_for_output(lab, "secret", &format!("minion-1 | word: {MASK}\n")).await?;
     ensure!(shown.contains(&format!("minion-1 | folded: {MASK}\n")), "{shown}");
     ensure!(!shown.contains("Walrus") && !shown.contains("V2FscnVz"), "{shown}");
     let recorded = lab.test_cluster.cluster.fleet.minions[0].data().join("output");
@@ -174,11 +178,11 @@ async fn a_split_secret_is_masked(lab: &PillarLab, via: usize) -> Result<()> {
 async fn a_killed_command_shows_no_half_of_a_secret(lab: &PillarLab, via: usize) -> Result<()> {
     let arguments = followed_script(lab, "killed", "printf 'ready\\nWalrus3Nic'; gate never")?;
     let _client = Background::start(lab, "killed", &[via], &arguments)?;
-    wait_for(lab, "killed", "minion-1 | ready\n").await?;
+    wait_for_output(lab, "killed", "minion-1 | ready\n").await?;
 
     let jid = lab.run("saltern job active -o json | grep -o '[0-9]\\{20\\}' | sort | tail -1")?;
     lab.run(&format!("saltern job kill {jid}"))?;
-    let shown = wait_for(lab, "killed", "minion-1 ~ 10 bytes of output dropped\n").await?;
+    let shown = wait_for_output(lab, "killed", "minion-1 ~ 10 bytes of output dropped\n").await?;
     ensure!(!shown.contains("Walrus"), "{shown}");
     Ok(())
 }
@@ -228,25 +232,25 @@ async fn no_line_is_lost_or_repeated_in_a_failover(lab: &mut PillarLab, via: usi
     let masters = [via, (via + 1) % 3, (via + 2) % 3];
     let arguments = followed_script(lab, "steps", script)?;
     let mut client = Background::start(lab, "steps", &masters, &arguments)?;
-    wait_for(lab, "steps", "| step-1\n").await?;
+    wait_for_output(lab, "steps", "| step-1\n").await?;
 
     // The command prints while there is no agent.
     let fleet = &mut lab.test_cluster.cluster.fleet;
     fleet.minions[0].process.take().context("the minion is running")?.kill();
     lab.write("step-1", "")?;
     lab.test_cluster.cluster.fleet.start_minion(0)?;
-    wait_for(lab, "steps", "| step-2\n").await?;
+    wait_for_output(lab, "steps", "| step-2\n").await?;
 
     // The client and the minion lose their master at once.
     let name = lab.test_cluster.cluster.fleet.masters[via].name.clone();
     lab.retry(&format!("saltern minion move minion-1 --to {name}"))?;
     lab.write("step-2", "")?;
-    wait_for(lab, "steps", "| step-3\n").await?;
+    wait_for_output(lab, "steps", "| step-3\n").await?;
     lab.test_cluster.kill_master(via)?;
     lab.write("step-3", "")?;
 
     client.succeeds().await?;
-    let shown = wait_for(lab, "steps", "| step-4\n").await?;
+    let shown = wait_for_output(lab, "steps", "| step-4\n").await?;
     ensure!(printed_lines(&shown) == ["step-1", "step-2", "step-3", "step-4"], "{shown}");
     ensure!(!shown.contains(" ~ "), "{shown}");
     Ok(())
@@ -277,7 +281,7 @@ async fn a_gigabyte_of_output_takes_bounded_memory() -> Result<()> {
                   echo; echo last; gate measured";
     let arguments = followed_script(&lab, "flood", script)?;
     let mut reader = Background::start(&lab, "flood", &[via], &arguments)?;
-    wait_for(&lab, "flood", "minion-1 | first\n").await?;
+    wait_for_output(&lab, "flood", "minion-1 | first\n").await?;
 
     // The second client writes to a pipe, of which only the first line is read.
     let jid = lab.run("saltern job active -o json | grep -o '[0-9]\\{20\\}' | head -1")?;
@@ -309,7 +313,7 @@ async fn a_gigabyte_of_output_takes_bounded_memory() -> Result<()> {
     // Every byte is either shown or counted. The client ends each piece of a long line itself.
     lab.write("measured", "")?;
     reader.succeeds().await?;
-    let shown = wait_for(&lab, "flood", "minion-1 | last\n").await?;
+    let shown = wait_for_output(&lab, "flood", "minion-1 | last\n").await?;
     let lines = printed_lines(&shown);
     let accounted = dropped_bytes(&shown) + lines.iter().map(|line| line.len() as u64).sum::<u64>();
     let total = 1_000_000_012;

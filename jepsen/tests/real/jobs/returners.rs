@@ -4,9 +4,10 @@
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::reactor::AutomationView;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_lab::postgres::Postgres;
 use saltern_model::event::Event;
+use saltern_wait::Wait;
 use serde_json::{Value, json};
 
 /// The statements that make every write of events wait, after its rows are inserted and before it
@@ -133,7 +134,7 @@ impl Scenario {
     /// Causes events and returns, and waits until a transaction with some of them is at the gate.
     async fn hold_a_transaction(&self) -> anyhow::Result<()> {
         self.wait_for("salt '*' test.echo before && saltern event send shop/open")?;
-        eventually(async || self.check_caught_up()).await?;
+        Wait::here().until_ok(async || self.check_caught_up()).await?;
 
         self.postgres.sql("INSERT INTO gate VALUES (true)")?;
         self.wait_for("salt '*' test.echo held && saltern event send shop/held")?;
@@ -162,17 +163,18 @@ impl Scenario {
             "SELECT jid, id FROM salt_returns ORDER BY jid, id",
         ];
 
-        let (written, events) = eventually(async || {
-            let events = self.run(&list)?;
-            self.check_caught_up()?;
-            let mut written = Rows::default();
-            for (rows, query) in written.iter_mut().zip(queries) {
-                rows.extend(self.postgres.sql(query)?.lines().map(str::to_owned));
-            }
-            ensure!(self.run(&list)? == events, "the log is still growing");
-            Ok((written, events))
-        })
-        .await?;
+        let (written, events) = Wait::here()
+            .until_ok(async || {
+                let events = self.run(&list)?;
+                self.check_caught_up()?;
+                let mut written = Rows::default();
+                for (rows, query) in written.iter_mut().zip(queries) {
+                    rows.extend(self.postgres.sql(query)?.lines().map(str::to_owned));
+                }
+                ensure!(self.run(&list)? == events, "the log is still growing");
+                Ok((written, events))
+            })
+            .await?;
 
         let mut logged = Rows::default();
         for line in events.lines() {
@@ -353,12 +355,18 @@ impl Scenario {
 
     /// Waits until the last error of `returner` contains `expected`.
     async fn expect_error(&self, returner: &str, expected: &str) -> anyhow::Result<()> {
-        eventually(async || {
-            let error = self.view(returner)?.automation.last_error.context("there is no error")?;
-            ensure!(error.message.to_string().contains(expected), "{returner}: {}", error.message);
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .until_ok(async || {
+                let error =
+                    self.view(returner)?.automation.last_error.context("there is no error")?;
+                ensure!(
+                    error.message.to_string().contains(expected),
+                    "{returner}: {}",
+                    error.message
+                );
+                Ok(())
+            })
+            .await
     }
 
     /// Waits until a session of the database meets the SQL condition `condition`.
@@ -368,12 +376,13 @@ impl Scenario {
     }
 
     async fn await_rows(&self, query: &str, expected: &str) -> anyhow::Result<()> {
-        eventually(async || {
-            let rows = self.postgres.sql(query)?;
-            ensure!(rows == expected, "{query}: {rows}");
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .until_ok(async || {
+                let rows = self.postgres.sql(query)?;
+                ensure!(rows == expected, "{query}: {rows}");
+                Ok(())
+            })
+            .await
     }
 
     fn run(&self, line: &str) -> anyhow::Result<String> {

@@ -7,8 +7,9 @@ use crate::support::minion_builds::{broken_minion, other_minion};
 use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::ensure;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_model::automation::orchestration::StepStatus;
+use saltern_wait::Wait;
 use std::fs;
 
 const SECRET: &str = "correct-horse-battery";
@@ -67,11 +68,15 @@ async fn start_cluster_with_machine() -> anyhow::Result<(RealCluster, Shell, Mac
 
 /// Waits until the machine is in its second boot, in which the minion has not started yet.
 async fn wait_for_second_boot(machine: &Machine) -> anyhow::Result<()> {
-    eventually(async || {
-        ensure!(machine.run("echo $MACHINE_BOOT").await? == "2", "the machine has not rebooted");
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .until_ok(async || {
+            ensure!(
+                machine.run("echo $MACHINE_BOOT").await? == "2",
+                "the machine has not rebooted"
+            );
+            Ok(())
+        })
+        .await
 }
 
 /// Restarts the minion with a watchdog that is shorter than the trial of a hanging program.
@@ -106,7 +111,7 @@ async fn systemd_notices_no_upgrade_and_a_reboot_runs_the_right_program() -> any
     // A reboot during a trial starts the old program.
     let hanging = broken_minion(cluster.dir.path(), r#"system("touch /srv/trial"); pause();"#)?;
     shell.run(&upgrade(&hanging, "--connect-timeout 10m --async"))?;
-    eventually(async || machine.run("test -e /srv/trial").await).await?;
+    Wait::here().until_ok(async || machine.run("test -e /srv/trial").await).await?;
     machine.reboot().await?;
     shell.retry("salt web-1 test.ping && lacks agent.upgrade saltern job active")?;
     assert_eq!(machine.run(SERVICE_PROGRAM).await?, "/opt/saltern-minion");
@@ -130,7 +135,8 @@ async fn systemd_notices_no_upgrade_and_a_reboot_runs_the_right_program() -> any
     shell.run(&upgrade(&binary, ""))?;
     let last_ping = "systemctl show -p WatchdogTimestampMonotonic --value saltern-minion";
     let earlier_ping = machine.run(last_ping).await?;
-    eventually(async || machine.run(&format!("[ $({last_ping}) != {earlier_ping} ]")).await)
+    Wait::here()
+        .until_ok(async || machine.run(&format!("[ $({last_ping}) != {earlier_ping} ]")).await)
         .await?;
     assert_eq!(machine.run(SERVICE_STATE).await?, service);
     assert_eq!(machine.run(SERVICE_PROGRAM).await?, uploaded);
@@ -198,7 +204,7 @@ async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<(
 
     // A reboot that the run has not requested interrupts it.
     let jid = shell.start_job("web-1 state.apply slow")?;
-    eventually(async || machine.run("test -e /srv/slow").await).await?;
+    Wait::here().until_ok(async || machine.run("test -e /srv/slow").await).await?;
     machine.reboot().await?;
     shell.retry(&format!("saltern job show {jid} -o json | grep '\"interrupted\"'")).map(drop)
 }

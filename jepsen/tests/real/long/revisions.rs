@@ -10,10 +10,10 @@ use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::ShowClusterStatus;
-use saltern_jepsen::real::{
-    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, eventually,
-};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output};
+use saltern_wait::Wait;
 use std::fs;
+use std::time::Duration;
 
 /// The size in bytes of a git pack that is transferred in many parts.
 const LARGE_BYTES: usize = 12 << 20;
@@ -29,12 +29,14 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
         let name = format!("master-{}", old + 1);
 
         // Remove the master and wipe its disk, then push a revision without it.
-        eventually(async || {
-            let removed = test_cluster.saltern(&[other], &["cluster", "remove", &name, "--yes"])?;
-            ensure!(removed.status.success(), "{}", describe_output(&removed));
-            Ok(())
-        })
-        .await?;
+        Wait::here()
+            .until_ok(async || {
+                let removed =
+                    test_cluster.saltern(&[other], &["cluster", "remove", &name, "--yes"])?;
+                ensure!(removed.status.success(), "{}", describe_output(&removed));
+                Ok(())
+            })
+            .await?;
         test_cluster.kill_master(old)?;
         fs::remove_dir_all(test_cluster.cluster.fleet.masters[old].data())?;
         revisions.push(push(&test_cluster, other, &format!("without {name}"))?);
@@ -88,7 +90,7 @@ async fn a_pack_transfer_resumes_where_its_link_broke() -> anyhow::Result<()> {
     let fetch_started = async {
         while sender.freeze_and_wait(SETTLE_TIMEOUT).await && fetched_bytes().await? == pack_size {
             sender.thaw();
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
         anyhow::Ok(())
     };
@@ -98,15 +100,18 @@ async fn a_pack_transfer_resumes_where_its_link_broke() -> anyhow::Result<()> {
         .context("the loss of the repository went unnoticed")??;
 
     // Wait until the fetch fails, then let it resume. Almost no byte may be sent twice.
-    eventually(async || {
-        let log = fs::read_to_string(test_cluster.cluster.fleet.masters[1].dir.join("log"))?;
-        ensure!(
-            log.contains("cannot download revisions from master-1: that master is not responding"),
-            "{log}"
-        );
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let log = fs::read_to_string(test_cluster.cluster.fleet.masters[1].dir.join("log"))?;
+            ensure!(
+                log.contains(
+                    "cannot download revisions from master-1: that master is not responding"
+                ),
+                "{log}"
+            );
+            Ok(())
+        })
+        .await?;
     sender.thaw();
     wait_until_replicated(&test_cluster, &revision).await?;
     let refetched = fetched_bytes().await? - pack_size;
@@ -228,14 +233,15 @@ async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() ->
     push(&test_cluster, 1, "other files")?;
     wait_for_cli_output(&test_cluster, 1, "doctor", "has every revision").await?;
 
-    eventually(async || {
-        ensure!(
-            files_metric(&test_cluster, 1, "revisions_missing").await? == 0,
-            "a lost earlier revision still counts as missing"
-        );
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            ensure!(
+                files_metric(&test_cluster, 1, "revisions_missing").await? == 0,
+                "a lost earlier revision still counts as missing"
+            );
+            Ok(())
+        })
+        .await?;
     wait_for_cli_output(
         &test_cluster,
         1,
@@ -262,10 +268,14 @@ END"#,
     test_cluster.start_master(1)?;
     test_cluster.cluster.wait_for_serving(1, SETTLE_TIMEOUT).await?;
 
-    eventually(async || {
-        let refusal = describe_output(&try_push(&test_cluster, 0, "doomed")?);
-        ensure!(refusal.contains("master-2: cannot download revisions from master-1"), "{refusal}");
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .until_ok(async || {
+            let refusal = describe_output(&try_push(&test_cluster, 0, "doomed")?);
+            ensure!(
+                refusal.contains("master-2: cannot download revisions from master-1"),
+                "{refusal}"
+            );
+            Ok(())
+        })
+        .await
 }

@@ -25,6 +25,7 @@ use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_model::automation::rollout::RolloutSummary;
 use saltern_model::key::KeyState;
 use saltern_system::clock::SystemEntropy;
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -635,21 +636,16 @@ async fn wait_for_key_state(
     test_cluster: &RealCluster,
     state: KeyState,
 ) -> anyhow::Result<KeyView> {
-    let poll = async {
-        loop {
-            let keys = test_cluster.cluster.client(0).send(ListKeys).await?.value;
-            if let Some(key) =
-                keys.into_iter().find(|key| key.minion.as_str() == "minion-2" && key.state == state)
-            {
-                return anyhow::Ok(key);
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+    let mut wait = Wait::new(format!("the key becomes {state:?}")).within(WAIT_TIMEOUT);
+    loop {
+        let keys = test_cluster.cluster.client(0).send(ListKeys).await?.value;
+        if let Some(key) =
+            keys.into_iter().find(|key| key.minion.as_str() == "minion-2" && key.state == state)
+        {
+            return Ok(key);
         }
-    };
-
-    tokio::time::timeout(WAIT_TIMEOUT, poll)
-        .await
-        .with_context(|| format!("the key does not become {state:?}"))?
+        wait.pause("no such key of minion-2").await?;
+    }
 }
 
 /// Checks that the faults of a drill (a fault injection exercise on a live cluster) are undone even

@@ -19,8 +19,9 @@ use saltern_fleet::burst::Burst;
 use saltern_fleet::process::ProcessExit;
 use saltern_fleet::{Fleet, FleetPlan, jobs};
 use saltern_jepsen::real::{
-    RealCluster, SETTLE_TIMEOUT, SLOW_ELECTIONS, assert_exact, describe_output, eventually,
+    RealCluster, SETTLE_TIMEOUT, SLOW_ELECTIONS, assert_exact, describe_output,
 };
+use saltern_wait::Wait;
 use saltern_wire::JobId;
 use saltern_wire::master::MasterState;
 use std::sync::Arc;
@@ -489,12 +490,13 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
         .wait(survivors[0], &what, ListMinions, all_moved_from(name.clone()))
         .await?;
 
-    let leader = eventually(async || {
-        let leader = test_cluster.leader(survivors[0]).await?;
-        ensure!(leader != drained, "a draining master leads");
-        Ok(leader)
-    })
-    .await?;
+    let leader = Wait::here()
+        .until_ok(async || {
+            let leader = test_cluster.leader(survivors[0]).await?;
+            ensure!(leader != drained, "a draining master leads");
+            Ok(leader)
+        })
+        .await?;
 
     // Undrain it, and stop the leader with SIGTERM while the same job is still running.
     let output = test_cluster.saltern(&survivors, &["cluster", "undrain", &name, "--yes"])?;
@@ -540,10 +542,7 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
 /// `burst`.
 async fn wait_for_starts(burst: &Burst, minions: usize) -> anyhow::Result<()> {
     let newest = burst.submitted.len() - 1;
-    let all = async {
-        while burst.starts().keys().filter(|(job, _)| *job == newest).count() < minions {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(SETTLE_TIMEOUT, all).await.context("the job does not start everywhere")
+    let started = || burst.starts().keys().filter(|(job, _)| *job == newest).count();
+    let wait = Wait::new("the job starts everywhere").within(SETTLE_TIMEOUT);
+    wait.every(Duration::from_millis(20)).until(|| started() >= minions).await
 }

@@ -7,7 +7,8 @@ use saltern_api_types::endpoints::{
 };
 use saltern_api_types::reactor::PushAutomationsRequest;
 use saltern_fleet::jobs;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -152,14 +153,15 @@ async fn metrics_are_named_by_the_conventions(
         "{METRIC_LIST} is stale: run this test with UPDATE_GOLDENFILES=1"
     );
 
-    eventually(async || {
-        let ready = get_text(test_cluster, "/readyz?verbose").await?;
-        for check in ["quorum", "caught_up", "not_draining", "disk_space"] {
-            ensure!(ready.contains(&format!("[+] {check} ok\n")), "{ready}");
-        }
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .until_ok(async || {
+            let ready = get_text(test_cluster, "/readyz?verbose").await?;
+            for check in ["quorum", "caught_up", "not_draining", "disk_space"] {
+                ensure!(ready.contains(&format!("[+] {check} ok\n")), "{ready}");
+            }
+            Ok(())
+        })
+        .await
 }
 
 /// Returns the names of the labels in a sample, which looks like `name{label="a",other="b"} 1`.
@@ -191,22 +193,20 @@ fn render_metric_list(kinds: &BTreeMap<String, String>, response: &str) -> Strin
 /// Polls `/metrics` until the metrics that appear late are present, such as the backup's age,
 /// and returns the response.
 async fn wait_for_all_metrics(test_cluster: &RealCluster) -> anyhow::Result<String> {
-    let measured = async {
-        loop {
-            let text = get_text(test_cluster, "/metrics").await?;
-            let awaited = [
-                "saltern_peer_round_trip_p99_seconds{",
-                "saltern_backup_age_seconds ",
-                "saltern_schedule_next_run_timestamp_seconds{",
-                "saltern_schedule_drifted_minions{",
-            ];
-            if awaited.iter().all(|name| text.contains(name)) {
-                return anyhow::Ok(text);
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    tokio::time::timeout(WAIT_TIMEOUT, measured).await.context("something was not measured")?
+    let awaited = [
+        "saltern_peer_round_trip_p99_seconds{",
+        "saltern_backup_age_seconds ",
+        "saltern_schedule_next_run_timestamp_seconds{",
+        "saltern_schedule_drifted_minions{",
+    ];
+    let mut wait = Wait::new("all metrics").within(WAIT_TIMEOUT).every(Duration::from_millis(200));
+    loop {
+        let text = get_text(test_cluster, "/metrics").await?;
+        let Some(missing) = awaited.into_iter().find(|name| !text.contains(*name)) else {
+            return Ok(text);
+        };
+        wait.pause(format!("no {missing}")).await?;
+    }
 }
 
 /// Returns the body of an HTTP GET of `path` from the first master.

@@ -4,7 +4,8 @@
 use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::ensure;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS};
+use saltern_wait::Wait;
 
 /// Kills master `number`, replaces `old` by `new` in its configuration, and starts it again.
 fn restart_with(
@@ -25,13 +26,14 @@ fn restart_with(
 
 /// Waits until the log that master `number` has written since its last start contains `text`.
 async fn wait_for_log(test_cluster: &RealCluster, number: usize, text: &str) -> anyhow::Result<()> {
-    eventually(async || {
-        let process = test_cluster.cluster.fleet.masters[number].process.as_ref();
-        let log = process.map(|process| process.read_log()).unwrap_or_default();
-        ensure!(log.contains(text), "the log lacks {text:?}:\n{log}");
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .until_ok(async || {
+            let process = test_cluster.cluster.fleet.masters[number].process.as_ref();
+            let log = process.map(|process| process.read_log()).unwrap_or_default();
+            ensure!(log.contains(text), "the log lacks {text:?}:\n{log}");
+            Ok(())
+        })
+        .await
 }
 
 /// Checks that `auto_accept: false` in the configuration file takes effect before a restarted

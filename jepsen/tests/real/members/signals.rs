@@ -4,7 +4,8 @@ use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{ChangeSetting, Endpoint};
 use saltern_fleet::process::Process;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use std::time::Duration;
 
@@ -82,10 +83,11 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
     for number in 0..3 {
         let master = master(&mut test_cluster, number)?;
         let has_restarted = |log: &str| log.matches("this master is running").count() >= 2;
-        eventually(async || {
-            has_restarted(&master.read_log()).then_some(()).context("no restart yet")
-        })
-        .await?;
+        Wait::here()
+            .until_ok(async || {
+                has_restarted(&master.read_log()).then_some(()).context("no restart yet")
+            })
+            .await?;
 
         let log = master.read_log();
         let is_raft_error = |line: &&str| line.contains("ERROR") && line.contains("raft stopped");

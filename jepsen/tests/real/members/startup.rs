@@ -5,8 +5,9 @@ use saltern_api_types::ClusterStatus;
 use saltern_api_types::endpoints::ShowClusterStatus;
 use saltern_consensus::pki::Credentials;
 use saltern_fleet::binaries::Binaries;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_system::disk::SystemDisk;
+use saltern_wait::Wait;
 use saltern_wire::master::MasterState;
 use std::net::TcpListener;
 use std::path::Path;
@@ -121,17 +122,18 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
 
     // The suggested remedy depends on the peers in the master's stored master list, so wait until
     // that list is up to date.
-    eventually(async || {
-        let credentials =
-            Credentials::load(&SystemDisk, &test_cluster.cluster.fleet.masters[2].data())?;
-        let masters = credentials.master_list.verify(&credentials.ca)?.masters.clone();
-        anyhow::ensure!(
-            masters.iter().all(|master| master.state == MasterState::Active),
-            "{masters:?}"
-        );
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let credentials =
+                Credentials::load(&SystemDisk, &test_cluster.cluster.fleet.masters[2].data())?;
+            let masters = credentials.master_list.verify(&credentials.ca)?.masters.clone();
+            anyhow::ensure!(
+                masters.iter().all(|master| master.state == MasterState::Active),
+                "{masters:?}"
+            );
+            Ok(())
+        })
+        .await?;
     test_cluster.kill_master(2)?;
 
     // Each setting that differs from the master list is refused, with the advice to rejoin.

@@ -14,10 +14,11 @@ use saltern_fleet::binaries::Binaries;
 use saltern_fleet::burst::Burst;
 use saltern_fleet::process::Process;
 use saltern_jepsen::real::{
-    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output, eventually,
+    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
 };
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::cast;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::Clock;
@@ -185,12 +186,13 @@ impl Upgrade {
 
         // Wait for one more write, so that a pause which has not ended yet is counted too.
         let earlier_ms = self.pause_ms.swap(0, Ordering::Relaxed);
-        let pause_ms = eventually(async || {
-            let latest_ms = self.pause_ms.load(Ordering::Relaxed);
-            ensure!(latest_ms > 0, "the writes have stopped");
-            Ok(latest_ms.max(earlier_ms))
-        })
-        .await?;
+        let pause_ms = Wait::here()
+            .until_ok(async || {
+                let latest_ms = self.pause_ms.load(Ordering::Relaxed);
+                ensure!(latest_ms > 0, "the writes have stopped");
+                Ok(latest_ms.max(earlier_ms))
+            })
+            .await?;
         println!("to {version:?}, {stop:?}: the longest pause between writes was {pause_ms} ms");
         Ok(())
     }
@@ -247,13 +249,14 @@ impl Upgrade {
     /// Fails unless the master `via` refuses to activate `level`, and gives `reason`.
     async fn require_refusal(&self, via: usize, level: u32, reason: &str) -> anyhow::Result<()> {
         // On a busy machine, a slow probe can be the first reason.
-        eventually(async || {
-            let result = self.saltern(&[via], &format!("cluster activate-level {level} --yes"));
-            let error = result.err().context("the level was activated")?.to_string();
-            ensure!(error.contains(reason), "{error}");
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .until_ok(async || {
+                let result = self.saltern(&[via], &format!("cluster activate-level {level} --yes"));
+                let error = result.err().context("the level was activated")?.to_string();
+                ensure!(error.contains(reason), "{error}");
+                Ok(())
+            })
+            .await
     }
 
     /// Activates the new level through a follower, and checks the refusals and the audit log.
@@ -267,7 +270,7 @@ impl Upgrade {
         self.wait_for_offer().await?;
 
         let command = format!("cluster activate-level {NEXT_LEVEL} --yes");
-        print!("{}", eventually(async || self.saltern(&[follower], &command)).await?);
+        print!("{}", Wait::here().until_ok(async || self.saltern(&[follower], &command)).await?);
         self.wait_for_all("the level", |status| status.level == NEXT_LEVEL && !has_offer(status))
             .await?;
 
@@ -318,12 +321,13 @@ impl Upgrade {
         ensure!(is_regular && due_times.len() > 1, "{due_times:?}");
         println!("{} scheduled runs", due_times.len());
 
-        eventually(async || {
-            let runs = std::fs::read_to_string(self.path("ticks"))?.lines().count();
-            ensure!(runs == due_times.len(), "{runs} runs for {} due times", due_times.len());
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .until_ok(async || {
+                let runs = std::fs::read_to_string(self.path("ticks"))?.lines().count();
+                ensure!(runs == due_times.len(), "{runs} runs for {} due times", due_times.len());
+                Ok(())
+            })
+            .await
     }
 }
 

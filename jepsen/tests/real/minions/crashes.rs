@@ -5,6 +5,7 @@ use saltern_api_types::query::MineQuery;
 use saltern_fleet::jobs;
 use saltern_fleet::process::kill_all_of;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact};
+use saltern_wait::Wait;
 use saltern_wire::job::Progress;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogIndex, Value};
@@ -60,14 +61,10 @@ async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
 /// Waits until the jobs in `burst` have recorded `count` starts in total, counting each job once
 /// per minion.
 async fn wait_for_starts(burst: &saltern_fleet::burst::Burst, count: usize) -> anyhow::Result<()> {
-    let started = async {
-        while burst.starts().len() < count {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(SETTLE_TIMEOUT, started)
-        .await
-        .map_err(|_| anyhow::anyhow!("only {:?} started", burst.starts()))
+    let wait = Wait::new(format!("{count} starts")).within(SETTLE_TIMEOUT);
+    let waited =
+        wait.every(Duration::from_millis(20)).until(|| burst.starts().len() >= count).await;
+    waited.map_err(|error| error.context(format!("only {:?} started", burst.starts())))
 }
 
 /// Updates a mine value four times, and reads each value from every running master. One master is

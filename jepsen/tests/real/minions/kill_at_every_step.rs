@@ -12,6 +12,7 @@ use saltern_fleet::process::kill_all_of;
 use saltern_jepsen::real::faults::count_fired;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_minion::executor::JobSpec;
+use saltern_wait::Wait;
 use saltern_wire::job::Progress;
 use saltern_wire::job::Progress::{Failed, Interrupted, Returned};
 use saltern_wire::target::TargetKind;
@@ -205,7 +206,8 @@ async fn kill_or_await_abort(
     match mode {
         KillMode::Agent(_) => {
             let process = &mut minion.process;
-            poll_until(|| process.as_mut().and_then(|process| process.exit_message()))
+            Wait::here()
+                .until_some(|| process.as_mut().and_then(|process| process.exit_message()))
                 .await
                 .context("the agent did not die")?;
             *process = None;
@@ -219,16 +221,17 @@ async fn kill_or_await_abort(
                 .ok()
                 .and_then(|text| text.parse().ok())
                 .unwrap_or(0);
-            let aborts = poll_until(|| {
-                let aborts = count_fired(&std::fs::read_to_string(&log).ok()?, point);
-                (aborts > earlier_aborts).then_some(aborts)
-            })
-            .await;
+            let aborts = Wait::here()
+                .until_some(|| {
+                    let aborts = count_fired(&std::fs::read_to_string(&log).ok()?, point);
+                    (aborts > earlier_aborts).then_some(aborts)
+                })
+                .await;
             std::fs::write(&count_file, aborts.context("the supervisor did not die")?.to_string())?;
         }
         KillMode::AgentByPid | KillMode::SupervisorByPid | KillMode::BothByPid => {
             let mark = run_log_of(marks, number);
-            poll_until(|| mark.exists().then_some(())).await.context("the job did not start")?;
+            Wait::new("the job starts").until(|| mark.exists()).await?;
 
             // The job's `.started` file holds the pid of its supervisor.
             let started = minion.data().join("jobs").join(format!("{jid}.started"));
@@ -254,19 +257,6 @@ async fn kill_or_await_abort(
     }
 
     Ok(())
-}
-
-/// Polls `probe` until it returns a value. Returns `None` if [`SETTLE_TIMEOUT`] elapses first.
-async fn poll_until<T>(mut probe: impl FnMut() -> Option<T>) -> Option<T> {
-    let poll = async {
-        loop {
-            if let Some(found) = probe() {
-                return found;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(SETTLE_TIMEOUT, poll).await.ok()
 }
 
 /// Checks that each job has the same single outcome on every master, and that the outcome and the

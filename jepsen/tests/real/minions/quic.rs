@@ -5,9 +5,9 @@ use crate::support::namespace;
 use anyhow::ensure;
 use saltern_bench::links::testbed::{SLOW_LINK, Testbed, on_host};
 use saltern_fleet::jobs;
-use saltern_jepsen::real::eventually;
 use saltern_lab::net::AddressChange;
 use saltern_lab::net::access::AccessLink;
+use saltern_wait::Wait;
 use saltern_wire::io::TransportKind;
 use std::num::NonZeroU64;
 use std::process::Command;
@@ -36,11 +36,12 @@ fn run_inside(name: &str) -> anyhow::Result<()> {
 async fn quic_testbed(masters: usize, link: AccessLink) -> anyhow::Result<Testbed> {
     let mut testbed = Testbed::start(masters, "quic: true\n", "transport: quic\n").await?;
     testbed.connect_through(link).await?;
-    eventually(async || {
-        ensure!(testbed.connections("tcp")? == 0, "{}", testbed.minion_log());
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            ensure!(testbed.connections("tcp")? == 0, "{}", testbed.minion_log());
+            Ok(())
+        })
+        .await?;
     Ok(testbed)
 }
 
@@ -62,11 +63,12 @@ async fn check_session_survives(change: AddressChange) -> anyhow::Result<()> {
     let before = testbed.link_bytes()?;
     let carried = || anyhow::Ok(usize::try_from(testbed.link_bytes()? - before)?);
     let interrupt = async {
-        eventually(async || {
-            ensure!(carried()? > FILE_BYTES / 4, "the download is not under way");
-            Ok(())
-        })
-        .await?;
+        Wait::here()
+            .until_ok(async || {
+                ensure!(carried()? > FILE_BYTES / 4, "the download is not under way");
+                Ok(())
+            })
+            .await?;
         testbed.change_address(change)?;
         ensure!(carried()? < FILE_BYTES, "the download ended before the address changed");
         Ok(())
@@ -88,27 +90,30 @@ async fn wait_for_reports(
 ) -> anyhow::Result<()> {
     let name = transport.name();
     let fleet = &testbed.cluster.fleet;
-    eventually(async || {
-        let sessions = format!("saltern_sessions_by_transport{{transport=\"{name}\"}}");
-        for (metric, expected) in [(&*sessions, 1), ("saltern_sessions_without_quic", fallbacks)] {
-            let value = testbed.metric(metric)?;
-            ensure!(value.total_cmp(&f64::from(expected)).is_eq(), "{metric} is {value}");
-        }
+    Wait::here()
+        .until_ok(async || {
+            let sessions = format!("saltern_sessions_by_transport{{transport=\"{name}\"}}");
+            for (metric, expected) in
+                [(&*sessions, 1), ("saltern_sessions_without_quic", fallbacks)]
+            {
+                let value = testbed.metric(metric)?;
+                ensure!(value.total_cmp(&f64::from(expected)).is_eq(), "{metric} is {value}");
+            }
 
-        let list = testbed.saltern(&["minion", "list"])?;
-        ensure!(list.contains(&format!("over {name}")), "{list}");
-        ensure!(list.contains("fell back to TCP") == (fallbacks > 0), "{list}");
+            let list = testbed.saltern(&["minion", "list"])?;
+            ensure!(list.contains(&format!("over {name}")), "{list}");
+            ensure!(list.contains("fell back to TCP") == (fallbacks > 0), "{list}");
 
-        // The exit code of `doctor` also depends on its other findings.
-        let mut doctor = Command::new(&fleet.binaries().cli);
-        doctor.args(["doctor", "--no-local"]).env("SALTERN_SERVER", fleet.server_list());
-        let findings = String::from_utf8(doctor.env("NO_COLOR", "1").output()?.stdout)?;
-        ensure!(findings.contains(finding), "{findings}");
+            // The exit code of `doctor` also depends on its other findings.
+            let mut doctor = Command::new(&fleet.binaries().cli);
+            doctor.args(["doctor", "--no-local"]).env("SALTERN_SERVER", fleet.server_list());
+            let findings = String::from_utf8(doctor.env("NO_COLOR", "1").output()?.stdout)?;
+            ensure!(findings.contains(finding), "{findings}");
 
-        println!("{list}{findings}");
-        Ok(())
-    })
-    .await
+            println!("{list}{findings}");
+            Ok(())
+        })
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,6 +12,7 @@ use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
 };
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
 use std::collections::BTreeMap;
@@ -391,12 +392,9 @@ fn count_moves(test_cluster: &RealCluster, masters: &[usize], reason: &str) -> a
 /// Waits until every minion has started the job that was last submitted through `burst`.
 async fn wait_for_starts(burst: &Burst) -> anyhow::Result<()> {
     let last = burst.submitted.len() - 1;
-    let poll = async {
-        while burst.starts().keys().filter(|(number, _)| *number == last).count() < MINIONS {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(SETTLE_TIMEOUT, poll).await.context("the job did not start everywhere")
+    let started = || burst.starts().keys().filter(|(number, _)| *number == last).count();
+    let wait = Wait::new("the job starts everywhere").within(SETTLE_TIMEOUT);
+    wait.every(Duration::from_millis(20)).until(|| started() >= MINIONS).await
 }
 
 /// Submits one more job of `burst` at the masters with the indexes `through`. Retries until the
@@ -425,19 +423,19 @@ async fn wait_for_failover(
 ) -> anyhow::Result<BTreeMap<String, Duration>> {
     let last = burst.submitted.len() - 1;
     let mut times = BTreeMap::new();
-    while times.len() < MINIONS {
+    let time_left = SETTLE_TIMEOUT.saturating_sub(began.monotonic());
+    let mut wait = Wait::new("the failover").within(time_left).every(Duration::from_millis(20));
+    loop {
         for (number, minion) in burst.starts().into_keys() {
             if number == last {
                 times.entry(minion).or_insert_with(|| began.monotonic());
             }
         }
 
-        ensure!(
-            began.monotonic() < SETTLE_TIMEOUT,
-            "after {SETTLE_TIMEOUT:?} only {} of {MINIONS} work: {times:?}",
-            times.len()
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        if times.len() >= MINIONS {
+            break;
+        }
+        wait.pause(format!("only {} of {MINIONS} work: {times:?}", times.len())).await?;
     }
 
     // The returns must also arrive through the other masters.

@@ -7,7 +7,8 @@ use crate::support::minion_builds::{broken_minion, other_minion};
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
 use saltern_fleet::process::Process;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
+use saltern_wait::Wait;
 use saltern_wire::binary::BinaryId;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -44,12 +45,14 @@ impl UpgradeLab {
 
     /// Waits until the minions together have run their schedule exactly `count` times.
     async fn wait_for_starts(&self, count: usize) -> anyhow::Result<()> {
-        eventually(async || {
-            let starts = fs::read_to_string(self.records.path().join("starts"))?.lines().count();
-            ensure!(starts == count, "{starts} starts instead of {count}");
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .until_ok(async || {
+                let starts =
+                    fs::read_to_string(self.records.path().join("starts"))?.lines().count();
+                ensure!(starts == count, "{starts} starts instead of {count}");
+                Ok(())
+            })
+            .await
     }
 
     /// Returns the path of `name` in the directory of the first minion's uploaded programs.
@@ -192,7 +195,8 @@ async fn a_stop_signal_during_the_trial_ends_both_agents_and_fails_the_job() -> 
     let child = lab.shell.retry("grep . $LAB/child")?;
 
     lab.process()?.terminate();
-    let exit = eventually(async || lab.process()?.try_wait().context("it still runs")).await?;
+    let exit =
+        Wait::here().until_ok(async || lab.process()?.try_wait().context("it still runs")).await?;
 
     assert!(exit.status.success(), "{:?}", exit.last_lines);
     assert!(!Path::new("/proc").join(child).exists());

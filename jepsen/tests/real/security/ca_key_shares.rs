@@ -17,6 +17,7 @@ use saltern_store::command::{
     Applied, Command, MasterCommand, Proposal, SecretCommand, SettingsCommand,
 };
 use saltern_system::disk::SystemDisk;
+use saltern_wait::Wait;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::{LogicalTime, MasterId};
@@ -52,14 +53,8 @@ pub async fn wait_for_ca_key_shares(
     let combined_key = || {
         Some(Share::combine(&masters.iter().map(share).collect::<Option<Vec<_>>>()?).public_key())
     };
-    let poll = async {
-        while combined_key() != Some(ca) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(SETTLE_TIMEOUT, poll)
-        .await
-        .with_context(|| format!("the masters {masters:?} cannot sign"))
+    let wait = Wait::new(format!("the masters {masters:?} can sign")).within(SETTLE_TIMEOUT);
+    wait.every(Duration::from_millis(100)).until(|| combined_key() == Some(ca)).await
 }
 
 /// Removes the master with index `number` from the cluster, which requires the other masters to

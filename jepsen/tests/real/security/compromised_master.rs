@@ -20,11 +20,12 @@ use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::keyring::{RING_FILE, SecretBytes, make_secret_check};
 use saltern_consensus::pki::signer::{FinishSignatureRequest, Signable};
-use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, eventually};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_store::command::{Command, MasterCommand, Proposal, SecretCommand};
 use saltern_store::secret::DrawnSecret;
 use saltern_system::clock::SystemEntropy;
 use saltern_system::disk::SystemDisk;
+use saltern_wait::Wait;
 use saltern_wire::crypto::Identity;
 use saltern_wire::crypto::threshold::{DealerCommitment, Share, Sharing};
 use saltern_wire::feature_level::LEVEL;
@@ -282,13 +283,14 @@ fn ensure_every_kind(requests: &[Request]) -> Result<()> {
 /// Waits until no rotation of the state secret (the key that encrypts the cluster's stored secrets)
 /// is pending and no master lacks it. Returns that key from the first master's disk.
 async fn settled_secret(test_cluster: &RealCluster) -> Result<[u8; 32]> {
-    eventually(async || {
-        let view =
-            test_cluster.cluster.client(0).send(ShowClusterSecrets.consistent()).await?.value;
-        ensure!(view.epoch == view.wanted && view.missing.is_empty(), "{view:?}");
-        Ok(*load_credentials(test_cluster, 0)?.state_secret)
-    })
-    .await
+    Wait::here()
+        .until_ok(async || {
+            let view =
+                test_cluster.cluster.client(0).send(ShowClusterSecrets.consistent()).await?.value;
+            ensure!(view.epoch == view.wanted && view.missing.is_empty(), "{view:?}");
+            Ok(*load_credentials(test_cluster, 0)?.state_secret)
+        })
+        .await
 }
 
 /// The role of the stolen master just before it is removed.
@@ -462,7 +464,8 @@ async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
 
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
 
-    eventually(async || Ok(test_cluster.cluster.client(0).send(RotateClusterSecrets).await?))
+    Wait::here()
+        .until_ok(async || Ok(test_cluster.cluster.client(0).send(RotateClusterSecrets).await?))
         .await?;
 
     settled_secret(&test_cluster).await?;
@@ -564,20 +567,21 @@ async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result
     let saltern = format!("saltern --server unix://{}", masters[1].socket().display());
 
     for number in 1..5 {
-        eventually(async || {
-            let status = test_cluster
-                .cluster
-                .client(number)
-                .send(ShowClusterStatus.undecoded())
-                .await?
-                .value;
-            ensure!(
-                status["members"][0]["reachable"] == true && !status["leader"].is_null(),
-                "{status}"
-            );
-            Ok(())
-        })
-        .await?;
+        Wait::here()
+            .until_ok(async || {
+                let status = test_cluster
+                    .cluster
+                    .client(number)
+                    .send(ShowClusterStatus.undecoded())
+                    .await?
+                    .value;
+                ensure!(
+                    status["members"][0]["reachable"] == true && !status["leader"].is_null(),
+                    "{status}"
+                );
+                Ok(())
+            })
+            .await?;
     }
 
     // Removing a master shares out the key again. That must succeed despite the wrong parts.
@@ -585,14 +589,15 @@ async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result
     let before = load_credentials(&test_cluster, 1)?.shares.newest().context("a share")?.0;
     shell.run(&format!("timeout 120 {saltern} cluster remove {} --yes", masters[4].name))?;
 
-    eventually(async || {
-        ensure!(
-            load_credentials(&test_cluster, 1)?.shares.find_by_epoch(before).is_none(),
-            "the sharing {before} is still in force"
-        );
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            ensure!(
+                load_credentials(&test_cluster, 1)?.shares.find_by_epoch(before).is_none(),
+                "the sharing {before} is still in force"
+            );
+            Ok(())
+        })
+        .await?;
 
     // The operator is told which master cheated.
     let thief = &masters[0].name;

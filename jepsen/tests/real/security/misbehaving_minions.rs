@@ -19,6 +19,7 @@ use saltern_jepsen::real::{
 use saltern_pubsub::call::{MinionCredentials, Session, SessionSender};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_system::clock::{SystemClock, SystemEntropy};
+use saltern_wait::Wait;
 use saltern_wire::crypto::Identity;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::handshake::MasterRequirements;
@@ -408,27 +409,20 @@ async fn wait_until_reported(
     offender: &str,
     labels: &[&str],
 ) -> anyhow::Result<()> {
-    let poll = async {
-        loop {
-            for master in masters {
-                if has_reported(test_cluster, *master, offender, labels)? {
-                    return anyhow::Ok(());
-                }
+    let mut wait = Wait::new(format!("{offender} is named for {labels:?}")).within(SETTLE_TIMEOUT);
+    loop {
+        for master in masters {
+            if has_reported(test_cluster, *master, offender, labels)? {
+                return Ok(());
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
         }
-    };
 
-    let waited = tokio::time::timeout(SETTLE_TIMEOUT, poll).await;
-    waited.with_context(|| {
         let events = masters.iter().map(|master| {
             std::fs::read_to_string(notices_file(test_cluster, *master)).unwrap_or_default()
         });
-        format!(
-            "waited for {offender} to be named for {labels:?}; events:\n{}",
-            events.collect::<Vec<_>>().join("\n")
-        )
-    })?
+        let events = events.collect::<Vec<_>>().join("\n");
+        wait.pause(format!("events:\n{events}")).await?;
+    }
 }
 
 /// Checks that five misbehaving peers neither slow down jobs on well-behaved minions nor bloat the

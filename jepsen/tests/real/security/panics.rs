@@ -6,7 +6,8 @@ use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_fleet::process::Process;
 use saltern_jepsen::real::faults::FaultControl;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
+use saltern_wait::Wait;
 use serde_json::json;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
@@ -90,12 +91,15 @@ async fn a_panic_in_a_session_ends_only_that_session() -> anyhow::Result<()> {
     faults(&test_cluster).arm("session.call.before=panic@1+")?;
     let jid = shell.run("saltern run minion-1 test.ping --async -o json")?;
     let jid = serde_json::from_str::<saltern_wire::Value>(&jid)?["jid"].take();
-    eventually(async || {
-        let log = master(&mut test_cluster)?.read_log();
-        ensure!(log.lines().any(|line| line.contains("a panic has") && line.contains("minion-1")));
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let log = master(&mut test_cluster)?.read_log();
+            ensure!(
+                log.lines().any(|line| line.contains("a panic has") && line.contains("minion-1"))
+            );
+            Ok(())
+        })
+        .await?;
     minion.kill();
     faults(&test_cluster).clear()?;
 
@@ -112,12 +116,13 @@ async fn a_panic_in_a_session_ends_only_that_session() -> anyhow::Result<()> {
     test_cluster.cluster.fleet.start_minion(0)?;
     shell.retry("salt minion-1 test.ping")?;
     let route = format!("GET /v1/jobs/{}", jid.as_str().context("no jid")?);
-    eventually(async || {
-        let job = request(&test_cluster, 0, &route, &[], "")?.json();
-        ensure!(job["value"]["returns"]["minion-1"].is_object(), "{job}");
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .until_ok(async || {
+            let job = request(&test_cluster, 0, &route, &[], "")?.json();
+            ensure!(job["value"]["returns"]["minion-1"].is_object(), "{job}");
+            Ok(())
+        })
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

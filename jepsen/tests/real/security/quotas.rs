@@ -7,8 +7,9 @@ use crate::support::shell::Shell;
 use anyhow::{bail, ensure};
 use saltern_api_types::endpoints::{Endpoint, SendEvent};
 use saltern_fleet::jobs;
-use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, eventually};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_pubsub::call::Session;
+use saltern_wait::Wait;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict, ScheduledRun};
 use saltern_wire::run_report::{RunReport, RunVerdict};
@@ -157,18 +158,19 @@ async fn on_small_disks_other_minions_finish_their_jobs_during_a_flood() -> anyh
     let (mut session, body) = attack.await??;
     let on_rogue = jobs::job(TargetKind::Glob, "rogue", "test.ping", &[]);
     let metrics = metrics_command(&test_cluster);
-    let doctor = eventually(async || {
-        let jid = jobs::submit(&mut client, &on_rogue).await?.jid;
-        answer(&mut session, jid, &body).await?;
-        let view = jobs::wait(&mut client, jid, SETTLE_TIMEOUT).await?;
-        ensure!(view.returns.values().any(|one| one.success && one.output_dropped));
+    let doctor = Wait::here()
+        .until_ok(async || {
+            let jid = jobs::submit(&mut client, &on_rogue).await?.jid;
+            answer(&mut session, jid, &body).await?;
+            let view = jobs::wait(&mut client, jid, SETTLE_TIMEOUT).await?;
+            ensure!(view.returns.values().any(|one| one.success && one.output_dropped));
 
-        let series = "saltern_over_quota_bytes{account=\"minion rogue\"}";
-        shell.check_output(&metrics, 0, &[series, "saltern_disk_level 0"])?;
-        let named = ["minion rogue has used up its quota", "lowered for lack of disk space"];
-        shell.check_output("saltern doctor --no-local", 1, &named)
-    })
-    .await?;
+            let series = "saltern_over_quota_bytes{account=\"minion rogue\"}";
+            shell.check_output(&metrics, 0, &[series, "saltern_disk_level 0"])?;
+            let named = ["minion rogue has used up its quota", "lowered for lack of disk space"];
+            shell.check_output("saltern doctor --no-local", 1, &named)
+        })
+        .await?;
 
     println!("{doctor}\n{}", shell.run("df -m $LAB/master-?/data")?);
     ensure!(!doctor.contains("less than the reserve"), "{doctor}");

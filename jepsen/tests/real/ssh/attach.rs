@@ -5,8 +5,9 @@ use crate::support::shell::Shell;
 use crate::support::ssh_host;
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_lab::ssh::{SshHost, System};
+use saltern_wait::Wait;
 use serde_json::json;
 use std::fs;
 use std::process::Child;
@@ -56,7 +57,7 @@ impl Lab {
 
     /// Waits until the shell `condition` holds on the host.
     async fn wait_on_host(&self, condition: &str) -> anyhow::Result<()> {
-        eventually(async || self.host.run(condition)).await.map(drop)
+        Wait::here().until_ok(async || self.host.run(condition)).await.map(drop)
     }
 
     /// Pushes a state `motd`, which writes the pillar's greeting to `/etc/motd`.

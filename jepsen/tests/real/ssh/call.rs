@@ -24,7 +24,7 @@ fn value_of(caller: &Caller, words: &str) -> anyhow::Result<Value> {
 }
 
 /// Waits until the `sh` command `condition` succeeds on `host`.
-fn wait_until(host: &SshHost, condition: &str) -> anyhow::Result<()> {
+fn wait_on_host(host: &SshHost, condition: &str) -> anyhow::Result<()> {
     let script = format!("timeout 120 sh -c 'until {condition}; do sleep 0.1; done'");
     host.run(&script).map(drop)
 }
@@ -261,7 +261,7 @@ fn a_call_whose_link_dies_is_unknown_and_runs_exactly_once() -> anyhow::Result<(
     )?;
     let mut command = caller.command("salt-ssh web1 state.apply slow 2>&1");
     let running = command.stdout(Stdio::piped()).spawn()?;
-    let started = wait_until(&host, "[ -e /runs ]");
+    let started = wait_on_host(&host, "[ -e /runs ]");
 
     let killed = host.kill_sessions();
 
@@ -272,7 +272,7 @@ fn a_call_whose_link_dies_is_unknown_and_runs_exactly_once() -> anyhow::Result<(
     assert!(printed.contains("The result is unknown"), "{printed}");
 
     host.run("touch /go")?;
-    wait_until(&host, "grep -q second /runs")?;
+    wait_on_host(&host, "grep -q second /runs")?;
     assert_eq!(host.run("cat /runs")?, "first\nsecond");
     assert_eq!(host.log().matches("Accepted").count(), 1);
     Ok(())

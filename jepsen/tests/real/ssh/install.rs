@@ -4,8 +4,9 @@ use crate::support::shell::{Shell, check_command_output};
 use crate::support::ssh_host;
 use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
-use saltern_jepsen::real::{RealCluster, eventually};
+use saltern_jepsen::real::RealCluster;
 use saltern_lab::ssh::{SshHost, System};
+use saltern_wait::Wait;
 use serde_json::{Value, json};
 use std::fs;
 use std::process::{Child, Stdio};
@@ -37,15 +38,15 @@ fn spawn(shell: &Shell, line: &str) -> anyhow::Result<Child> {
 }
 
 /// Waits until the shell script `condition` succeeds on `host`.
-async fn wait_for(host: &SshHost, condition: &str) -> anyhow::Result<()> {
-    eventually(async || host.run(condition).map(drop)).await
+async fn wait_on_host(host: &SshHost, condition: &str) -> anyhow::Result<()> {
+    Wait::here().until_ok(async || host.run(condition).map(drop)).await
 }
 
 /// Fails if the cluster has an enrolment token, or if `host` keeps one.
 async fn check_that_no_token_is_left(shell: &Shell, host: &SshHost) -> anyhow::Result<()> {
     let tokens: Value = serde_json::from_str(&shell.run("saltern enrolment list -o json")?)?;
     ensure!(tokens == json!([]), "tokens are left: {tokens}");
-    wait_for(host, "[ -d /etc/saltern ] && ! grep -r sle_ /etc/saltern").await
+    wait_on_host(host, "[ -d /etc/saltern ] && ! grep -r sle_ /etc/saltern").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,7 +143,7 @@ async fn a_silent_minion_fails_with_its_log_and_loses_its_token() -> anyhow::Res
 
     // An interruption revokes the token, and so does the time limit.
     let command = spawn(&shell, &format!("{INSTALL_WITHOUT_MASTER} --connect-timeout 10m web1"))?;
-    wait_for(&host, "grep -q 127.0.0.1:1 /var/log/saltern-minion.log").await?;
+    wait_on_host(&host, "grep -q 127.0.0.1:1 /var/log/saltern-minion.log").await?;
     kill_process(Pid::from_child(&command), Signal::TERM)?;
     let output = command.wait_with_output()?;
     check_command_output("install", &output, 143, &["was interrupted before this host was done"])?;
@@ -173,7 +174,7 @@ async fn a_program_that_does_not_start_and_a_lost_connection_are_reported() -> a
 
     set_packaged_program("touch /tmp/started; sleep 600")?;
     let command = spawn(&shell, &format!("{INSTALL} web1"))?;
-    wait_for(&host, "[ -e /tmp/started ]").await?;
+    wait_on_host(&host, "[ -e /tmp/started ]").await?;
     host.kill_sessions()?;
     let output = command.wait_with_output()?;
     check_command_output("install", &output, 1, &["the connection to the host was lost"])?;

@@ -3,7 +3,8 @@
 use crate::cli::api::{saltern, text};
 use anyhow::ensure;
 use saltern_api_types::statistics::{GroupStatistics, HostStatistics, MarkKind, Ranking};
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
+use saltern_wait::Wait;
 use std::process::Output;
 
 /// Parses the JSON output of a command. Fails if the command has failed.
@@ -24,22 +25,27 @@ async fn stats_shows_hosts_groups_and_rankings_within_the_scope_of_a_token() -> 
     let run = |line: &str| test_cluster.saltern(&[0], &line.split(' ').collect::<Vec<_>>());
 
     // The usage of the processors needs two samples of each host.
-    eventually(async || {
-        let ranking: Ranking = parse(&run("stats --top cpu -o json")?)?;
-        ensure!(ranking.hosts.len() == 2, "{ranking:?}");
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let ranking: Ranking = parse(&run("stats --top cpu -o json")?)?;
+            ensure!(ranking.hosts.len() == 2, "{ranking:?}");
+            Ok(())
+        })
+        .await?;
 
     // A host has graphs, on which a failed state run is marked.
     run("run minion-1 state.apply absent")?;
-    eventually(async || {
-        let host: HostStatistics = parse(&run("stats minion-1 --last 15m -o json")?)?;
-        ensure!(host.graphs.iter().any(|graph| graph.name == "cpu"), "{host:?}");
-        ensure!(host.marks.iter().any(|mark| mark.kind == MarkKind::FailedStateRun), "{host:?}");
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let host: HostStatistics = parse(&run("stats minion-1 --last 15m -o json")?)?;
+            ensure!(host.graphs.iter().any(|graph| graph.name == "cpu"), "{host:?}");
+            ensure!(
+                host.marks.iter().any(|mark| mark.kind == MarkKind::FailedStateRun),
+                "{host:?}"
+            );
+            Ok(())
+        })
+        .await?;
 
     for (line, exit, expected) in [
         ("stats minion-1", 0, "Load average"),

@@ -6,8 +6,9 @@ use crate::support::{namespace, packet_filter};
 use anyhow::{Context, ensure};
 use saltern_api_types::endpoints::{Endpoint, ShowHostStatistics};
 use saltern_api_types::query::HostGraphQuery;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
@@ -113,32 +114,34 @@ async fn wait_for_history(
 ) -> anyhow::Result<()> {
     let until_ms = wall_ms();
     for master in masters {
-        eventually(async || {
-            let mut client = test_cluster.cluster.client(*master);
-            let query = HostGraphQuery {
-                series: Some("node_load1".into()),
-                last: Some("15m".into()),
-                ..HostGraphQuery::default()
-            };
-            let host =
-                client.send(ShowHostStatistics { id: "minion-1".parse()? }.query(&query)).await?;
-            let graph = host.value.graphs.first().context("there is no graph")?;
-            ensure!(graph.step_ms == 10_000, "each step has one sample: {graph:?}");
+        Wait::here()
+            .until_ok(async || {
+                let mut client = test_cluster.cluster.client(*master);
+                let query = HostGraphQuery {
+                    series: Some("node_load1".into()),
+                    last: Some("15m".into()),
+                    ..HostGraphQuery::default()
+                };
+                let host = client
+                    .send(ShowHostStatistics { id: "minion-1".parse()? }.query(&query))
+                    .await?;
+                let graph = host.value.graphs.first().context("there is no graph")?;
+                ensure!(graph.step_ms == 10_000, "each step has one sample: {graph:?}");
 
-            // The step in which the period ends counts only once a later row has arrived.
-            let start_ms = graph.start.unix_micros() / 1000;
-            let step_of = |time_ms: u64| usize::try_from((time_ms - start_ms) / graph.step_ms);
-            let values = &graph.lines[0].values;
-            let (period, later) = values.split_at(values.len().min(step_of(until_ms)? + 1));
-            ensure!(later.iter().any(Option::is_some), "master {master} has no new row");
+                // The step in which the period ends counts only once a later row has arrived.
+                let start_ms = graph.start.unix_micros() / 1000;
+                let step_of = |time_ms: u64| usize::try_from((time_ms - start_ms) / graph.step_ms);
+                let values = &graph.lines[0].values;
+                let (period, later) = values.split_at(values.len().min(step_of(until_ms)? + 1));
+                ensure!(later.iter().any(Option::is_some), "master {master} has no new row");
 
-            // A busy machine may delay a sample past one step.
-            let period = &period[step_of(began_ms)?..];
-            let has_gap = period.windows(2).any(|pair| pair.iter().all(Option::is_none));
-            ensure!(!has_gap, "master {master} has a gap: {period:?}");
-            anyhow::Ok(())
-        })
-        .await?;
+                // A busy machine may delay a sample past one step.
+                let period = &period[step_of(began_ms)?..];
+                let has_gap = period.windows(2).any(|pair| pair.iter().all(Option::is_none));
+                ensure!(!has_gap, "master {master} has a gap: {period:?}");
+                anyhow::Ok(())
+            })
+            .await?;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use saltern_fleet::jobs;
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
+use saltern_wait::Wait;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use std::path::Path;
@@ -82,14 +83,10 @@ impl WriteLoad {
     /// Fails if that takes longer than [`SETTLE_TIMEOUT`].
     pub async fn wait_for(&self, count: u64) -> anyhow::Result<()> {
         let from = self.written.load(Ordering::Relaxed);
-        let more = async {
-            while self.written.load(Ordering::Relaxed) < from + count {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(SETTLE_TIMEOUT, more)
+        let wait = Wait::new("progress of the background load").within(SETTLE_TIMEOUT);
+        wait.every(Duration::from_millis(5))
+            .until(|| self.written.load(Ordering::Relaxed) >= from + count)
             .await
-            .context("the background load makes no progress")
     }
 
     /// Stops the load and returns all acknowledged writes.

@@ -7,8 +7,9 @@ use super::namespace;
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_jepsen::disk::move_path;
-use saltern_jepsen::real::{describe_output, eventually};
+use saltern_jepsen::real::describe_output;
 use saltern_lab::ssh::SshAccess;
+use saltern_wait::Wait;
 use std::cell::Cell;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -120,7 +121,7 @@ impl Machine {
         let read = |extension| fs::read_to_string(request.with_extension(extension));
         let finished = async {
             loop {
-                if let Ok(code) = eventually(async || Ok(read("code")?)).await {
+                if let Ok(code) = Wait::here().until_ok(async || Ok(read("code")?)).await {
                     return code;
                 }
             }

@@ -3,7 +3,8 @@
 //! The server has the database `salt`, and accepts any user with any password.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{describe_output, eventually};
+use saltern_jepsen::real::describe_output;
+use saltern_wait::Wait;
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
@@ -64,7 +65,7 @@ impl MariaDb {
             .context("MariaDB is not installed; run `ops/setup --services`")?;
         let mariadb = Self { port, server, dir };
 
-        let created = eventually(async || mariadb.run("CREATE DATABASE salt")).await;
+        let created = Wait::here().until_ok(async || mariadb.run("CREATE DATABASE salt")).await;
         let log = std::fs::read_to_string(mariadb.dir.path().join("log"))?;
         created.context(log)?;
         Ok(mariadb)

@@ -4,6 +4,7 @@
 
 use anyhow::ensure;
 use saltern_jepsen::real::{RealCluster, describe_output};
+use saltern_wait::Wait;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -86,15 +87,9 @@ impl Shell {
     /// Repeats `line` until it exits with 0, and returns its trimmed standard output.
     ///
     /// Fails with the last error if the line still fails after two minutes or more.
-    #[expect(clippy::disallowed_methods, reason = "the shell command blocks anyway")]
     pub fn retry(&self, line: &str) -> anyhow::Result<String> {
-        for _ in 0..TRIES {
-            if let Ok(stdout) = self.run(line) {
-                return Ok(stdout);
-            }
-            std::thread::sleep(Duration::from_millis(250));
-        }
-        self.run(line)
+        let wait = Wait::new("a shell line succeeds").pauses_max(TRIES);
+        wait.every(Duration::from_millis(250)).blocking_until_ok(|| self.run(line))
     }
 
     /// Starts a job with `salt --async <arguments>`, and returns its jid.

@@ -1,11 +1,12 @@
 //! `saltern minion adopt` on a throwaway machine, whose stock minion is a service of systemd.
 
-use crate::fleet::{StockFleet, patiently, salt};
+use crate::fleet::{StockFleet, TIMEOUT, salt};
 use crate::machine::{Machine, master_addresses, run_in_network};
 use crate::namespace;
 use anyhow::ensure;
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::Release;
+use saltern_wait::Wait;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
@@ -97,7 +98,8 @@ impl Host {
         ensure!(lines.any(|line| line.is_ok_and(|line| line.contains(step))), "never at {step}");
 
         let is_native = "lacks stock saltern key list -o json";
-        let switched = patiently(async || self.fleet.shell.run(is_native)).await;
+        let switched =
+            Wait::here().within(TIMEOUT).until_ok(async || self.fleet.shell.run(is_native)).await;
         child.kill()?;
         child.wait()?;
         switched.map(drop)
@@ -118,12 +120,14 @@ impl Host {
     }
 
     async fn wait_for_runs(&self, services: &[&str]) -> anyhow::Result<()> {
-        patiently(async || {
-            let runs = self.machine.run("uniq /var/lib/runs").await?;
-            ensure!(runs == services.join("\n"), "the schedule was run by {runs}");
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .within(TIMEOUT)
+            .until_ok(async || {
+                let runs = self.machine.run("uniq /var/lib/runs").await?;
+                ensure!(runs == services.join("\n"), "the schedule was run by {runs}");
+                Ok(())
+            })
+            .await
     }
 }
 

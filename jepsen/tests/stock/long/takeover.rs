@@ -1,12 +1,13 @@
 //! Follows the guide `ops/docs/how-to/stock-minions.md` with a live fleet under a real
 //! `salt-master`, and prints the output of its commands.
 
-use crate::fleet::{StockFleet, patiently, salt};
+use crate::fleet::{StockFleet, TIMEOUT, salt};
 use crate::shell::check_command_output;
 use anyhow::{Context, ensure};
 use saltern_api_types::Presence;
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
+use saltern_wait::Wait;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -169,12 +170,14 @@ impl Site {
 
     /// Waits until every minion answers the Salt master.
     async fn wait_for_salt_master(&self) -> anyhow::Result<()> {
-        patiently(async || {
-            let returns = self.run_in_salt("test.ping")?;
-            ensure!(self.minions.iter().all(|minion| returns[&minion.id] == true), "{returns}");
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .within(TIMEOUT)
+            .until_ok(async || {
+                let returns = self.run_in_salt("test.ping")?;
+                ensure!(self.minions.iter().all(|minion| returns[&minion.id] == true), "{returns}");
+                Ok(())
+            })
+            .await
     }
 
     /// Runs `function` on all minions with Salt's own `salt`, and returns their values by id.

@@ -1,10 +1,12 @@
 //! Sources that hang, flood or print nonsense. Each is named, and does no harm to the others.
 
-use crate::support::{Sources, collectors, problem, value, wait_until};
+use crate::support::{Sources, collectors, problem, value};
 use saltern_collectors::NagiosCheck;
+use saltern_wait::Wait;
 use saltern_wire::limits::SERIES_MAX;
 use saltern_wire::statistics::Schema;
 use std::fs;
+use std::time::Duration;
 
 /// Returns shell commands that start a child, write its PID to `out/NAME`, and then run `then`.
 fn with_child(sources: &Sources, name: &str, then: &str) -> String {
@@ -16,7 +18,11 @@ async fn wait_for_death(sources: &Sources, name: &str) {
     let pid = fs::read_to_string(sources.path("out").join(name)).expect("a PID");
     let path = format!("/proc/{}/stat", pid.trim());
     let is_dead = || fs::read_to_string(&path).ok().is_none_or(|stat| stat.contains(") Z "));
-    wait_until(&format!("the child of {name} is dead"), is_dead).await;
+    Wait::new(format!("the child of {name} is dead"))
+        .pauses_max(1200)
+        .every(Duration::from_millis(50))
+        .assert(is_dead)
+        .await;
 }
 
 #[tokio::test]
@@ -61,7 +67,11 @@ async fn a_sample_does_not_wait_for_a_hanging_plugin_and_dropping_the_collectors
     assert_eq!(problem(&sample, "hangs"), "");
     assert!(value(&sample, "node_load1").is_some());
     let has_child = || fs::metadata(sources.path("out/hangs")).is_ok_and(|file| file.len() > 0);
-    wait_until("the plugin has started its child", has_child).await;
+    Wait::new("the plugin has started its child")
+        .pauses_max(1200)
+        .every(Duration::from_millis(50))
+        .assert(has_child)
+        .await;
     drop(collectors);
     wait_for_death(&sources, "hangs").await;
 }

@@ -7,7 +7,6 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 use tempfile::TempDir;
 
 /// A temporary directory that the user `nobody` can reach.
@@ -70,15 +69,4 @@ pub fn problem<'a>(sample: &'a Sample, name: &str) -> &'a str {
     let quoted = format!("{name:?}");
     let found = sample.problems.iter().find(|problem| problem.source.contains(&quoted));
     found.map_or("", |problem| problem.message.as_str())
-}
-
-/// Waits until `condition` holds. Panics after a minute.
-pub async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    for _ in 0..1200 {
-        if condition() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("waited in vain until {what}");
 }

@@ -17,6 +17,7 @@ use saltern_pubsub::serve::{MasterCredentials, UnauthenticatedPeer};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_system::disk::SystemDisk;
+use saltern_wait::Wait;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::excerpt::Excerpt;
 use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
@@ -339,18 +340,8 @@ impl FakeCluster {
         description: &str,
         mut probe: impl FnMut(&FakeClusterState) -> Option<T>,
     ) -> T {
-        let wait = async {
-            loop {
-                if let Some(found) = probe(&self.state()) {
-                    return found;
-                }
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-
-        tokio::time::timeout(Duration::from_secs(120), wait)
-            .await
-            .unwrap_or_else(|_| panic!("never came: {description}"))
+        let wait = Wait::new(description).within(Duration::from_secs(120));
+        wait.every(Duration::from_millis(5)).assert_some(|| probe(&self.state())).await
     }
 
     /// Waits until the masters have an outcome of job `jid`, and returns the first one.

@@ -9,6 +9,7 @@ use quinn_proto::crypto::{self, Session};
 use quinn_proto::transport_parameters::TransportParameters;
 use quinn_proto::{ClientConfig, Connection, DatagramEvent, Dir, Endpoint, Side};
 use saltern_system::clock;
+use saltern_wait::Wait;
 use saltern_wire::io::{Address, Entropy, Link, Listener, Transport, TransportKind};
 use std::io::IoSlice;
 use std::net::{SocketAddr, UdpSocket};
@@ -87,26 +88,28 @@ impl Peer {
 
     /// Exchanges packets with the master until `condition` holds.
     async fn run_until(&mut self, mut condition: impl FnMut(&mut Connection) -> bool) {
-        wait_until(|| {
-            let mut buffer = [0; 1500];
-            while let Ok((len, from)) = self.socket.recv_from(&mut buffer) {
-                let packet = buffer[..len].into();
-                let event = self.endpoint.handle(
-                    clock::instant(),
-                    from,
-                    None,
-                    None,
-                    packet,
-                    &mut Vec::new(),
-                );
-                if let Some(DatagramEvent::ConnectionEvent(_, event)) = event {
-                    self.quic.handle_event(event);
+        Wait::here()
+            .every(Duration::from_millis(2))
+            .assert(|| {
+                let mut buffer = [0; 1500];
+                while let Ok((len, from)) = self.socket.recv_from(&mut buffer) {
+                    let packet = buffer[..len].into();
+                    let event = self.endpoint.handle(
+                        clock::instant(),
+                        from,
+                        None,
+                        None,
+                        packet,
+                        &mut Vec::new(),
+                    );
+                    if let Some(DatagramEvent::ConnectionEvent(_, event)) = event {
+                        self.quic.handle_event(event);
+                    }
                 }
-            }
-            self.send();
-            condition(&mut self.quic)
-        })
-        .await;
+                self.send();
+                condition(&mut self.quic)
+            })
+            .await;
     }
 }
 
@@ -188,15 +191,6 @@ fn socket_at(host: &str) -> UdpSocket {
     let socket = UdpSocket::bind((host, 0)).unwrap();
     socket.set_nonblocking(true).unwrap();
     socket
-}
-
-pub(super) async fn wait_until(mut condition: impl FnMut() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    tokio::time::timeout(DEADLINE, waiting).await.expect("the condition holds in time");
 }
 
 async fn assert_works((minion, master): &mut (Link, Link)) {
@@ -311,11 +305,13 @@ async fn a_stranger_keeps_the_small_window() {
     let header = [[2].as_slice(), &60_000_u64.to_be_bytes()].concat();
     stream.try_write(&[IoSlice::new(&header)]).unwrap();
     let mut written = 0;
-    wait_until(|| {
-        written += stream.try_write(&[IoSlice::new(&[0; 30_000])]).unwrap_or(0);
-        port.count("oversized") == 1
-    })
-    .await;
+    Wait::here()
+        .every(Duration::from_millis(2))
+        .assert(|| {
+            written += stream.try_write(&[IoSlice::new(&[0; 30_000])]).unwrap_or(0);
+            port.count("oversized") == 1
+        })
+        .await;
 
     assert!(written < 64 * 1024, "{written}");
 }
@@ -342,7 +338,7 @@ async fn an_unfinished_handshake_times_out_and_its_unproven_address_is_not_blame
     let port = Port::open(limits).await;
     Peer::new(config::client().unwrap(), port.address, "127.0.0.1").send();
 
-    wait_until(|| port.count("timed_out") == 1).await;
+    Wait::here().assert(|| port.count("timed_out") == 1).await;
     assert_eq!(port.transport.violations().top(), []);
 }
 
@@ -354,7 +350,7 @@ async fn unfinished_handshakes_are_evicted_for_an_honest_minion() {
     }
 
     assert_works(&mut port.attach().await).await;
-    wait_until(|| port.count("refused_unproven") == 1).await;
+    Wait::here().assert(|| port.count("refused_unproven") == 1).await;
 }
 
 #[tokio::test]

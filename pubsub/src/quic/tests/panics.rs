@@ -1,7 +1,6 @@
 //! Makes the library panic while it handles a packet. No such packet is known for this version, so
 //! the panics come from code that the library calls.
 
-use super::hostile::wait_until;
 use crate::admission::limiter::ConnectionLimiter;
 use crate::admission::limits::ConnectionLimits;
 use crate::admission::violation::{ProxyCounters, ViolationLog};
@@ -11,6 +10,7 @@ use crate::quic::{QuicStream, connect, serve};
 use bytes::BytesMut;
 use quinn_proto::congestion::{Controller, ControllerFactory};
 use saltern_system::panic::is_panic_caught;
+use saltern_wait::Wait;
 use std::io::IoSlice;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -97,6 +97,6 @@ async fn a_panic_in_one_connection_ends_only_that_connection() {
     master.0.change(|quic, _| quic.path_changed(saltern_system::clock::instant()));
 
     assert!(master.readable().await.is_err() && minion.readable().await.is_err());
-    wait_until(|| port.counters.quic_panics.load(Relaxed) == 1).await;
+    Wait::here().assert(|| port.counters.quic_panics.load(Relaxed) == 1).await;
     assert_works(&bystander).await;
 }

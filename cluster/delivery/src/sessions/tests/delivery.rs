@@ -5,6 +5,7 @@ use super::jobs::{is_offer, send_return};
 use super::*;
 use crate::submit::{JobOrigin, JobSpec};
 use saltern_store::command::{Command, JobCommand, KeyCommand};
+use saltern_wait::Wait;
 use saltern_wire::fanout::Broadcast;
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Progress, ReturnVerdict};
@@ -300,5 +301,5 @@ async fn credit_is_freed_when_the_return_is_committed() {
     minion.send_message(ToMaster::Want { bytes: 5 }).await;
     assert_eq!(minion.credit(MINUTE).await, Some(5));
     drop(minion);
-    eventually("everything is free again", || usage() == (0, 0)).await;
+    Wait::new("everything is free again").assert(|| usage() == (0, 0)).await;
 }

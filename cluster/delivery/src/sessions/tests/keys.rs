@@ -6,6 +6,7 @@ use saltern_api_types::Presence as Presentness;
 use saltern_model::enrolment::{EnrolmentCommand, EnrolmentRequest};
 use saltern_model::key::KeyState;
 use saltern_store::command::{Command, KeyCommand, MinionCommand};
+use saltern_wait::Wait;
 use saltern_wire::enrolment::EnrolmentSecret;
 
 fn accept(keys: Vec<(MinionId, saltern_wire::crypto::Fingerprint)>) -> KeyCommand {
@@ -63,7 +64,8 @@ async fn a_pending_minion_is_admitted_when_its_key_is_accepted_at_another_master
 
     cluster.subscribe(0, "web-1", &grant).await;
     let at_m1 = (Presentness::Connected, Some(MasterId(1)));
-    eventually("both masters know where it is", || cluster.presence_of("web-1") == [at_m1, at_m1])
+    Wait::new("both masters know where it is")
+        .assert(|| cluster.presence_of("web-1") == [at_m1, at_m1])
         .await;
 }
 
@@ -102,10 +104,9 @@ async fn deleting_a_key_evicts_the_minion_and_rotates_the_fanout_key() {
     tokio::time::timeout(Duration::from_secs(60), subscription_ends)
         .await
         .expect("the deleted minion's subscription ends");
-    eventually("every master shows the minion as disconnected", || {
-        cluster.presence_of("gone").iter().all(|at| at.0 == Presentness::Disconnected)
-    })
-    .await;
+    Wait::new("every master shows the minion as disconnected")
+        .assert(|| cluster.presence_of("gone").iter().all(|at| at.0 == Presentness::Disconnected))
+        .await;
 
     // The deleted minion may submit its key again, which is then pending.
     let mut reattached = cluster.attach(1, "gone").await;
@@ -220,10 +221,9 @@ async fn a_newer_session_replaces_the_older_one() {
     assert!(first.next().await.is_none());
     assert!(second.ping().await);
 
-    eventually("one session is left", || {
-        cluster.masters[0].sessions.roster().counts().attached == 1
-    })
-    .await;
+    Wait::new("one session is left")
+        .assert(|| cluster.masters[0].sessions.roster().counts().attached == 1)
+        .await;
     assert_eq!(cluster.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
 
     let jid = cluster.submit(0, "*", 60_000).await;

@@ -4,6 +4,7 @@
 use super::*;
 use saltern_api_types::Presence as Presentness;
 use saltern_store::command::{Command, FreezeAction, FreezeCommand};
+use saltern_wait::Wait;
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_minion_is_dropped_and_one_that_pings_stays() {
@@ -18,7 +19,8 @@ async fn a_silent_minion_is_dropped_and_one_that_pings_stays() {
     assert!(silent.wait_for_bye().await.contains("timed out waiting for a message"));
     assert_eq!(cluster.presence_of("lively")[0], (Presentness::Connected, Some(MasterId(1))));
     let gone = (Presentness::Disconnected, Some(MasterId(1)));
-    eventually("both masters know that it left", || cluster.presence_of("silent") == [gone, gone])
+    Wait::new("both masters know that it left")
+        .assert(|| cluster.presence_of("silent") == [gone, gone])
         .await;
 }
 
@@ -28,27 +30,27 @@ async fn minions_of_a_crashed_master_are_unknown_until_they_reattach_or_time_out
     let (_moves, _) = cluster.join(0, "moves").await;
     let (_away, _) = cluster.join(0, "away").await;
     let at_m1 = (Presentness::Connected, Some(MasterId(1)));
-    eventually("the other master knows", || {
-        cluster.presence_of("moves")[1] == at_m1 && cluster.presence_of("away")[1] == at_m1
-    })
-    .await;
+    Wait::new("the other master knows")
+        .assert(|| {
+            cluster.presence_of("moves")[1] == at_m1 && cluster.presence_of("away")[1] == at_m1
+        })
+        .await;
 
     // Simulate `kill -9`. Cut the master off first, so that it cannot notify the other master.
     cluster.network.freeze("m1");
     let stopped = cluster.masters.remove(0);
     stopped.stop();
     let unknown = (Presentness::Unknown, Some(MasterId(1)));
-    eventually("its minions are unknown", || cluster.presence_of("away") == [unknown]).await;
+    Wait::new("its minions are unknown").assert(|| cluster.presence_of("away") == [unknown]).await;
 
     // One minion moves to the surviving master. The other is eventually considered disconnected.
     let mut moved = Minion::attach(&cluster.network, 1, "moves", key_of("moves"), 1).await;
     moved.wait_for_grant().await;
     assert_eq!(cluster.presence_of("moves"), [(Presentness::Connected, Some(MasterId(2)))]);
 
-    eventually("the other minion counts as disconnected", || {
-        cluster.presence_of("away")[0].0 == Presentness::Disconnected
-    })
-    .await;
+    Wait::new("the other minion counts as disconnected")
+        .assert(|| cluster.presence_of("away")[0].0 == Presentness::Disconnected)
+        .await;
     let coverage = cluster.masters[0].presence.coverage();
     assert_eq!((coverage.responsive, coverage.all), (1, 2));
 }
@@ -150,7 +152,8 @@ async fn every_missing_return_has_a_reason() {
         .consensus
         .decide(delete, &id("revoked"), &key_of("revoked"))
         .expect("deleted");
-    eventually("presence is known", || cluster.presence_of("runs")[0].0 == Presentness::Connected)
+    Wait::new("presence is known")
+        .assert(|| cluster.presence_of("runs")[0].0 == Presentness::Connected)
         .await;
 
     // Lists "minion: reason" for each missing return, as the first master sees it.

@@ -505,14 +505,3 @@ impl Minion {
         .await
     }
 }
-
-/// Polls until `condition` holds. Panics with `description` if it does not hold within a minute.
-pub(super) async fn eventually(description: &str, condition: impl Fn() -> bool) {
-    for _ in 0..6000 {
-        if condition() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("{description} did not come true");
-}

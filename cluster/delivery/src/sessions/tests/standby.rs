@@ -4,6 +4,7 @@
 use super::*;
 use futures::StreamExt;
 use saltern_consensus::mesh::presence::DispatchOutcome;
+use saltern_wait::Wait;
 use saltern_wire::session::MoveReason;
 
 impl SessionTestCluster {
@@ -39,10 +40,9 @@ async fn a_standby_session_gets_no_jobs_and_is_not_in_presence_until_promoted() 
     assert!(standby.ping().await);
 
     let at_m1 = (saltern_api_types::Presence::Connected, Some(MasterId(1)));
-    eventually("all masters show the minion at m1", || {
-        cluster.presence_of("web-1") == [at_m1, at_m1]
-    })
-    .await;
+    Wait::new("all masters show the minion at m1")
+        .assert(|| cluster.presence_of("web-1") == [at_m1, at_m1])
+        .await;
     let counts = cluster.masters[1].sessions.roster().counts();
     assert_eq!(counts, SessionCounts { attached: 1, accepted: 0, standby: 1 });
 
@@ -61,10 +61,9 @@ async fn a_standby_session_gets_no_jobs_and_is_not_in_presence_until_promoted() 
     assert_eq!(standby.call(Call::Accept(vec![jid])).await.1, Ok(CallResponse::Done));
 
     let at_m2 = (saltern_api_types::Presence::Connected, Some(MasterId(2)));
-    eventually("all masters show the minion at m2", || {
-        cluster.presence_of("web-1") == [at_m2, at_m2]
-    })
-    .await;
+    Wait::new("all masters show the minion at m2")
+        .assert(|| cluster.presence_of("web-1") == [at_m2, at_m2])
+        .await;
     let moves = cluster.masters[1].sessions.moves().counts();
     assert!(moves.contains(&(MoveReason::Lost, 1)), "{moves:?}");
     assert_eq!(
@@ -84,10 +83,9 @@ async fn a_standby_session_that_replaces_a_dead_primary_is_not_in_presence() {
     let mut standby = cluster.open_standby(0, "web-1", 2).await;
     standby.key_status().await;
     let at_m2 = (saltern_api_types::Presence::Connected, Some(MasterId(2)));
-    eventually("all masters show the minion at m2", || {
-        cluster.presence_of("web-1") == [at_m2, at_m2]
-    })
-    .await;
+    Wait::new("all masters show the minion at m2")
+        .assert(|| cluster.presence_of("web-1") == [at_m2, at_m2])
+        .await;
     assert_eq!(
         cluster.masters[0].sessions.roster().counts(),
         SessionCounts { attached: 1, accepted: 0, standby: 1 }
@@ -107,10 +105,9 @@ async fn revoking_a_key_also_ends_its_standby_session() {
     };
     cluster.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
     assert!(standby.wait_for_bye().await.contains("deleted"));
-    eventually("it is gone", || {
-        cluster.masters[1].sessions.roster().counts() == SessionCounts::default()
-    })
-    .await;
+    Wait::new("it is gone")
+        .assert(|| cluster.masters[1].sessions.roster().counts() == SessionCounts::default())
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -166,10 +163,9 @@ async fn standby_sessions_leave_part_of_the_connection_limit_free() {
     assert_eq!(roster.counts(), SessionCounts { attached: 9, accepted: 1, standby: 8 });
 
     let (_second, _) = cluster.join(1, "db-2").await;
-    eventually("a standby session is evicted", || {
-        roster.counts() == SessionCounts { attached: 9, accepted: 2, standby: 7 }
-    })
-    .await;
+    Wait::new("a standby session is evicted")
+        .assert(|| roster.counts() == SessionCounts { attached: 9, accepted: 2, standby: 7 })
+        .await;
 }
 
 impl Minion {
@@ -231,10 +227,9 @@ async fn a_requested_move_is_sent_once_and_reported_without_a_disconnect() {
     new_session.wait_for_grant().await;
     drop(minion);
     let at_m2 = (saltern_api_types::Presence::Connected, Some(MasterId(2)));
-    eventually("all masters show the minion at m2", || {
-        cluster.presence_of("web-1") == [at_m2, at_m2]
-    })
-    .await;
+    Wait::new("all masters show the minion at m2")
+        .assert(|| cluster.presence_of("web-1") == [at_m2, at_m2])
+        .await;
 
     // The event stream must report a move, with no disconnection before it.
     let mut tags = Vec::new();
@@ -265,7 +260,7 @@ async fn a_round_trip_is_seen_at_every_master() {
             cluster.masters.iter().map(|master| master.presence.where_is(&id("web-1")));
         whereabouts.map(|presence| presence.round_trip_us).collect()
     };
-    eventually("both masters know", || seen() == [Some(1_234); 2]).await;
+    Wait::new("both masters know").assert(|| seen() == [Some(1_234); 2]).await;
 }
 
 /// Checks that a master gives priority to minions that fail over to it. Until all of them have

@@ -2,6 +2,7 @@
 
 use super::jobs::is_offer;
 use super::*;
+use saltern_wait::Wait;
 use saltern_wire::agent::AgentReport;
 
 /// The size of the test fleet, large enough that a job for all minions is published on the fan-out.
@@ -105,9 +106,9 @@ async fn a_minion_that_leaves_is_no_longer_counted() {
     let roster = cluster.masters[0].sessions.roster();
     let (mut minion, _) = cluster.join(0, "web-1").await;
     minion.send(report(Some("refused"))).await;
-    eventually("the report", || roster.without_fanout().len() == 1).await;
+    Wait::new("the report").assert(|| roster.without_fanout().len() == 1).await;
 
     drop(minion);
 
-    eventually("the end of the session", || roster.without_fanout().is_empty()).await;
+    Wait::new("the end of the session").assert(|| roster.without_fanout().is_empty()).await;
 }

@@ -12,8 +12,9 @@ use anyhow::ensure;
 use async_trait::async_trait;
 use rand::RngExt;
 use saltern_api_types::endpoints::{DismissRollout, Endpoint, ShowRollout, StartRollout};
-use saltern_jepsen::real::{describe_output, eventually_within};
+use saltern_jepsen::real::describe_output;
 use saltern_model::automation::rollout::{MinionState, RolloutStatus, RolloutView};
+use saltern_wait::Wait;
 use saltern_wire::job::Progress;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -103,12 +104,17 @@ async fn finish(operator: &mut Operator, started: &RolloutView) -> anyhow::Resul
     let view = operator.wait_for(ShowRollout { jid }.into(), has_ended).await?;
 
     if view.summary.status != RolloutStatus::Succeeded {
-        eventually_within(END_TIMEOUT, async || {
-            let outcome = operator.write(DismissRollout { jid }.into()).await;
-            ensure!(matches!(outcome, Outcome::Acknowledged(_)), "the dismissal is {outcome:?}");
-            Ok(())
-        })
-        .await?;
+        Wait::here()
+            .within(END_TIMEOUT)
+            .until_ok(async || {
+                let outcome = operator.write(DismissRollout { jid }.into()).await;
+                ensure!(
+                    matches!(outcome, Outcome::Acknowledged(_)),
+                    "the dismissal is {outcome:?}"
+                );
+                Ok(())
+            })
+            .await?;
     }
     Ok(view)
 }

@@ -15,7 +15,7 @@ use saltern_api_types::endpoints::{Endpoint, PauseAutomation, SubmitJob};
 use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
-use saltern_jepsen::real::eventually_within;
+use saltern_wait::Wait;
 use saltern_wire::job::Progress;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -109,10 +109,10 @@ impl Workload for MinionSchedule {
         self.active.until_ms = catch_up(operator, OF_MINION, &NATIVES).await?;
 
         // A stock minion may lose any job until it has recovered from the last fault.
-        eventually_within(END_TIMEOUT, async || {
-            change_schedule(operator, &[STOCK], "test.echo", &json!({})).await
-        })
-        .await?;
+        Wait::here()
+            .within(END_TIMEOUT)
+            .until_ok(async || change_schedule(operator, &[STOCK], "test.echo", &json!({})).await)
+            .await?;
         change_schedule(operator, &MINIONS, "schedule.delete", &json!({})).await
     }
 
@@ -146,16 +146,22 @@ async fn change_schedule(
 /// Returns the current time in Unix milliseconds, once `schedule` has got past it on all `minions`.
 async fn catch_up(operator: &Operator, schedule: &str, minions: &[&str]) -> anyhow::Result<u64> {
     let until_ms = now_ms();
-    eventually_within(END_TIMEOUT, async || {
-        tokio::time::sleep(Duration::from_secs(INTERVAL_SECONDS)).await;
-        let results = read_results(&operator.context).await?;
-        for minion in minions {
-            let latest_ms = occurrences(&results, schedule, minion).map(|(due_ms, _)| due_ms).max();
-            ensure!(latest_ms >= Some(until_ms), "{minion} is at {latest_ms:?}, not {until_ms}");
-        }
-        Ok(until_ms)
-    })
-    .await
+    Wait::here()
+        .within(END_TIMEOUT)
+        .until_ok(async || {
+            tokio::time::sleep(Duration::from_secs(INTERVAL_SECONDS)).await;
+            let results = read_results(&operator.context).await?;
+            for minion in minions {
+                let latest_ms =
+                    occurrences(&results, schedule, minion).map(|(due_ms, _)| due_ms).max();
+                ensure!(
+                    latest_ms >= Some(until_ms),
+                    "{minion} is at {latest_ms:?}, not {until_ms}"
+                );
+            }
+            Ok(until_ms)
+        })
+        .await
 }
 
 /// Returns the results of `schedule` on `minion`, each with its due time.

@@ -7,7 +7,8 @@ use anyhow::{Context, ensure};
 use rand::{Rng, SeedableRng};
 use saltern_api_types::endpoints::{DownloadMetrics, Endpoint, ListEnvironments};
 use saltern_api_types::files::PushResult;
-use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
+use saltern_wait::Wait;
 use saltern_wire::files::ObjectId;
 use std::fs;
 use std::path::PathBuf;
@@ -50,15 +51,15 @@ pub fn pushed_commit(output: &Output) -> anyhow::Result<ObjectId> {
 /// times while the command exits with 75 (try again), because a busy machine causes elections.
 ///
 /// Fails if the last attempt fails.
-#[expect(clippy::disallowed_methods, reason = "the push command blocks anyway")]
 pub fn push(test_cluster: &RealCluster, at: usize, text: &str) -> anyhow::Result<PushedRevision> {
-    let mut output = try_push(test_cluster, at, text)?;
-    for _ in 0..10 {
-        if output.status.code() == Some(75) {
-            std::thread::sleep(Duration::from_secs(1));
-            output = try_push(test_cluster, at, text)?;
+    let wait = Wait::new("a push").pauses_max(10).every(Duration::from_secs(1));
+    let output = wait.blocking_until_ok(|| match try_push(test_cluster, at, text) {
+        Ok(output) if output.status.code() == Some(75) => {
+            Err(anyhow::anyhow!(describe_output(&output)))
         }
-    }
+        result => Ok(result),
+    })??;
+
     Ok(PushedRevision { commit: pushed_commit(&output)?, text: text.into() })
 }
 
@@ -97,21 +98,23 @@ pub async fn wait_until_replicated(
     test_cluster: &RealCluster,
     revision: &PushedRevision,
 ) -> anyhow::Result<()> {
-    eventually(async || {
-        for (at, master) in test_cluster.cluster.fleet.masters.iter().enumerate() {
-            let log =
-                || master.process.as_ref().map(|process| process.read_log()).unwrap_or_default();
-            ensure!(
-                has_revision(test_cluster, at, revision),
-                "{} lacks {}:\n{}",
-                master.name,
-                revision.commit,
-                log()
-            );
-        }
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .until_ok(async || {
+            for (at, master) in test_cluster.cluster.fleet.masters.iter().enumerate() {
+                let log = || {
+                    master.process.as_ref().map(|process| process.read_log()).unwrap_or_default()
+                };
+                ensure!(
+                    has_revision(test_cluster, at, revision),
+                    "{} lacks {}:\n{}",
+                    master.name,
+                    revision.commit,
+                    log()
+                );
+            }
+            Ok(())
+        })
+        .await
 }
 
 /// Repeats `saltern <command>` against master number `at` until its output contains `expected`. The
@@ -124,16 +127,18 @@ pub async fn wait_for_cli_output(
     command: &str,
     expected: &str,
 ) -> anyhow::Result<()> {
-    eventually(async || {
-        let output =
-            describe_output(&test_cluster.saltern(&[at], &command.split(' ').collect::<Vec<_>>())?);
-        ensure!(
-            output.contains(expected),
-            "`saltern {command}` does not say {expected:?}: {output}"
-        );
-        Ok(())
-    })
-    .await
+    Wait::here()
+        .until_ok(async || {
+            let output = describe_output(
+                &test_cluster.saltern(&[at], &command.split(' ').collect::<Vec<_>>())?,
+            );
+            ensure!(
+                output.contains(expected),
+                "`saltern {command}` does not say {expected:?}: {output}"
+            );
+            Ok(())
+        })
+        .await
 }
 
 /// Returns the metric `saltern_files_<name>{tree="files"}` of master number `at`.

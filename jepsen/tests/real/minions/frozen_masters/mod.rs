@@ -24,6 +24,7 @@ use saltern_fleet::jobs;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact};
 use saltern_model::key::KeyState;
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::io::Clock;
 use stale::StalenessWatcher;
 use std::collections::BTreeMap;
@@ -257,26 +258,19 @@ fn set_frozen(test_cluster: &RealCluster, number: usize, frozen: bool) {
 
 /// Waits until the file `log` contains `text`.
 async fn wait_for_log(log: &std::path::Path, text: &str) -> anyhow::Result<()> {
-    let poll = async {
-        while !std::fs::read_to_string(log).unwrap_or_default().contains(text) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(SETTLE_TIMEOUT, poll)
+    let wait = Wait::new(format!("{text:?} in {}", log.display())).within(SETTLE_TIMEOUT);
+    wait.every(Duration::from_millis(50))
+        .until(|| std::fs::read_to_string(log).unwrap_or_default().contains(text))
         .await
-        .with_context(|| format!("{} never said {text:?}", log.display()))
 }
 
 /// Waits until every targeted minion has started the job that was last submitted through `burst`.
 async fn wait_for_starts(burst: &Burst) -> anyhow::Result<()> {
     let last = burst.submitted.len() - 1;
     let wanted = burst.submitted[last].targeted.len();
-    let poll = async {
-        while burst.starts().keys().filter(|(number, _)| *number == last).count() < wanted {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(SETTLE_TIMEOUT, poll).await.context("the job did not start everywhere")
+    let started = || burst.starts().keys().filter(|(number, _)| *number == last).count();
+    let wait = Wait::new("the job starts everywhere").within(SETTLE_TIMEOUT);
+    wait.every(Duration::from_millis(20)).until(|| started() >= wanted).await
 }
 
 /// Returns the ids of the minions attached to master `number`, according to the other masters.
@@ -285,23 +279,19 @@ async fn wait_for_starts(burst: &Burst) -> anyhow::Result<()> {
 /// masters' minions only with their next presence summary.
 async fn attached_to(test_cluster: &RealCluster, number: usize) -> anyhow::Result<Vec<String>> {
     let name = &test_cluster.cluster.fleet.masters[number].name;
-    let poll = async {
-        loop {
-            for observer in others_of(number) {
-                let list = test_cluster.cluster.client(observer).send(ListMinions).await?.value;
-                let here =
-                    list.minions.into_iter().filter(|view| view.presence == Presence::Connected);
-                let here = here.filter(|view| view.master.as_ref() == Some(name));
-                let here: Vec<String> = here.map(|view| view.id.to_string()).collect();
-                if !here.is_empty() {
-                    return Ok(here);
-                }
+    let mut wait = Wait::new(format!("a minion at {name}")).within(SETTLE_TIMEOUT);
+    loop {
+        for observer in others_of(number) {
+            let list = test_cluster.cluster.client(observer).send(ListMinions).await?.value;
+            let here = list.minions.into_iter().filter(|view| view.presence == Presence::Connected);
+            let here = here.filter(|view| view.master.as_ref() == Some(name));
+            let here: Vec<String> = here.map(|view| view.id.to_string()).collect();
+            if !here.is_empty() {
+                return Ok(here);
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
         }
-    };
-
-    tokio::time::timeout(SETTLE_TIMEOUT, poll).await.context("no minion is attached")?
+        wait.pause("no minion is attached").await?;
+    }
 }
 
 /// Submits a job at the masters other than `gone`, and waits until every targeted minion has
@@ -314,17 +304,19 @@ async fn wait_for_failover(
     began: &SystemClock,
 ) -> anyhow::Result<BTreeMap<String, Duration>> {
     let mut client = test_cluster.cluster.client_of(&others_of(gone));
+    let time_left = || SETTLE_TIMEOUT.saturating_sub(began.monotonic());
 
     // Retry, because the failed master may have been the leader.
+    let mut wait = Wait::new("a job is taken").within(time_left());
     while let Err(error) = burst.submit_for(&mut client, JOB_TARGET).await {
-        ensure!(began.monotonic() < SETTLE_TIMEOUT, "no job is taken: {error}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        wait.pause(error).await?;
     }
 
     let submitted = burst.submitted.last().context("just submitted")?.clone();
     let name = &test_cluster.cluster.fleet.masters[gone].name;
     let mut times = BTreeMap::new();
-    while times.len() < submitted.targeted.len() {
+    let mut wait = Wait::new("the failover").within(time_left()).every(Duration::from_millis(50));
+    loop {
         let view = jobs::look_up(&mut client, submitted.jid).await?;
         for (minion, returned) in &view.returns {
             if !times.contains_key(minion.as_str()) {
@@ -337,18 +329,18 @@ async fn wait_for_failover(
             }
         }
 
-        ensure!(
-            began.monotonic() < SETTLE_TIMEOUT,
-            "after {SETTLE_TIMEOUT:?} only {} of {} minions work through another master; the others: {:?}",
+        if times.len() >= submitted.targeted.len() {
+            return Ok(times);
+        }
+
+        let progress = format!(
+            "only {} of {} minions work through another master; the others: {:?}",
             times.len(),
             submitted.targeted.len(),
             view.missing
         );
-
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        wait.pause(progress).await?;
     }
-
-    Ok(times)
 }
 
 /// Prints percentiles of the failover times, both for the minions that were `attached` to the

@@ -16,7 +16,8 @@ use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::process::Process;
 use saltern_jepsen::real::net::grudge::Grudge;
 use saltern_jepsen::real::net::{self, LinkKind, Net};
-use saltern_jepsen::real::{RealCluster, SLOW_ELECTIONS, assert_exact, eventually};
+use saltern_jepsen::real::{RealCluster, SLOW_ELECTIONS, assert_exact};
+use saltern_wait::Wait;
 use std::path::Path;
 use std::time::Duration;
 
@@ -268,19 +269,20 @@ impl ProxiedCluster {
         name: &str,
         expected: usize,
     ) -> anyhow::Result<()> {
-        eventually(async || {
-            let sum: f64 = masters
-                .iter()
-                .map(|master| self.test_cluster.metric(*master, name))
-                .sum::<anyhow::Result<_>>()?;
-            ensure!(
-                sum == expected as f64,
-                "{name} is {sum}, not {expected}\n{}",
-                self.minion_logs()
-            );
-            Ok(())
-        })
-        .await
+        Wait::here()
+            .until_ok(async || {
+                let sum: f64 = masters
+                    .iter()
+                    .map(|master| self.test_cluster.metric(*master, name))
+                    .sum::<anyhow::Result<_>>()?;
+                ensure!(
+                    sum == expected as f64,
+                    "{name} is {sum}, not {expected}\n{}",
+                    self.minion_logs()
+                );
+                Ok(())
+            })
+            .await
     }
 
     /// Returns the last lines of every minion's log, for use in error messages.

@@ -3,11 +3,12 @@
 use super::{GATED, check_ran, check_reason, push, show, start_gated, statuses};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{RealCluster, eventually};
+use saltern_jepsen::real::RealCluster;
 use saltern_model::automation::orchestration::StepStatus::{
     Failed, Interrupted, Pending, Running, Skipped, Succeeded,
 };
 use saltern_model::automation::orchestration::{OrchestrationStatus, OrchestrationView};
+use saltern_wait::Wait;
 
 /// An orchestration whose first step is valid, but whose included file does not render.
 const BROKEN: &str = "\
@@ -137,12 +138,13 @@ async fn any_master_pauses_resumes_and_kills(
     // The running step of a paused orchestration finishes, and the next one waits.
     let jid = start_gated(shell, &one, "paused")?;
     shell.run(&format!("{other} saltern orchestration pause {jid} && touch $LAB/paused.go"))?;
-    eventually(async || {
-        let view = show(shell, &jid)?;
-        ensure!(statuses(&view) == [Succeeded, Succeeded, Pending], "{view:#?}");
-        Ok(())
-    })
-    .await?;
+    Wait::here()
+        .until_ok(async || {
+            let view = show(shell, &jid)?;
+            ensure!(statuses(&view) == [Succeeded, Succeeded, Pending], "{view:#?}");
+            Ok(())
+        })
+        .await?;
 
     // A second orchestration runs meanwhile, which gives the first one time to make a mistake.
     let killed = start_gated(shell, &other, "killed")?;

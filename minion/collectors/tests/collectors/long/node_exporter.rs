@@ -1,11 +1,13 @@
 //! Compares the series with those of Debian's node_exporter, which runs at the same time.
 
-use crate::support::{Sources, collectors, value, wait_until};
+use crate::support::{Sources, collectors, value};
 use saltern_collectors::CollectorConfig;
+use saltern_wait::Wait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
+use std::time::Duration;
 use tokio::process::{Child, Command};
 
 /// The series that node_exporter does not have.
@@ -44,7 +46,11 @@ async fn start_node_exporter(sources: &Sources) -> (Child, SocketAddr) {
     let child = command.stderr(Stdio::null()).kill_on_drop(true).spawn();
     let child = child.expect("`ops/setup --services` installs node_exporter");
 
-    wait_until("node_exporter listens", || TcpStream::connect(address).is_ok()).await;
+    Wait::new("node_exporter listens")
+        .pauses_max(1200)
+        .every(Duration::from_millis(50))
+        .assert(|| TcpStream::connect(address).is_ok())
+        .await;
     (child, address)
 }
 

@@ -20,6 +20,7 @@ pub mod tutorials;
 use anyhow::{Context, bail, ensure};
 use saltern_fleet::FleetPlan;
 use saltern_fleet::bring_up::Cluster;
+use saltern_wait::Wait;
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -27,7 +28,7 @@ use std::time::Duration;
 
 /// The maximum number of times that a condition is polled before the test fails. Together with the
 /// pause between polls this allows two minutes or more, for a busy machine.
-const POLLS_MAX: usize = 600;
+const POLLS_MAX: u32 = 600;
 
 /// The pause between two polls of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -618,20 +619,18 @@ fn wait_for_history(
     minion: &str,
     predicate: impl Fn(&str) -> bool,
 ) -> anyhow::Result<String> {
-    for _ in 0..POLLS_MAX {
-        let history = String::from_utf8(
-            run_expecting(env, 0, &["job", "why", jid, minion, "-o", "json"])?.stdout,
-        )?;
-        if predicate(&history) {
-            return Ok(history);
-        }
-        pause_between_polls();
-    }
+    let read = || -> anyhow::Result<String> {
+        let output = run_expecting(env, 0, &["job", "why", jid, minion, "-o", "json"])?;
+        Ok(String::from_utf8(output.stdout)?)
+    };
 
-    bail!(
-        "the history of {jid} on {minion} did not reach the expected step: {}",
-        describe_output(&run_expecting(env, 0, &["job", "why", jid, minion])?)
-    )
+    // A failed command ends the wait at once.
+    let description = format!("the history of {jid} on {minion} reaches the expected step");
+    let wait = Wait::new(description).pauses_max(POLLS_MAX).every(POLL_INTERVAL);
+    wait.blocking_until_ok(|| match read() {
+        Ok(history) if !predicate(&history) => Err(anyhow::anyhow!(history)),
+        result => Ok(result),
+    })?
 }
 
 /// Kills master-3 and waits until `saltern doctor` exits with 1 and reports the master as

@@ -16,6 +16,7 @@ use saltern_api_types::endpoints::{ChangeMember, Endpoint};
 use saltern_api_types::member::{MemberChange, MemberRequest};
 use saltern_fleet::jobs;
 use saltern_fleet::measure::percentile;
+use saltern_wait::Wait;
 use saltern_wire::JobId;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
@@ -175,7 +176,8 @@ async fn submit_sleep_job(
 
 /// Waits until every minion has started the job `jid`. Fails on a timeout.
 async fn wait_until_running(testbed: &mut Testbed, jid: JobId) -> anyhow::Result<()> {
-    let began = testbed.clock.monotonic();
+    let mut wait =
+        Wait::new(format!("{jid} runs everywhere")).within(FLEET_TIMEOUT).every(POLL_INTERVAL);
     loop {
         let mark =
             testbed.swarm.send_command(&format!("job {jid}")).await?.mark.unwrap_or_default();
@@ -183,13 +185,7 @@ async fn wait_until_running(testbed: &mut Testbed, jid: JobId) -> anyhow::Result
             return Ok(());
         }
 
-        ensure!(
-            testbed.clock.monotonic().saturating_sub(began) < FLEET_TIMEOUT,
-            "{jid} runs on {} of {} minions",
-            mark.count,
-            testbed.minions
-        );
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wait.pause(format!("it runs on {} of {} minions", mark.count, testbed.minions)).await?;
     }
 }
 
@@ -287,7 +283,9 @@ async fn wait_until_moved(
     minions: &[String],
 ) -> anyhow::Result<Vec<MinionMove>> {
     let mut moves = Vec::new();
-    let began = testbed.clock.monotonic();
+    let mut wait = Wait::new(format!("the minions of {old_master} move"))
+        .within(RECOVERY_TIMEOUT)
+        .every(Duration::from_millis(50));
     loop {
         moves.extend(testbed.take_moves());
         let mut current_master: BTreeMap<&str, Option<&str>> = BTreeMap::new();
@@ -307,15 +305,7 @@ async fn wait_until_moved(
             return Ok(moves);
         }
 
-        let waited = testbed.clock.monotonic().saturating_sub(began);
-        ensure!(
-            waited < RECOVERY_TIMEOUT,
-            "{missing} of {} minions of {old_master} are away after {} s",
-            minions.len(),
-            waited.as_secs()
-        );
-
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        wait.pause(format!("{missing} of {} are away", minions.len())).await?;
     }
 }
 

@@ -18,6 +18,7 @@ use saltern_fleet::process::Process;
 use saltern_fleet::{FleetPlan, ports};
 use saltern_lab::stock::{Daemon, Release, Salt};
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::io::Clock;
 use serde_json::json;
 use std::fs;
@@ -183,7 +184,7 @@ impl Workload<'_> {
         first.start()?;
 
         // Salt renames its new key pair, and creates this link last.
-        wait_for(&first, || first.dir.join("pki/master.pub").is_symlink()).await?;
+        wait_for_start(&first, || first.dir.join("pki/master.pub").is_symlink()).await?;
         let mut second = prepare("second", addresses[1])?;
         let pools = json!({"all": {"worker_count": 1, "commands": ["*"]}});
         second.configure(json!({"worker_threads": 1, "worker_pools": pools}))?;
@@ -204,7 +205,7 @@ impl Workload<'_> {
         }
         for minion in &self.minions {
             let attached = || minion.log().matches("ready to receive requests").count();
-            wait_for(minion, || attached() >= addresses.len()).await?;
+            wait_for_start(minion, || attached() >= addresses.len()).await?;
         }
 
         let process = first.process.as_ref().context("the salt-master is not running")?;
@@ -291,12 +292,9 @@ fn output_of(command: &mut Command) -> anyhow::Result<String> {
 }
 
 /// Waits until `is_ready` holds. Fails with the log of `daemon` after [`START_TIMEOUT`].
-async fn wait_for(daemon: &Daemon, is_ready: impl Fn() -> bool) -> anyhow::Result<()> {
-    let poll = async {
-        while !is_ready() {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    let waited = tokio::time::timeout(START_TIMEOUT, poll).await;
+async fn wait_for_start(daemon: &Daemon, is_ready: impl Fn() -> bool) -> anyhow::Result<()> {
+    let wait = Wait::new("the daemon is ready").within(START_TIMEOUT);
+    let waited = wait.every(Duration::from_millis(200)).until(is_ready).await;
+
     waited.with_context(|| format!("{} did not start: {}", daemon.id, daemon.log()))
 }

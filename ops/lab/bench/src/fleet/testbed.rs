@@ -10,6 +10,7 @@ use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::swarm::{Swarm, SwarmPlan};
 use saltern_fleet::{DEFAULT_REGION, FleetPlan};
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::io::Clock;
 use saltern_wire::testing::swarm::SwarmStats;
 use std::collections::BTreeMap;
@@ -250,15 +251,15 @@ impl Testbed {
     pub async fn settle(&mut self) -> anyhow::Result<()> {
         let mut most_standby = 0;
         let mut quiet_polls = 0;
-        let began = self.clock.monotonic();
-        while quiet_polls < SETTLED_POLLS
-            && self.clock.monotonic().saturating_sub(began) < FLEET_TIMEOUT
-        {
+        let mut wait = Wait::new("a quiet fleet").within(FLEET_TIMEOUT).every(SETTLE_POLL_INTERVAL);
+        while quiet_polls < SETTLED_POLLS {
             let stats = self.swarm.figures().await?;
             let is_quiet = self.take_moves().is_empty() && stats.standby <= most_standby;
             quiet_polls = if is_quiet { quiet_polls + 1 } else { 0 };
             most_standby = most_standby.max(stats.standby);
-            tokio::time::sleep(SETTLE_POLL_INTERVAL).await;
+            if wait.pause("minions are moving").await.is_err() {
+                break;
+            }
         }
 
         eprintln!("… {most_standby} of {} minions hold a second session", self.minions);

@@ -15,6 +15,7 @@ use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::jobs;
 use saltern_fleet::measure::percentile;
 use saltern_system::clock::SystemClock;
+use saltern_wait::Wait;
 use saltern_wire::JobId;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
@@ -276,21 +277,17 @@ fn print_round_times(wall_times: &[f64]) {
 /// Waits until the job `jid`, which must be the newest job, is done. Fails on a timeout, or if a
 /// minion did not return. The error then names the first such minion and the reason.
 async fn wait_until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
-    let poll = async {
-        loop {
-            let query = JobListQuery { limit: Some(1), ..JobListQuery::default() };
-            let page = client.send(ListJobs.query(&query)).await?.value;
-            let job = page.jobs.into_iter().find(|job| job.jid == jid);
-            if let Some(job) = job.filter(|job| job.state == JobState::Done) {
-                return anyhow::Ok(job);
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+    let mut wait = Wait::new(format!("{jid} is done")).within(FLEET_TIMEOUT).every(POLL_INTERVAL);
+    let job = loop {
+        let query = JobListQuery { limit: Some(1), ..JobListQuery::default() };
+        let page = client.send(ListJobs.query(&query)).await?.value;
+        let job = page.jobs.into_iter().find(|job| job.jid == jid);
+        if let Some(job) = job.filter(|job| job.state == JobState::Done) {
+            break job;
         }
+        wait.pause("it is not done").await?;
     };
 
-    let job = tokio::time::timeout(FLEET_TIMEOUT, poll)
-        .await
-        .with_context(|| format!("{jid} is not done"))??;
     if job.returned != job.targeted {
         let missing = jobs::look_up(client, jid).await?.missing;
         bail!(
@@ -418,24 +415,11 @@ pub async fn submit_and_wait(
 
     // Wait until no job is open any more.
     let mut client = cluster.client(0);
-    let all_done = async {
-        while !client
-            .send(ListJobs.query(&JobListQuery {
-                limit: Some(1),
-                active: true,
-                ..JobListQuery::default()
-            }))
-            .await?
-            .value
-            .jobs
-            .is_empty()
-        {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        anyhow::Ok(())
-    };
-
-    tokio::time::timeout(FLEET_TIMEOUT, all_done).await.context("jobs stay open")??;
+    let open = JobListQuery { limit: Some(1), active: true, ..JobListQuery::default() };
+    let mut wait = Wait::new("no open job").within(FLEET_TIMEOUT).every(POLL_INTERVAL);
+    while !client.send(ListJobs.query(&open)).await?.value.jobs.is_empty() {
+        wait.pause("jobs stay open").await?;
+    }
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
 
     // Check, outside the measured time, that the latest jobs have all their returns.

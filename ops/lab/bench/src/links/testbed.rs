@@ -16,6 +16,7 @@ use saltern_lab::net::impairments::LinkConditions;
 use saltern_lab::net::{AddressChange, LinkKind, Net, write_launcher};
 use saltern_pubsub::congestion::Congestion;
 use saltern_system::clock::{SystemClock, SystemEntropy};
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use saltern_wire::io::{Clock, Entropy, TransportKind};
 use std::fs;
@@ -113,12 +114,21 @@ impl Testbed {
         let clock = SystemClock::new();
         self.cluster.fleet.start_minion(0)?;
 
-        wait_until("a session", POLL, || Ok(self.sessions_opened() > 0)).await?;
+        Wait::new("a session")
+            .within(TIMEOUT)
+            .every(POLL)
+            .try_until(async || Ok(self.sessions_opened() > 0))
+            .await?;
         let took = clock.monotonic();
 
         let expected = if self.cluster.fleet.masters.len() > 1 { 3 } else { 2 };
-        let has_all = || Ok(self.connections("tcp")? + self.connections("udp")? >= expected);
-        wait_until("the minion's other connections", POLL * 25, has_all).await?;
+        let has_all =
+            async || anyhow::Ok(self.connections("tcp")? + self.connections("udp")? >= expected);
+        Wait::new("the minion's other connections")
+            .within(TIMEOUT)
+            .every(POLL * 25)
+            .try_until(has_all)
+            .await?;
 
         // The last handshake takes a few round trips after its socket is connected.
         tokio::time::sleep(link.round_trip * 5).await;
@@ -297,20 +307,6 @@ impl Testbed {
     fn minion_host(&self) -> anyhow::Result<usize> {
         self.net.minion(0).context("the network has no minion")
     }
-}
-
-/// Checks `condition` after each `pause` until it holds. `what` names it in the error of a timeout.
-async fn wait_until(
-    what: &str,
-    pause: Duration,
-    condition: impl Fn() -> anyhow::Result<bool>,
-) -> anyhow::Result<()> {
-    let clock = SystemClock::new();
-    while !condition()? {
-        ensure!(clock.monotonic() < TIMEOUT, "timed out waiting for {what}");
-        tokio::time::sleep(pause).await;
-    }
-    Ok(())
 }
 
 /// Runs `command` in the network namespace of the master or minion named `member`, and returns its

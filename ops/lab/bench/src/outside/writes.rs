@@ -13,6 +13,7 @@ use saltern_api_types::endpoints::{ChangeSetting, Endpoint as _, ShowClusterStat
 use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::measure::percentile;
 use saltern_fleet::{FleetPlan, process};
+use saltern_wait::Wait;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -230,14 +231,8 @@ async fn etcd_leader(etcd: &Peer) -> anyhow::Result<Endpoint> {
         status["leader"].is_string() && status["leader"] == status["header"]["member_id"]
     };
 
-    let search = async {
-        loop {
-            let mut urls = etcd.ports.iter().map(|port| format!("http://127.0.0.1:{port}"));
-            if let Some(url) = urls.find(is_leader) {
-                return Endpoint { url, request: ETCD_REQUEST.into() };
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(ELECTION_TIMEOUT, search).await.context("etcd has no leader")
+    let wait = Wait::new("a leader of etcd").within(ELECTION_TIMEOUT).every(POLL_INTERVAL);
+    let urls = || etcd.ports.iter().map(|port| format!("http://127.0.0.1:{port}"));
+    let url = wait.until_some(|| urls().find(is_leader)).await?;
+    Ok(Endpoint { url, request: ETCD_REQUEST.into() })
 }

@@ -7,6 +7,7 @@ use saltern_fleet::binaries::Binaries;
 use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::relay::Distances;
 use saltern_fleet::{DIR_PLACEHOLDER, Environment, FleetPlan};
+use saltern_wait::Wait;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -117,17 +118,15 @@ impl RaftGroup {
     ///
     /// Fails if a running member does not respond or no leader appears in time.
     pub async fn leader(&self) -> anyhow::Result<&Member> {
-        let poll = async {
-            loop {
-                for member in self.members.iter().filter(|member| self.is_running(member.number)) {
-                    if self.status(member.number).await?.number("leads")? > 0.0 {
-                        return anyhow::Ok(member);
-                    }
+        let mut wait = Wait::new("a leader").within(LEADER_TIMEOUT).every(POLL);
+        loop {
+            for member in self.members.iter().filter(|member| self.is_running(member.number)) {
+                if self.status(member.number).await?.number("leads")? > 0.0 {
+                    return Ok(member);
                 }
-                tokio::time::sleep(POLL).await;
             }
-        };
-        tokio::time::timeout(LEADER_TIMEOUT, poll).await.context("no member leads")?
+            wait.pause("no member leads").await?;
+        }
     }
 
     /// Kills the member with index `number` with SIGKILL.
@@ -154,16 +153,15 @@ impl RaftGroup {
         index: f64,
         within: Duration,
     ) -> anyhow::Result<()> {
-        let poll = async {
-            while self.status(number).await?.number("applied")? < index {
-                tokio::time::sleep(POLL).await;
+        let description = format!("member {} applies entry {index}", number + 1);
+        let mut wait = Wait::new(description).within(within).every(POLL);
+        loop {
+            let applied = self.status(number).await?.number("applied")?;
+            if applied >= index {
+                return Ok(());
             }
-            anyhow::Ok(())
-        };
-
-        let timeout_message =
-            || format!("member {} has not applied entry {index} within {within:?}", number + 1);
-        tokio::time::timeout(within, poll).await.with_context(timeout_message)?
+            wait.pause(applied).await?;
+        }
     }
 
     /// Returns the total number of bytes that the running members have written to disk.
