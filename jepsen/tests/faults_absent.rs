@@ -239,34 +239,23 @@ fn collect_sources(dir: &Path, sources: &mut BTreeMap<String, String>) {
     }
 }
 
+/// Returns the text of each source file of the product's crates, by its path. The definitions of
+/// fault points and planted bugs are left out.
+fn product_sources() -> BTreeMap<String, String> {
+    let mut sources = BTreeMap::new();
+    for dir in ["pubsub", "store", "cluster", "minion", "ops"] {
+        collect_sources(&root().join(dir), &mut sources);
+    }
+
+    sources.retain(|path, _| path.contains("/src/") && !path.contains("/wire/src/testing/"));
+    sources
+}
+
 /// Checks that the list `POINTS` matches the uses of `fault_point!`, the macro that marks where a
 /// test can inject a failure. The supervisor is the minion's helper process that runs one job.
 #[test]
 fn every_fault_point_is_registered_and_used_in_its_own_program() {
-    let mut files = BTreeMap::new();
-    for dir in [
-        "pubsub",
-        "store",
-        "cluster/consensus",
-        "cluster/fileserver",
-        "cluster/sources",
-        "store/repository",
-        "cluster/render",
-        "cluster/delivery",
-        "cluster/automation",
-        "cluster/gateway",
-        "cluster/members",
-        "cluster/node",
-        "cluster/api",
-        "cluster/web",
-        "cluster",
-        "minion/machines",
-        "minion/states",
-        "minion",
-        "ops",
-    ] {
-        collect_sources(&root().join(dir).join("src"), &mut files);
-    }
+    let files = product_sources();
 
     // Find the files that use `fault_point!`, by the name of the point.
     let mut files_by_point: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -308,29 +297,7 @@ fn every_fault_point_is_registered_and_used_in_its_own_program() {
 /// deliberate bugs that can be switched on to test the checkers.
 #[test]
 fn every_planted_bug_is_registered_and_used() {
-    let mut files = BTreeMap::new();
-    for dir in [
-        "pubsub",
-        "pubsub/wire",
-        "store",
-        "cluster/consensus",
-        "cluster/fileserver",
-        "cluster/sources",
-        "store/repository",
-        "cluster/render",
-        "cluster/delivery",
-        "cluster/automation",
-        "cluster/members",
-        "cluster/node",
-        "cluster/api",
-        "cluster/web",
-        "cluster",
-        "minion/machines",
-        "minion/states",
-        "minion",
-    ] {
-        collect_sources(&root().join(dir).join("src"), &mut files);
-    }
+    let files = product_sources();
 
     // Every registered bug is queried somewhere in the code.
     for (bug, name) in planted::ALL {

@@ -7,6 +7,7 @@
 
 mod tidy {
     mod decoding;
+    mod directories;
     mod endpoints;
     mod errors;
     pub mod features;
@@ -139,10 +140,14 @@ const CONFINED_DEPENDENCIES: [(&str, &[&str]); 3] = [
 
 /// Workspace crates that must stay small, each with the crates that it must not link, even through
 /// other workspace crates.
-const FORBIDDEN_LINKS: [(&str, &[&str]); 4] = [
+const FORBIDDEN_LINKS: &[(&str, &[&str])] = &[
     ("saltern-wire", &["tokio", "socket2", "getrandom", "openraft", "rocksdb", "zeromq"]),
-    ("saltern-minion", &["openraft", "rocksdb"]),
-    ("saltern-cli", &["openraft", "rocksdb", "saltern-minion", "saltern-bench"]),
+    ("saltern-model", &["tokio", "openraft", "rocksdb"]),
+    ("saltern-store", &["saltern-api-types"]),
+    ("saltern-identity", &["openraft", "rocksdb", "minijinja"]),
+    ("saltern-minion", &["openraft", "rocksdb", "openssl", "saltern-model", "saltern-api-types"]),
+    ("saltern-cli", &["openraft", "rocksdb", "openssl", "saltern-minion", "saltern-lab"]),
+    ("saltern-swarm", &["saltern-lab"]),
     ("saltern-cluster", &["saltern-minion", "saltern-modules", "saltern-client"]),
 ];
 
@@ -372,7 +377,7 @@ fn the_web_ui_cannot_bypass_escaping() {
 fn forbidden_links(files: &[File]) -> Vec<String> {
     let manifests = manifests(files);
     let mut complaints = Vec::new();
-    for (program, forbidden) in FORBIDDEN_LINKS {
+    for &(program, forbidden) in FORBIDDEN_LINKS {
         let mut reached = BTreeSet::from([program]);
         let mut to_visit = vec![program];
         while let Some(name) = to_visit.pop() {

@@ -5,7 +5,12 @@ use super::source::{File, contains_word, repository, strip_comments_and_literals
 use crate::{assert_clean, assert_one_complaint};
 
 /// The directories of the code that a master's sessions and requests run.
-const MASTER_DIRS: [&str; 3] = ["cluster/", "pubsub/src/", "store/"];
+const MASTER_DIRS: [&str; 3] = ["cluster/", "pubsub/", "store/"];
+
+/// The paths in those directories that implement the locks, that lock only the data of one
+/// rendering, or that no shipped master runs.
+const OTHER_PATHS: [&str; 4] =
+    ["pubsub/system/src/lock.rs", "pubsub/sls/", "pubsub/tunnel/", "pubsub/wire/src/testing/"];
 
 /// The files that may use tokio's locks, which do not notice a panic.
 const ASYNC_LOCK_FILES: [&str; 7] = [
@@ -26,7 +31,8 @@ const ASYNC_LOCK_FILES: [&str; 7] = [
 fn foreign_locks(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.is_rust() && !file.path.contains("tests")) {
-        if !MASTER_DIRS.iter().any(|dir| file.path.starts_with(dir)) {
+        let is_in = |dir: &&str| file.path.starts_with(dir);
+        if !MASTER_DIRS.iter().any(is_in) || OTHER_PATHS.iter().any(is_in) {
             continue;
         }
 
