@@ -1,5 +1,5 @@
 //! What the driver of automations reports: their progress, the reasons for their decisions, and the
-//! results of dry runs.
+//! results of dry runs. The approval of a wave of a rollout is here too.
 
 use saltern_model::automation::AutomationId;
 use saltern_model::automation::reaction::{
@@ -172,4 +172,12 @@ pub enum Verdict {
     DefinedLater,
     /// The rule does not match the tag.
     NoMatch,
+}
+
+/// The approval of one wave of a rollout.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RolloutApproval {
+    /// The number of the wave that needs an approval. The first wave is 1.
+    pub wave: u32,
 }

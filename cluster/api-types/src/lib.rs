@@ -55,7 +55,8 @@
 //!   drill               the requests with which a drill controls one master
 //!   drill_reports       the reports of finished drills
 //!
-//! Streams
+//! Queries and streams
+//!   query               the query parameters of all endpoints
 //!   sse                 a decoder for server-sent events
 //! ```
 
@@ -90,7 +91,6 @@ pub mod preview;
 pub mod query;
 pub mod reactor;
 mod region;
-pub mod rollout;
 pub mod sse;
 pub mod statistics;
 mod token;

@@ -2,7 +2,7 @@
 //!
 //! The client secret is a file, so that it appears neither in the configuration nor in its errors.
 
-use saltern_model::automation::runner::is_http_url_without_login;
+use saltern_model::http_request::is_http_url_without_login;
 use serde::Deserialize;
 use std::path::PathBuf;
 

@@ -2,7 +2,7 @@
 //!
 //! Credentials are files, so that they appear neither in the configuration nor in its errors.
 
-use saltern_model::automation::runner::{is_http_url_without_login, is_sendable_header};
+use saltern_model::http_request::{is_http_url_without_login, is_sendable_header};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@
 
 use crate::handle::Files;
 use crate::local::{Repositories, spool};
-use saltern_model::archive::SECTION_BYTES;
+use saltern_model::backup_format::SECTION_BYTES;
 use saltern_repository::RepositoryError;
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};

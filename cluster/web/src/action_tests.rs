@@ -8,7 +8,7 @@ use saltern_api_types::changes::JobChanges;
 use saltern_api_types::{AuditPage, MissingMinion, NewToken, SubmitJobRequest};
 use saltern_model::access::{Grant, Role, TokenRecord};
 use saltern_model::audit::{AuditEntry, AuditHash, AuditHead};
-use saltern_model::automation::rollout::{RolloutPreview, RolloutRequest};
+use saltern_model::rollout::{RolloutPreview, RolloutRequest};
 use saltern_model::saved_command::SavedCommand;
 use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_wire::fetch::Revisions;

@@ -19,12 +19,12 @@ use saltern_api::routes::rollout::{self, MayRollOut};
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::query::{RolloutListQuery, RolloutQuery};
 use saltern_model::access::Role;
-use saltern_model::automation::rollout::{
+use saltern_model::automation::workflow::WorkflowKind;
+use saltern_model::freeze::name_some;
+use saltern_model::rollout::{
     MinionState, RolloutControl, RolloutMinion, RolloutStatus, RolloutSummary, RolloutView,
     WaveStatus, WaveView,
 };
-use saltern_model::automation::workflow::WorkflowKind;
-use saltern_model::freeze::name_some;
 use saltern_wire::io::draw;
 use saltern_wire::text::{plural, truncate};
 use saltern_wire::time::human_millis;

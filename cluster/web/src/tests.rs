@@ -22,8 +22,8 @@ use saltern_api_types::{
 use saltern_model::access::Role;
 use saltern_model::automation::orchestration::OrchestrationView;
 use saltern_model::automation::reaction::ReactionRecord;
-use saltern_model::automation::rollout::RolloutView;
 use saltern_model::key::KeyState;
+use saltern_model::rollout::RolloutView;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
 use saltern_wire::job::Progress;

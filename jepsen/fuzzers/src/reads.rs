@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use axum::body::Body;
 use axum::http::{Request, header};
 use saltern_api_types::endpoints::{Endpoint, ExplainEvent, ListJobs, ShowClusterStatus};
-use saltern_model::archive::{ArchiveSection, Reader};
+use saltern_model::backup_format::{ArchiveSection, Reader};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;

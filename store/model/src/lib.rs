@@ -23,7 +23,9 @@
 //!   saved_command       jobs that are stored under a name, to be run again
 //!   event, event_types  the events in the log, and the description of each type
 //!   webhook             HTTP requests from other systems that become events
-//!   automation          rules, schedules, returners, orchestrations, rollouts and their windows
+//!   automation          rules, schedules, returners, orchestrations and maintenance windows
+//!   rollout             the waves, the budget and the progress of rollouts
+//!   http_request        the URLs and headers that a master may send
 //!
 //! Files
 //!   environment         the revisions of each environment
@@ -33,7 +35,7 @@
 //!   settings            the settings of the cluster
 //!   profile             timing profiles for the latency between masters
 //!   remote_write        the state of remote write, as masters report it to each other
-//!   archive             the backup format: all replicated state in one file
+//!   backup_format       the archive of a backup: all replicated state in one file
 //!
 //! Refusals and failures
 //!   refusal, reason     why a command was refused, and why something failed, as codes with values
@@ -46,9 +48,9 @@
 
 pub mod access;
 pub mod api_error;
-pub mod archive;
 pub mod audit;
 pub mod automation;
+pub mod backup_format;
 pub mod batch;
 pub mod binary;
 #[cfg(debug_assertions)]
@@ -62,6 +64,7 @@ pub mod event_types;
 pub mod freeze;
 pub mod hold;
 pub mod host;
+pub mod http_request;
 pub mod job;
 pub mod key;
 pub mod label;
@@ -73,6 +76,7 @@ pub mod reason;
 pub mod refusal;
 pub mod remote_write;
 pub mod rollback;
+pub mod rollout;
 pub mod saved_command;
 pub mod sealed_call;
 pub mod secret;

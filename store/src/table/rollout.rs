@@ -4,7 +4,7 @@ use super::job;
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
-use saltern_model::automation::rollout::Rollout;
+use saltern_model::rollout::Rollout;
 use saltern_wire::JobId;
 use saltern_wire::codec::Encoded;
 use saltern_wire::job::Progress;

@@ -9,14 +9,14 @@ use crate::table::overlay::Read;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_model::access::{Actor, ReadScope, site_of};
-use saltern_model::automation::rollout::record::{RolloutJob, Stage};
-use saltern_model::automation::rollout::view::JobPurpose;
-use saltern_model::automation::rollout::{
+use saltern_model::automation::workflow::WorkflowKind;
+use saltern_model::freeze::{NAMED_MAX, name_some};
+use saltern_model::rollout::record::{RolloutJob, Stage};
+use saltern_model::rollout::view::JobPurpose;
+use saltern_model::rollout::{
     MinionState, Rollout, RolloutMinion, RolloutSpec, RolloutStatus, RolloutSummary, RolloutView,
     RolloutWait, WaveStatus, WaveView,
 };
-use saltern_model::automation::workflow::WorkflowKind;
-use saltern_model::freeze::{NAMED_MAX, name_some};
 use saltern_wire::health_check::{HEALTH_TAG, UNCHECKED_KEY};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::{JobId, Ordinal, Value, cast};

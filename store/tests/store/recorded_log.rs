@@ -11,10 +11,10 @@ use crate::world::{
 use saltern_model::access::{AccessRules, Actor, ApiToken, Identity, Provider, Role};
 use saltern_model::automation::orchestration::{OrchestrationChange, StepUpdate};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
-use saltern_model::automation::rollout::RolloutControl;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::automation::step::{Action, Decision};
 use saltern_model::automation::{self, AutomationId, Step};
+use saltern_model::rollout::RolloutControl;
 use saltern_store::Payload;
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, FreezeAction, FreezeCommand, JobCommand,

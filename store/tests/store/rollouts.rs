@@ -8,12 +8,12 @@ use crate::world::{
 };
 use saltern_model::access::{Actor, Grant, ReadScope, Role};
 use saltern_model::automation::Step;
-use saltern_model::automation::rollout::record::{RolloutExcerpt, Wave};
-use saltern_model::automation::rollout::{
+use saltern_model::automation::workflow::{WorkflowChange, WorkflowKind};
+use saltern_model::rollout::record::{RolloutExcerpt, Wave};
+use saltern_model::rollout::{
     MinionState, RolloutAction, RolloutControl, RolloutRequest, RolloutSpec, RolloutStatus,
     RolloutView, StopReason,
 };
-use saltern_model::automation::workflow::{WorkflowChange, WorkflowKind};
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, JobCommand, MasterCommand,
 };

@@ -9,9 +9,9 @@ use crate::{fixtures, orchestrations, rollouts};
 use saltern_model::access::{Actor, ApiToken, Grant, Role};
 use saltern_model::audit::{AuditEntry, ChainVerifier};
 use saltern_model::automation::reaction::ActionOutcome;
-use saltern_model::automation::rollout::RolloutControl;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::enrolment::{EnrolmentCommand, EnrolmentRequest};
+use saltern_model::rollout::RolloutControl;
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, CommandError, JobCommand, KeyCommand,
     MasterCommand, RefusalKind, SecretCommand,

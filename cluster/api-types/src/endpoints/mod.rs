@@ -22,7 +22,7 @@ pub use declaration::{
 };
 
 use crate::adoption::{ParkKey, SwitchMinion};
-use crate::automation::Trial;
+use crate::automation::{RolloutApproval, Trial};
 use crate::branch::{PreviewEvent, PreviewRequest};
 use crate::changes::{Drift, JobChanges};
 use crate::clock::{ClockStatus, ConfirmClockRequest};
@@ -59,7 +59,6 @@ use crate::reactor::{
     AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
     RetryReactionRequest, TryRuleRequest,
 };
-use crate::rollout::RolloutApproval;
 use crate::statistics::{GroupStatistics, HostStatistics, Ranking};
 use crate::{
     Answer, AuditPage, ClusterStatus, ClusterWarning, DeviceLogin, DevicePoll, DevicePollRequest,
@@ -72,9 +71,6 @@ use declaration::declare;
 use saltern_model::access::{AccessRules, TokenRecord};
 use saltern_model::automation::orchestration::{OrchestrationSummary, OrchestrationView};
 use saltern_model::automation::reaction::ReactionRecord;
-use saltern_model::automation::rollout::{
-    RolloutPreview, RolloutRequest, RolloutSummary, RolloutView,
-};
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_model::automation::window::WindowView;
 use saltern_model::batch::BatchView;
@@ -87,6 +83,7 @@ use saltern_model::freeze::{FreezeView, UnfreezeResult};
 use saltern_model::hold::HoldView;
 use saltern_model::host::{GrainChange, StateRun};
 use saltern_model::label::LabelChange;
+use saltern_model::rollout::{RolloutPreview, RolloutRequest, RolloutSummary, RolloutView};
 use saltern_model::saved_command::{SaveCommandRequest, SavedCommand};
 use saltern_model::secret::SecretRecord;
 use saltern_model::settings::Settings;

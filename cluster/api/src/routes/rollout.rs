@@ -10,10 +10,10 @@ use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::automation::RolloutApproval;
 use saltern_api_types::query::{RolloutListQuery, RolloutQuery};
-use saltern_api_types::rollout::RolloutApproval;
 use saltern_model::access::Denied;
-use saltern_model::automation::rollout::{
+use saltern_model::rollout::{
     RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutSummary, RolloutView,
 };
 use saltern_store::Tables;

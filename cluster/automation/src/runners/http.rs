@@ -9,7 +9,7 @@ use super::invalid;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_api_types::ApiError;
 use saltern_http::HttpError;
-use saltern_model::automation::runner::{is_http_url, is_sendable_header};
+use saltern_model::http_request::{is_http_url, is_sendable_header};
 use saltern_system::curl;
 use saltern_wire::{Decoder, JobId, Map, Value};
 use std::time::Duration;

@@ -6,11 +6,11 @@ use saltern_api_types::ApiError;
 use saltern_consensus::mesh::presence::AttachedMinion;
 use saltern_delivery::watch::changes::changes;
 use saltern_model::access::ReadScope;
-use saltern_model::automation::rollout::{
+use saltern_model::environment::{Advance, FilesCommand};
+use saltern_model::rollout::{
     MinionState, RolloutControl, RolloutRequest, RolloutStatus, RolloutView, RolloutWait,
     StopReason,
 };
-use saltern_model::environment::{Advance, FilesCommand};
 use saltern_store::command::{
     AccessCommand, Applied, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
 };

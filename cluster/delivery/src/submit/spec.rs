@@ -5,9 +5,9 @@
 use super::{TTL_MS_MAX, batch};
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest};
-use saltern_model::automation::rollout::RolloutSpec;
-use saltern_model::automation::rollout::view::JobPurpose;
 use saltern_model::batch::BatchPolicy;
+use saltern_model::rollout::RolloutSpec;
+use saltern_model::rollout::view::JobPurpose;
 use saltern_wire::batch::Batch;
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::{ACTOR_NAME_BYTES_MAX, SECRET_CHARS_MIN};

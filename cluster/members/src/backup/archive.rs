@@ -6,7 +6,7 @@
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Files;
 use saltern_fileserver::backup::Export;
-use saltern_model::archive::{ArchiveHead, ArchiveMember, FORMAT, Writer};
+use saltern_model::backup_format::{ArchiveHead, ArchiveMember, FORMAT, Writer};
 use saltern_repository::RepositoryError;
 use saltern_store::StoreError;
 use saltern_wire::crypto::Signed;

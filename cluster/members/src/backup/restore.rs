@@ -26,7 +26,7 @@ use saltern_consensus::raft::StoredEntry;
 use saltern_consensus::raft::force_new_cluster::{self, ForceNewClusterError};
 use saltern_fileserver::salvage::{ExpectedRevisions, Losses};
 use saltern_fileserver::{Repositories, backup};
-use saltern_model::archive::{ArchiveError, ArchiveSection, Reader, VerifiedArchive};
+use saltern_model::backup_format::{ArchiveError, ArchiveSection, Reader, VerifiedArchive};
 use saltern_repository::RepositoryError;
 use saltern_store::archive::{Import, check_row};
 use saltern_store::dir::{LOG, SNAPSHOTS, STATE};

@@ -12,7 +12,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_api_types::SubmitJobRequest;
 use saltern_model::access::ReadScope;
-use saltern_model::automation::rollout::{
+use saltern_model::rollout::{
     MinionState, PREVIOUS, RolloutControl, RolloutMinion, RolloutRequest, RolloutStatus,
     RolloutView,
 };

@@ -14,7 +14,7 @@ use saltern_api_types::endpoints::ListKeys;
 use saltern_fleet::process::Process;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_lab::namespaces::tool;
-use saltern_model::automation::rollout::{MinionState, RolloutStatus, RolloutView};
+use saltern_model::rollout::{MinionState, RolloutStatus, RolloutView};
 use std::net::Ipv4Addr;
 
 /// The full name of the test, which runs itself again inside a network namespace.

@@ -348,7 +348,7 @@ pub enum CliError {
         /// The path of the file.
         path: std::path::PathBuf,
         /// The problem with the archive, and its location.
-        error: saltern_model::archive::ArchiveError,
+        error: saltern_model::backup_format::ArchiveError,
     },
     /// A signal such as Ctrl-C interrupted the command. The field is the exit code.
     #[error("the download of the backup was interrupted by a signal; no file was saved")]

@@ -15,7 +15,7 @@ use saltern_api_types::endpoints::DownloadSnapshot;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
-use saltern_model::archive::{
+use saltern_model::backup_format::{
     ArchiveError, ArchiveHead, ArchiveMember, ArchiveSection, Reader, VerifiedArchive,
 };
 use saltern_system::atomic_file::{AtomicFile, PRIVATE_MODE, ReplaceError};

@@ -141,7 +141,7 @@ fn each_error_maps_to_its_exit_code() {
         (
             CliError::Archive {
                 path: "x".into(),
-                error: saltern_model::archive::ArchiveError::NotAnArchive,
+                error: saltern_model::backup_format::ArchiveError::NotAnArchive,
             },
             65,
         ),

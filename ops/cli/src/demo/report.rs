@@ -117,7 +117,7 @@ impl FailoverReport {
 mod tests {
     use super::*;
     use saltern_fleet::measure::percentile;
-    use saltern_model::automation::rollout::RolloutStatus;
+    use saltern_model::rollout::RolloutStatus;
 
     #[test]
     fn percentiles_are_nearest_ranks() {

@@ -10,7 +10,7 @@ use anyhow::Context;
 use saltern_api_types::endpoints::{Endpoint, ListRollouts};
 use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::probe::leader_of;
-use saltern_model::automation::rollout::RolloutStatus;
+use saltern_model::rollout::RolloutStatus;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

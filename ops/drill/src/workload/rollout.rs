@@ -8,7 +8,7 @@ use crate::clients::with_request_timeout;
 use crate::note::{Task, WorkloadOutcome};
 use saltern_api_types::endpoints::{Endpoint, PreviewRollout, ShowRollout, StartRollout};
 use saltern_fleet::jobs;
-use saltern_model::automation::rollout::{
+use saltern_model::rollout::{
     RolloutPreview, RolloutRequest, RolloutStatus, RolloutView, StopReason,
 };
 use saltern_wire::batch::BatchSize;

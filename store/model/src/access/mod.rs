@@ -118,8 +118,8 @@ pub enum AccessError {
     /// The string is not the name of a role.
     #[error("invalid role {0:?}; use viewer, operator or admin")]
     Role(String),
-    /// The string is not a token id. Only stored refusals
-    /// can have this variant, because parsing an id fails with an `IdError`.
+    /// The string is not a token id. Only stored refusals can have this variant, because parsing
+    /// an id fails with an `IdError`.
     #[error(
         "invalid token id {0:?}; use the 16 hexadecimal digits that `saltern token list` shows"
     )]

@@ -20,7 +20,6 @@ pub mod orchestration;
 pub mod peers;
 pub mod reaction;
 pub mod returner;
-pub mod rollout;
 pub mod runner;
 pub mod runner_response;
 pub mod schedule;

@@ -5,9 +5,9 @@
 //! has no permissions of its own. Each step acts under those that its starter has at that moment.
 
 use super::orchestration::OrchestrationChange;
-use super::rollout::RolloutAction;
 use super::{AutomationId, user_of};
 use crate::access::Actor;
+use crate::rollout::RolloutAction;
 use saltern_wire::JobId;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::{Cause, WorkflowStep};

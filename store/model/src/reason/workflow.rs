@@ -1,7 +1,7 @@
 //! The reasons why an orchestration or a rollout ends early.
 
 use super::Reason;
-use crate::automation::rollout::StopReason;
+use crate::rollout::StopReason;
 use std::fmt;
 
 /// The reason why a workflow ends before it has done its work.

@@ -1,8 +1,8 @@
 //! The refusals of commands on rollouts.
 
 use super::RefusalKind;
-use crate::automation::rollout::{RolloutControl, RolloutStatus};
 use crate::freeze::name_first;
+use crate::rollout::{RolloutControl, RolloutStatus};
 use saltern_wire::hold::Hold;
 use saltern_wire::{JobId, MinionId};
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use saltern_model::access::ReadScope;
-use saltern_model::automation::rollout::{RolloutStatus, RolloutSummary};
+use saltern_model::rollout::{RolloutStatus, RolloutSummary};
 use saltern_wire::cast;
 
 /// Registers the number of active rollouts by status, and the totals of their minions.

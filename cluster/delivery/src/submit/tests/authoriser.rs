@@ -15,14 +15,14 @@ use saltern_model::automation::orchestration::{
     StepUpdate, Wait,
 };
 use saltern_model::automation::reaction::ActionSource;
-use saltern_model::automation::rollout::record::{RolloutExcerpt, Wave};
-use saltern_model::automation::rollout::view::JobPurpose;
-use saltern_model::automation::rollout::{Rollout, RolloutAction, RolloutRequest, RolloutSpec};
 use saltern_model::automation::runner::{RunnerAction, RunnerWork, StartedRunner};
 use saltern_model::automation::step::Decision;
 use saltern_model::automation::workflow::{Workflow, WorkflowChange};
 use saltern_model::automation::{self, AutomationId, DefinitionKind, Step};
 use saltern_model::cloud::MachineRequest;
+use saltern_model::rollout::record::{RolloutExcerpt, Wave};
+use saltern_model::rollout::view::JobPurpose;
+use saltern_model::rollout::{Rollout, RolloutAction, RolloutRequest, RolloutSpec};
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, LoginOwner, MinionCommand, SettingsCommand,
 };

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use rand::RngExt;
 use saltern_api_types::endpoints::{DismissRollout, Endpoint, ShowRollout, StartRollout};
 use saltern_jepsen::real::describe_output;
-use saltern_model::automation::rollout::{MinionState, RolloutStatus, RolloutView};
+use saltern_model::rollout::{MinionState, RolloutStatus, RolloutView};
 use saltern_wait::Wait;
 use saltern_wire::job::Progress;
 use serde_json::{Value, json};

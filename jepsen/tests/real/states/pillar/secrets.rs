@@ -3,7 +3,7 @@
 
 use super::PillarLab;
 use anyhow::{Result, ensure};
-use saltern_model::archive::{ArchiveSection, Reader};
+use saltern_model::backup_format::{ArchiveSection, Reader};
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::job::Outcome;
 use std::fs;

@@ -28,7 +28,7 @@ use saltern_api_types::reactor::{AutomationList, AutomationView, kind_word};
 use saltern_api_types::{JobPage, MinionList, Presence};
 use saltern_client::Client;
 use saltern_model::automation::orchestration::OrchestrationSummary;
-use saltern_model::automation::rollout::RolloutSummary;
+use saltern_model::rollout::RolloutSummary;
 use saltern_system::clock::SystemClock;
 use saltern_wire::io::{Clock, Entropy};
 use saltern_wire::{LogicalTime, Map, Value};

@@ -8,15 +8,15 @@ use super::duration::parse as parse_duration;
 use super::progress::{self, Ending};
 use super::{CliError, EXIT_MISSING, Session};
 use pages::{Outcome, RolloutList, RolloutPage};
+use saltern_api_types::automation::RolloutApproval;
 use saltern_api_types::endpoints::{
     ApproveRollout, DismissRollout, Endpoint, KillRollout, ListRollouts, PauseRollout,
     PreviewRollout, ResumeRollout, ShowRollout, StartRollout,
 };
 use saltern_api_types::query::RolloutListQuery;
-use saltern_api_types::rollout::RolloutApproval;
 use saltern_client::ClientError;
 use saltern_model::automation::AutomationId;
-use saltern_model::automation::rollout::{
+use saltern_model::rollout::{
     RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutView,
 };
 use saltern_wire::batch::BatchSize;

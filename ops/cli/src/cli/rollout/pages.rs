@@ -8,11 +8,11 @@ use crate::output::{Printable, document};
 use saltern_api_types::Answer;
 use saltern_api_types::endpoints::{Call, Endpoint, ShowRollout};
 use saltern_api_types::query::RolloutQuery;
-use saltern_model::automation::rollout::{
+use saltern_model::freeze::name_some;
+use saltern_model::rollout::{
     MinionState, RolloutMinion, RolloutPreview, RolloutSummary, RolloutView, RolloutWait,
     WaveStatus, WaveView,
 };
-use saltern_model::freeze::name_some;
 use saltern_wire::text::plural;
 use saltern_wire::time::human_millis;
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};

@@ -10,8 +10,8 @@ use saltern_api_types::endpoints::{DismissRollout, Endpoint, StartRollout, Submi
 use saltern_client::sse::EventStream;
 use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::measure::percentile;
-use saltern_model::automation::rollout::RolloutRequest;
 use saltern_model::event::Event;
+use saltern_model::rollout::RolloutRequest;
 use saltern_system::clock::SystemClock;
 use saltern_wire::Map;
 use saltern_wire::batch::BatchSize;

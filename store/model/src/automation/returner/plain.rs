@@ -5,7 +5,7 @@
 
 use super::postgres::{given, number, path, text};
 use super::{OptionError, Returner, SECRET_KEY, secret_name};
-use crate::automation::runner::{is_http_url_without_login, is_sendable_header};
+use crate::http_request::{is_http_url_without_login, is_sendable_header};
 use saltern_wire::{Map, Value};
 use std::path::PathBuf;
 use std::time::Duration;

@@ -10,10 +10,10 @@
 
 use crate::index::{Index, OpenJob};
 use roaring::RoaringBitmap;
-use saltern_model::automation::rollout::record::RolloutJob;
-use saltern_model::automation::rollout::view::JobPurpose;
-use saltern_model::automation::rollout::{Rollout, StopReason};
 use saltern_model::automation::workflow::WorkflowKind;
+use saltern_model::rollout::record::RolloutJob;
+use saltern_model::rollout::view::JobPurpose;
+use saltern_model::rollout::{Rollout, StopReason};
 use saltern_wire::JobId;
 use saltern_wire::job::Job;
 use saltern_wire::plan::APPLY_PLAN;

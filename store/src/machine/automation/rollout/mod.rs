@@ -37,15 +37,13 @@ use crate::table;
 use saltern_model::access::{Actor, Grant};
 use saltern_model::audit::AuditTarget;
 use saltern_model::automation::reaction::ActionOutcome;
-use saltern_model::automation::rollout::record::{Stage, Wave};
-use saltern_model::automation::rollout::view::JobPurpose;
-use saltern_model::automation::rollout::{
-    Rollout, RolloutControl, RolloutSpec, StopReason, WAVES_MAX,
-};
 use saltern_model::automation::workflow::{Starter, Workflow, WorkflowKind};
 use saltern_model::event::SentEvent;
 use saltern_model::reason::{Interruption, Reason};
 use saltern_model::refusal::RolloutRefusal;
+use saltern_model::rollout::record::{Stage, Wave};
+use saltern_model::rollout::view::JobPurpose;
+use saltern_model::rollout::{Rollout, RolloutControl, RolloutSpec, StopReason, WAVES_MAX};
 use saltern_wire::event::Origin;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;

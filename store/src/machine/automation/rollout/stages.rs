@@ -21,10 +21,10 @@ use crate::machine::automation::workflow::{self, CLUSTER_USER};
 use crate::machine::{Transaction, batch, hold, job, names};
 use crate::table;
 use roaring::RoaringBitmap;
-use saltern_model::automation::rollout::record::Stage;
-use saltern_model::automation::rollout::view::JobPurpose;
-use saltern_model::automation::rollout::{Rollout, RolloutStatus, Stop, StopReason};
 use saltern_model::reason::Reason;
+use saltern_model::rollout::record::Stage;
+use saltern_model::rollout::view::JobPurpose;
+use saltern_model::rollout::{Rollout, RolloutStatus, Stop, StopReason};
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, Ordinal, cast};
 

@@ -1,9 +1,9 @@
 //! The progress of a rollout, as the API reports it.
 
-use crate::automation::AutomationId;
 use crate::freeze::name_some;
 use crate::message::Message;
 use saltern_wire::files::{Environment, ObjectId};
+use saltern_wire::id::AutomationId;
 use saltern_wire::plan::PlanId;
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;

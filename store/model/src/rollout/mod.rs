@@ -20,10 +20,10 @@ pub use view::{
     RolloutWait, Stop, StopReason, WaveStatus, WaveView,
 };
 
-use super::AutomationId;
-use super::runner::is_http_url;
+use crate::http_request::is_http_url;
 use saltern_wire::JobId;
 use saltern_wire::batch::BatchSize;
+use saltern_wire::id::AutomationId;
 use saltern_wire::plan::PlanId;
 use saltern_wire::time::human_millis;
 use schemars::JsonSchema;
