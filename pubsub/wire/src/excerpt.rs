@@ -53,7 +53,7 @@ pub struct DescribedCall {
     /// The function's list from [`ParameterNames`].
     pub(crate) parameters: Vec<String>,
     /// The parts of the call that are not declared for limited callers on a native minion.
-    pub excesses: Vec<Excess>,
+    pub(crate) excesses: Vec<Excess>,
 }
 
 impl Excerpt {
@@ -127,6 +127,11 @@ impl DescribedCall {
     /// Returns the function's list from [`ParameterNames`].
     pub fn parameters(&self) -> &[String] {
         &self.parameters
+    }
+
+    /// Returns the parts of the call that are not declared for limited callers on a native minion.
+    pub fn excesses(&self) -> &[Excess] {
+        &self.excesses
     }
 
     /// Looks up `call` in the catalog of this build, without its nested calls. The state machine

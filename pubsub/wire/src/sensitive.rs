@@ -5,7 +5,8 @@
 //!
 //! Among the arguments of a call, a sensitive value is a mapping with the only key `__sealed__`.
 //! It therefore travels through jobs, plans, rollouts and schedules like any other argument.
-//! `store/model/src/sealed_call.rs` decides which arguments are sealed.
+//! `store/model/src/sealed_call.rs` decides which arguments are sealed. Permissions are checked
+//! against what it records about a value, so no other code may record that.
 //!
 //! **Invariants.** Only a master seals. It refuses a caller's arguments if they contain a sealed
 //! value, because the caller could have any ciphertext opened. Equal values have equal ciphertexts

@@ -63,7 +63,7 @@ impl JobPermissions {
                 permits.push(permit(&pattern.function, pattern.pinned(described)));
 
                 // A further pattern could only cover an excess.
-                if described.excesses.is_empty() {
+                if described.excesses().is_empty() {
                     break;
                 }
             }
@@ -175,7 +175,7 @@ impl Grant {
         if permits.is_empty() {
             return Err(self.denial(caller, &described.call.function));
         }
-        authorise(&described.excesses, permits, || {
+        authorise(described.excesses(), permits, || {
             let full_control = permits_for(&DescribedCall::any_command())?;
             Ok(full_control.into_iter().map(|permit| permit.targets).collect())
         })

@@ -196,7 +196,7 @@ impl Peers {
                 Ok(permits.into_iter().map(|permit| permit.targets).collect())
             };
             let Verdict { targets, despite } =
-                authorise(&described.excesses, permits, full_control)?;
+                authorise(described.excesses(), permits, full_control)?;
             if let Some((excess, targets)) = &despite
                 && targets.is_empty()
             {

@@ -201,7 +201,7 @@ impl RolloutSpec {
         let mut excesses = Vec::new();
         for purpose in [JobPurpose::Apply, JobPurpose::Check, JobPurpose::Rollback] {
             let call = self.call(purpose);
-            let found = DescribedCall::look_up(&call).excesses;
+            let found = DescribedCall::look_up(&call).excesses().to_vec();
             excesses.extend(found.into_iter().map(|excess| (purpose, excess)));
             calls.push(call);
         }
