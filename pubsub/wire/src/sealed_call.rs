@@ -21,6 +21,9 @@ const PILLAR: &str = "pillar";
 /// The function with which an orchestration runs one of its states on a minion.
 const STATE_HIGH: &str = "state.high";
 
+/// The name of the execution function and of the runner that send an HTTP request.
+const HTTP_QUERY: &str = "http.query";
+
 /// The parts of a pillar key that mark everything below it as a credential. Keys are compared in
 /// lower case, and without `_` and `-`.
 const CREDENTIAL_WORDS: [&str; 8] =
@@ -30,7 +33,9 @@ const CREDENTIAL_WORDS: [&str; 8] =
 pub struct Argument<'a> {
     /// The catalog entry of the function that gets the argument, if it is a built-in execution
     /// function.
-    pub entry: Option<&'static Entry>,
+    entry: Option<&'static Entry>,
+    /// The runner that gets the argument, if it is a built-in one.
+    runner: Option<&'static Runner>,
     /// The keyword or the name of the parameter. An argument that has neither has its position.
     pub name: String,
     /// The value, which may be replaced in the call.
@@ -112,8 +117,10 @@ pub fn arguments_of(call: &mut Invocation) -> Vec<Argument<'_>> {
 
 /// Returns the arguments of the runner `call`.
 pub fn runner_arguments_of(call: &mut RunnerCall) -> Vec<Argument<'_>> {
-    let parameters = Runner::find(&call.function).map(|runner| runner.parameters);
-    label_by(None, parameters.unwrap_or_default(), &mut call.arguments, &mut call.keywords)
+    let runner = Runner::find(&call.function);
+    let parameters = runner.map(|runner| runner.parameters).unwrap_or_default();
+    let named = with_names(parameters, &mut call.arguments, &mut call.keywords);
+    named.map(|(name, value)| Argument { entry: None, runner, name, value }).collect()
 }
 
 /// Labels the arguments of the execution function that has the catalog entry `entry`, if it has
@@ -123,26 +130,39 @@ fn label<'a>(
     arguments: &'a mut [Value],
     keywords: impl IntoIterator<Item = (&'a String, &'a mut Value)>,
 ) -> Vec<Argument<'a>> {
-    label_by(entry, entry.map(|entry| entry.parameters).unwrap_or_default(), arguments, keywords)
+    let parameters = entry.map(|entry| entry.parameters).unwrap_or_default();
+    let named = with_names(parameters, arguments, keywords);
+    named.map(|(name, value)| Argument::of_function(entry, name, value)).collect()
 }
 
-/// Labels arguments with their keywords, or with the names of `parameters`.
-fn label_by<'a>(
-    entry: Option<&'static Entry>,
-    parameters: &[Parameter],
+/// Pairs arguments with their keywords, or with the names of `parameters`.
+fn with_names<'a>(
+    parameters: &'static [Parameter],
     arguments: &'a mut [Value],
     keywords: impl IntoIterator<Item = (&'a String, &'a mut Value)>,
-) -> Vec<Argument<'a>> {
-    let positional = arguments.iter_mut().enumerate().map(|(position, value)| {
+) -> impl Iterator<Item = (String, &'a mut Value)> {
+    let positional = arguments.iter_mut().enumerate().map(move |(position, value)| {
         let parameter = catalog::by_position(parameters, position).filter(|each| each.is_single());
         (parameter.map_or_else(|| position.to_string(), |each| each.name.to_owned()), value)
     });
     let named = keywords.into_iter().map(|(name, value)| (name.clone(), value));
 
-    positional.chain(named).map(|(name, value)| Argument { entry, name, value }).collect()
+    positional.chain(named)
 }
 
-impl Argument<'_> {
+impl<'a> Argument<'a> {
+    /// Returns the argument `name` of an execution function. `entry` is the function's catalog
+    /// entry, if it is built in.
+    pub fn of_function(entry: Option<&'static Entry>, name: String, value: &'a mut Value) -> Self {
+        Self { entry, runner: None, name, value }
+    }
+
+    /// Returns whether the argument is one of `http.query`, the execution function or the runner.
+    pub fn is_of_http_query(&self) -> bool {
+        self.entry.is_some_and(|entry| entry.name == HTTP_QUERY)
+            || self.runner.is_some_and(|runner| runner.name == HTTP_QUERY)
+    }
+
     /// Returns the value with `mask` in place of each credential, and the credentials.
     pub fn redacted(&self, mask: &str) -> (Value, Vec<String>) {
         // A password can be any text. The `token` of `disk.blkid` is declared as a word.

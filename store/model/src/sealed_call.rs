@@ -23,9 +23,6 @@ use saltern_wire::sensitive::{self, SealingKeys, Sensitive, SensitiveError};
 use saltern_wire::value::{MASK, from_word};
 use saltern_wire::{Map, Value};
 
-/// The name of the execution function and the runner that send an HTTP request.
-const HTTP_QUERY: &str = "http.query";
-
 /// The beginning of every mask.
 const MASK_START: &str = "(secret";
 
@@ -122,29 +119,15 @@ pub fn seal_runner_call(
 ) -> Result<(), SensitiveError> {
     refuse_sealed(&call.arguments, &call.keywords)?;
 
-    if call.function != HTTP_QUERY {
-        for (argument, shown) in sensitive_among(runner_arguments_of(call), MASK)? {
-            if argument.is_pillar() {
-                refuse_mask(&argument)?;
-            }
-            *argument.value = Sensitive::seal(argument.value, keys)?.shown_as(shown).to_argument();
+    for (argument, shown) in sensitive_among(runner_arguments_of(call), MASK)? {
+        if argument.is_pillar() {
+            refuse_mask(&argument)?;
         }
-        return Ok(());
-    }
-
-    // Unlike the execution function, the runner seals every keyword that is not public, even null.
-    let RunnerCall { arguments, keywords, .. } = call;
-    for url in arguments.iter_mut().chain(keywords.get_mut("url")) {
-        if let Some(text) = url.as_str()
-            && let Some(sealed) = seal_url(text, grant, keys)?
-        {
-            *url = sealed.to_argument();
-        }
-    }
-    for (name, value) in keywords {
-        if name != "url" && !PUBLIC_HTTP_KEYWORDS.contains(&name.as_str()) {
-            *value = Sensitive::seal(value, keys)?.to_argument();
-        }
+        let sealed = Sensitive::seal(argument.value, keys)?.shown_as(shown);
+        *argument.value = match url_of(&argument) {
+            Some(url) => sealed.matching(grant.url_prefixes_of(url)).to_argument(),
+            None => sealed.to_argument(),
+        };
     }
     Ok(())
 }
@@ -225,7 +208,7 @@ pub fn mask_reported_call(call: &mut Invocation) {
             continue;
         };
         let value = &mut from_word(text).unwrap_or_else(|_| text.into());
-        if let Some(shown) = shown_with(&Argument { entry, name: name.into(), value }, MASK) {
+        if let Some(shown) = shown_with(&Argument::of_function(entry, name.into(), value), MASK) {
             let shown = shown.as_str().map_or_else(|| shown.to_string(), str::to_owned);
             *word = format!("{name}={shown}").into();
         }
@@ -286,9 +269,11 @@ fn shown_with(argument: &Argument<'_>, mask: &str) -> Option<Value> {
         return has_pillar_data(argument.value).then(|| mask.into());
     }
 
-    let is_request = argument.entry.is_some_and(|entry| entry.name == HTTP_QUERY);
-    if is_request && !PUBLIC_HTTP_KEYWORDS.contains(&argument.name.as_str()) {
-        return match argument.value.as_str().filter(|_| argument.name == "url") {
+    // No public keyword takes a collection. One in `headers` was meant for `header_dict`.
+    let is_collection = argument.value.is_object() || argument.value.is_array();
+    let is_public = PUBLIC_HTTP_KEYWORDS.contains(&argument.name.as_str()) && !is_collection;
+    if argument.is_of_http_query() && !is_public {
+        return match url_of(argument) {
             Some(url) => shown_url(url).map(|shown| shown.replace(MASK, mask).into()),
             None => {
                 (!argument.value.is_null() && !argument.value.is_boolean()).then(|| mask.into())
@@ -315,6 +300,11 @@ fn refuse_mask(argument: &Argument<'_>) -> Result<(), SensitiveError> {
 
 fn has_saved_mask(argument: &Argument<'_>) -> bool {
     texts_of(argument.value).iter().any(|text| text.contains(SAVED_MASK_START))
+}
+
+/// Returns the value of `argument` if that is the URL of a request.
+fn url_of<'a>(argument: &'a Argument<'_>) -> Option<&'a str> {
+    argument.value.as_str().filter(|_| argument.is_of_http_query() && argument.name == "url")
 }
 
 /// Returns what is shown in place of the URL of a request, or `None` if it has no secret part.
@@ -577,6 +567,24 @@ mod tests {
 
         let keywords = json!({ "method": "PUT", "password": MASK, "new": MASK });
         assert_eq!(call.public_arguments(), [json!("https://chat.example/(secret)"), keywords]);
+    }
+
+    #[test]
+    fn a_misplaced_credential_of_a_request_is_sealed_by_the_runner_and_the_function() {
+        for keywords in [
+            json!({ "headers": { "X-Session": "Zebra7" } }),
+            json!({ "url": ["https://chat.example/Zebra7"] }),
+            json!({ "username": "https://me:Zebra7@chat.example" }),
+        ] {
+            let mut job = call("http.query", &json!([]), &keywords);
+            let mut runner = RunnerCall::from_words("http.query", &[]).unwrap();
+            runner.keywords = job.keywords.clone();
+
+            seal_job_call(&mut job, &[], &key()).unwrap();
+            seal_runner_call(&mut runner, &Grant::admin(), &key()).unwrap();
+
+            assert!(!format!("{job:?} {runner:?}").contains("Zebra"), "{job:?} {runner:?}");
+        }
     }
 
     #[test]
