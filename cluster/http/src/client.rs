@@ -18,7 +18,7 @@ const CURL_OPTIONS: &str = "--disable --silent --show-error --globoff --path-as-
 pub struct Response {
     /// The HTTP status code.
     pub status: u16,
-    /// The body. The option `dump-header` can put the headers before it.
+    /// The body. With the `curl` option `dump-header`, the headers come before it.
     pub body: Vec<u8>,
 }
 

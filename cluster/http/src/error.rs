@@ -16,6 +16,9 @@ pub enum HttpError {
     /// The body could not be stored for `curl`. Nothing was sent.
     #[error("cannot write a temporary file: {0}; check the master's temporary directory")]
     TemporaryFile(io::Error),
+    /// `curl` could not be started. Nothing was sent.
+    #[error(transparent)]
+    NotStarted(ProgramError),
     /// The name of the server or the proxy could not be resolved. Nothing was sent.
     #[error(transparent)]
     UnknownHost(ProgramError),
@@ -34,7 +37,7 @@ pub enum HttpError {
     /// The server responded with a status that is not a success.
     #[error("the server responded with HTTP status {0}")]
     Status(u16),
-    /// `curl` could not be run, or failed in another way. The server may have received the request.
+    /// `curl` failed in another way. The server may have received the request.
     #[error(transparent)]
     Other(ProgramError),
 }
@@ -43,6 +46,7 @@ impl From<ProgramError> for HttpError {
     fn from(error: ProgramError) -> Self {
         match &error {
             ProgramError::Unfinished { reason, .. } => match reason {
+                Unfinished::NotStarted(_) => Self::NotStarted(error),
                 Unfinished::TimedOut(_) => Self::TimedOut(error),
                 Unfinished::TooMuchOutput(_) => Self::ResponseTooLarge(error),
                 Unfinished::Io(_) => Self::Other(error),

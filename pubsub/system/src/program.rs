@@ -50,7 +50,10 @@ pub enum ProgramError {
 /// The reason why a program did not run to its end.
 #[derive(Debug, thiserror::Error)]
 pub enum Unfinished {
-    /// The program could not be started, or its output could not be read.
+    /// The program could not be started.
+    #[error(transparent)]
+    NotStarted(io::Error),
+    /// Its output or its exit code could not be read.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The program exceeded this time limit.
@@ -104,7 +107,7 @@ async fn run_within(
     input: &[u8],
     limits: Limits,
 ) -> Result<Output, Unfinished> {
-    let mut child = command.spawn()?;
+    let mut child = command.spawn().map_err(Unfinished::NotStarted)?;
     let running = communicate(&mut child, input, limits.output_bytes_max);
     let output = tokio::time::timeout(limits.timeout, running).await;
 

@@ -115,15 +115,16 @@ impl HttpQuery {
 
         let sent = saltern_http::send(&options, timeout, RESPONSE_BYTES_MAX).await;
         let response = sent.map_err(|error| match error {
-            HttpError::InvalidUrl(_)
+            HttpError::InvalidRequest(_)
+            | HttpError::InvalidUrl(_)
+            | HttpError::TemporaryFile(_)
+            | HttpError::NotStarted(_)
             | HttpError::UnknownHost(_)
             | HttpError::ConnectionRefused(_)
             | HttpError::Handshake(_) => {
                 format!("{error}; the request was not sent, so it is safe to repeat")
             }
-            HttpError::InvalidRequest(_)
-            | HttpError::TemporaryFile(_)
-            | HttpError::TimedOut(_)
+            HttpError::TimedOut(_)
             | HttpError::ResponseTooLarge(_)
             | HttpError::Status(_)
             | HttpError::Other(_) => format!(
