@@ -45,6 +45,8 @@ pub struct ApiRequest {
     pub target: String,
     /// The JSON body, if any.
     pub body: Option<Bytes>,
+    /// The media type that the client expects in the response.
+    pub accept: &'static str,
     /// The id of a write, by which the masters recognise retries. `None` for reads.
     pub request: Option<RequestId>,
     /// The id of the last received event, when resuming an event stream.
@@ -60,7 +62,8 @@ impl ApiRequest {
         // A proxy may reject a write without a length, so every write has a body.
         let body = body.or_else(|| (method != Method::Get).then(|| b"null".to_vec()));
         let body = body.map(Bytes::from);
-        Self { method, target, body, request: None, last_event: None, deadline: None }
+        let accept = "application/json";
+        Self { method, target, body, accept, request: None, last_event: None, deadline: None }
     }
 }
 
@@ -251,12 +254,7 @@ fn build_http_request(
         .method(api_request.method.as_str())
         .uri(&api_request.target)
         .header(HOST, host);
-    let accept = if api_request.target.contains("/events") {
-        "text/event-stream"
-    } else {
-        "application/json"
-    };
-    builder = builder.header(ACCEPT, accept);
+    builder = builder.header(ACCEPT, api_request.accept);
 
     // Add the optional headers.
     if api_request.body.is_some() {

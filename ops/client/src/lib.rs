@@ -309,7 +309,8 @@ impl Client {
         call: impl Into<Call<Events<T>>>,
         last_event: Option<String>,
     ) -> Result<sse::EventStream<T>, ClientError> {
-        let api_request = ApiRequest { last_event, ..self.read_request(encode(call.into())?) };
+        let api_request = self.read_request(encode(call.into())?);
+        let api_request = ApiRequest { accept: "text/event-stream", last_event, ..api_request };
         self.open(&api_request).await.map(sse::EventStream::new)
     }
 
