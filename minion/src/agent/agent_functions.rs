@@ -93,7 +93,7 @@ pub(super) async fn run_opened<F: Future<Output = Outcome>>(
     if let Some(request) = sealed_arguments_request(jid, &call) {
         let response = loop_handle.request(|reply| LoopRequest::Master(request, reply)).await;
         let filled = response.and_then(|response| {
-            fill_sealed_arguments(&mut call, response)
+            fill_sealed_arguments(&mut call, response.map_err(Into::into))
                 .map_err(|error| FunctionError::Failed(error.to_string()))
         });
         if let Err(error) = filled {
@@ -391,7 +391,7 @@ async fn mine_values(
     let CallResponse::Mine(entries) = loop_handle
         .request(|reply| LoopRequest::Master(call, reply))
         .await?
-        .map_err(FunctionError::Failed)?
+        .map_err(|error| FunctionError::Failed(error.to_string()))?
     else {
         return Err(FunctionError::Failed(
             "the master sent an unexpected response to mine.get; this is a bug, please report it"

@@ -695,7 +695,7 @@ impl AgentCore {
                 self.handle_statistics_reply(Err(CallError::Invalid(reason.to_owned())));
             }
             CallPurpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
-            CallPurpose::Relayed(relayed) => relayed.answer(Err(reason.to_owned())),
+            CallPurpose::Relayed(relayed) => relayed.refuse(reason),
         }
     }
 }

@@ -6,6 +6,7 @@
 use super::core::AgentCore;
 use super::loop_handle::{LoopHandle, LoopRequest, stopping};
 
+use saltern_states::masters::MasterCallError;
 use saltern_wire::minion_event::{MinionEvent, check_tag_owner, start_tag};
 use saltern_wire::session::Call;
 use saltern_wire::{LogicalTime, Map};
@@ -24,7 +25,7 @@ pub enum SendEventError {
     Invalid(String),
     /// The masters have refused the tag, or could not be asked about it.
     #[error("{0}")]
-    TagNotConfirmed(String),
+    TagNotConfirmed(MasterCallError),
     /// The outbox is full, or cannot be written.
     #[error("{0}")]
     Outbox(String),

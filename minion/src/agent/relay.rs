@@ -1,7 +1,7 @@
 //! The queue of calls that the agent relays to a master for running functions, such as file reads
 //! and `mine.get`.
 
-use saltern_states::masters::{MASTER_CALL_TIMEOUT, MasterResult, is_optional};
+use saltern_states::masters::{MASTER_CALL_TIMEOUT, MasterCallError, MasterResult, is_optional};
 use saltern_wire::fetch::FileRequest;
 use saltern_wire::session::{Call, CallResponse};
 use std::collections::VecDeque;
@@ -45,6 +45,11 @@ impl RelayedCall {
     pub(super) fn answer(self, result: MasterResult) {
         let _ = self.reply.send(result);
     }
+
+    /// Tells the function that made the call why it is refused.
+    pub(super) fn refuse(self, reason: &str) {
+        self.answer(Err(MasterCallError::Refused(reason.to_owned())));
+    }
 }
 
 /// The queue of calls from running functions that have not been sent to the master yet.
@@ -77,21 +82,19 @@ impl RelayQueue {
                 | Call::ScheduledRun { .. }
                 | Call::Statistics(_)
         ) {
-            relayed.answer(Err(
+            relayed.refuse(
                 "a function tried to send a report that only the minion process is allowed to \
-                 send to masters; this is a bug, please report it"
-                    .into(),
-            ));
+                 send to masters; this is a bug, please report it",
+            );
         } else if relayed.call == (Call::Freeze { at_start: false })
             && now < self.unrestricted_until
         {
             relayed.answer(Ok(CallResponse::Freezes(Vec::new())));
         } else if self.waiting.len() >= WAITING_MAX {
-            relayed.answer(Err(
+            relayed.refuse(
                 "too many requests are waiting for a master; check that the minion is connected, \
-                 then try again"
-                    .into(),
-            ));
+                 then try again",
+            );
         } else {
             self.waiting.push_back(relayed);
         }
@@ -128,11 +131,7 @@ impl RelayQueue {
     pub(super) fn poll(&mut self, now: Duration) {
         for relayed in std::mem::take(&mut self.waiting) {
             if now >= relayed.deadline {
-                relayed.answer(Err(
-                    "timed out waiting for a master to respond; check that the minion is connected \
-                     and its key is accepted"
-                        .into(),
-                ));
+                relayed.answer(Err(MasterCallError::TimedOut));
             } else {
                 self.waiting.push_back(relayed);
             }
@@ -160,6 +159,22 @@ mod tests {
     fn asks_master(queue: &mut RelayQueue, at_start: bool, now: Duration) -> bool {
         queue.enqueue(Call::Freeze { at_start }, oneshot::channel().0, now);
         queue.next_call(|_| true).is_some()
+    }
+
+    #[test]
+    fn a_timeout_is_not_a_refusal() {
+        let mut queue = RelayQueue::default();
+        let mut replies = Vec::new();
+        for call in [Call::Freeze { at_start: true }, Call::Accept(Vec::new())] {
+            let (reply, receiver) = oneshot::channel();
+            queue.enqueue(call, reply, Duration::ZERO);
+            replies.push(receiver);
+        }
+
+        queue.poll(MASTER_CALL_TIMEOUT);
+
+        assert_eq!(replies[0].try_recv(), Ok(Err(MasterCallError::TimedOut)));
+        assert!(matches!(replies[1].try_recv(), Ok(Err(MasterCallError::Refused(_)))));
     }
 
     #[test]

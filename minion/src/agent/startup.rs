@@ -50,7 +50,7 @@ impl AgentCore {
                 handle.request(|reply| LoopRequest::Master(call.clone(), reply)).await
             {
                 tracing::warn!(
-                    cause,
+                    %cause,
                     "cannot apply startup_states yet, because the request to the master failed; \
                      retrying, check `saltern cluster status` if this persists"
                 );

@@ -4,7 +4,9 @@
 use parking_lot::Mutex;
 use saltern_sls::Tree as _;
 use saltern_states::files::RemoteFiles;
-use saltern_states::masters::{Masters, Pending, Request, RequestError, Response, SocketMasters};
+use saltern_states::masters::{
+    MasterCallError, Masters, Pending, Request, RequestError, Response, SocketMasters,
+};
 use saltern_wire::fetch::{
     FileRequest, FileResponse, ObjectName, ObjectPart, ObjectReadRequest, Revisions,
 };
@@ -105,7 +107,7 @@ impl Masters for FakeFileMaster {
         let result = (self.fault)(&read, &mut parts)
             .map(|()| CallResponse::Files(FileResponse::Parts(parts)));
         self.reads.lock().push(read);
-        Box::new(|| Ok(Response::Master(result)))
+        Box::new(|| Ok(Response::Master(result.map_err(MasterCallError::Refused))))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests of what a state run does with the masters' answers about a freeze or a hold.
 
 use saltern_minion::modules::{Context, Invocation};
-use saltern_states::masters::{MasterResult, Masters, Pending, Request, Response};
+use saltern_states::masters::{MasterCallError, MasterResult, Masters, Pending, Request, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
 use saltern_wire::freeze::Freeze;
 use saltern_wire::hold::{Hold, RunSource};
@@ -90,7 +90,7 @@ fn apply_from(source: RunSource, answers: Vec<MasterResult>) -> ([bool; 2], i32,
 fn a_run_starts_only_if_a_master_says_that_the_minion_is_not_frozen() {
     for (first_answer, expected) in [
         (answer(true), "this minion is frozen by ann until further notice (repair); when that"),
-        (Err("timed out".into()), "the minion cannot check whether it is frozen: timed out"),
+        (Err(MasterCallError::TimedOut), "the minion cannot check whether it is frozen: timed out"),
     ] {
         let (files, retcode, value) = apply(vec![first_answer]);
         assert_eq!((files, retcode), ([false, false], 1));
@@ -104,7 +104,7 @@ fn a_run_in_progress_stops_at_a_freeze_but_not_at_an_outage() {
     assert_eq!((files, retcode), ([true, false], 2), "{value}");
     assert!(value.to_string().contains("Refused: this state was not run"), "{value}");
 
-    let (files, retcode, value) = apply(vec![answer(false), Err("timed out".into())]);
+    let (files, retcode, value) = apply(vec![answer(false), Err(MasterCallError::TimedOut)]);
     assert_eq!((files, retcode), ([true, true], 0), "{value}");
 }
 

@@ -263,7 +263,7 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
     lab.write("go", "")?;
     ensure!(
         call_until_rendered(&minion, &request(3))
-            .is_err_and(|cause| cause.contains("ext_pillar 1"))
+            .is_err_and(|cause| cause.to_string().contains("ext_pillar 1"))
             && lab.run("cat $LAB/calls")? == "asked"
     );
 

@@ -40,9 +40,23 @@ pub const MASTER_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// responses in memory at a time.
 pub const READS_MAX: usize = 16;
 
-/// A master's response to a request, or the message that explains why there is none, as the agent
-/// passes it on in a [`Response`].
-pub type MasterResult = Result<CallResponse, String>;
+/// A master's response to a request, or the reason why there is none, as the agent passes it on in
+/// a [`Response`].
+pub type MasterResult = Result<CallResponse, MasterCallError>;
+
+/// The reason why the agent has no response of a master to a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum MasterCallError {
+    /// No master has responded in time.
+    #[error(
+        "timed out waiting for a master to respond; check that the minion is connected and its key \
+         is accepted"
+    )]
+    TimedOut,
+    /// A master or the agent has refused the request for this reason.
+    #[error("{0}")]
+    Refused(String),
+}
 
 /// A request in flight. Calling the closure blocks until the response arrives.
 pub type Pending<'a, T = CallResponse> = Box<dyn FnOnce() -> Result<T, RequestError> + 'a>;
@@ -50,8 +64,10 @@ pub type Pending<'a, T = CallResponse> = Box<dyn FnOnce() -> Result<T, RequestEr
 /// The reason why a request to the agent has not succeeded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The agent has responded with this reason. It or a master has refused the request, or no
-    /// master has responded in time.
+    /// A request to a master has timed out or was refused.
+    #[error(transparent)]
+    Master(#[from] MasterCallError),
+    /// The agent could not do what was requested of it, for this reason.
     #[error("{0}")]
     Failed(String),
     /// No agent has responded on the socket in `data_dir`.
@@ -264,7 +280,7 @@ pub trait Masters: Send + Sync {
     fn send(&self, call: Call) -> Pending<'_> {
         let pending = self.request(Request::Master(call));
         Box::new(|| match pending()? {
-            Response::Master(result) => result.map_err(RequestError::Failed),
+            Response::Master(result) => Ok(result?),
             Response::Agent(_) | Response::Event(_) | Response::Definitions(_) => {
                 Err(RequestError::UnexpectedResponse)
             }

@@ -4,7 +4,7 @@
 //! minion whose return it still awaits. The values stay in the memory of the job's process.
 
 use super::engine::RunLocation;
-use crate::masters::MasterResult;
+use crate::masters::RequestError;
 use crate::secrets::KnownSecrets;
 use saltern_modules::{Context, Invocation};
 use saltern_wire::pillar::PillarRequest;
@@ -17,7 +17,7 @@ use saltern_wire::{Decoder, JobId, Value, sensitive};
 pub enum SealedArgumentsError {
     /// No master has sent the values, for this reason.
     #[error("Cannot get the job's sealed arguments: {0}")]
-    Unavailable(String),
+    Unavailable(RequestError),
     /// The response does not fit the job's arguments.
     #[error(
         "the master sent other values than the job has sealed; this is a bug, please report it"
@@ -38,7 +38,7 @@ pub fn sealed_arguments_request(jid: JobId, call: &Invocation) -> Option<Call> {
 /// Fails with a message for the operator if no master has sent them.
 pub fn fill_sealed_arguments(
     call: &mut Invocation,
-    response: MasterResult,
+    response: Result<CallResponse, RequestError>,
 ) -> Result<(), SealedArgumentsError> {
     let CallResponse::Pillar(part) = response.map_err(SealedArgumentsError::Unavailable)? else {
         return Err(SealedArgumentsError::UnexpectedResponse);
@@ -64,8 +64,7 @@ pub(super) async fn prepare_arguments(
         let masters = location.masters.clone().ok_or("the job has no connection to a master")?;
         let response = tokio::task::spawn_blocking(move || masters.send_and_wait(request)).await;
         let response = response.map_err(|error| error.to_string())?;
-        fill_sealed_arguments(call, response.map_err(|error| error.to_string()))
-            .map_err(|error| error.to_string())?;
+        fill_sealed_arguments(call, response).map_err(|error| error.to_string())?;
     }
 
     let credentials = credentials(call);

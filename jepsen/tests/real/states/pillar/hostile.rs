@@ -4,7 +4,7 @@
 use super::PillarLab;
 use super::secrets::SECOND_PASSWORD;
 use anyhow::{Context, Result, ensure};
-use saltern_states::masters::{MasterResult, Masters, SocketMasters};
+use saltern_states::masters::{Masters, RequestError, SocketMasters};
 use saltern_wire::fetch::{
     FileRequest, FileResponse, FileUploadPart, ObjectName, ObjectPart, ObjectReadRequest,
 };
@@ -48,9 +48,12 @@ pub fn gets_nothing_of_another(lab: &mut PillarLab) -> Result<()> {
 
 /// Sends `call` to the master through a minion's local socket, and repeats it while the master
 /// replies that the pillar is still being rendered. Returns the final reply.
-pub fn call_until_rendered(minion: &SocketMasters, call: &Call) -> MasterResult {
+pub fn call_until_rendered(
+    minion: &SocketMasters,
+    call: &Call,
+) -> Result<CallResponse, RequestError> {
     loop {
-        let response = minion.send_and_wait(call.clone()).map_err(|error| error.to_string());
+        let response = minion.send_and_wait(call.clone());
         if response != Ok(CallResponse::Pillar(PillarPart::PENDING)) {
             return response;
         }
@@ -67,7 +70,7 @@ fn fetch_pillar(minion: &SocketMasters, request: PillarRequest) -> Result<String
 /// Checks that the master refuses `call` with a message that contains `expected` and does not leak
 /// a private pillar value.
 fn ensure_refused(minion: &SocketMasters, call: Call, expected: &str) -> Result<()> {
-    let response = call_until_rendered(minion, &call);
+    let response = call_until_rendered(minion, &call).map_err(|error| error.to_string());
     ensure!(
         response
             .as_ref()

@@ -10,7 +10,7 @@ use crate::modules::Args;
 use parking_lot::Mutex;
 use saltern_sls::data::unpack;
 use saltern_sls::pillar::controls;
-use saltern_states::masters::{MasterResult, Masters, Pending, Request, Response};
+use saltern_states::masters::{MasterCallError, Masters, Pending, Request, Response};
 use saltern_tunnel::call::{ANSWER_BYTES_MAX, Answer, PillarQuestion, Question};
 use saltern_tunnel::{Tunnel, TunnelError};
 use saltern_wire::fetch::{FileRequest, FileResponse, Revisions};
@@ -156,7 +156,9 @@ impl Masters for Caller {
         let response = match request {
             Request::Master(call) => {
                 let pending = self.send_to_caller(call);
-                return Box::new(|| Ok(Response::Master(pending())));
+                return Box::new(|| {
+                    Ok(Response::Master(pending().map_err(MasterCallError::Refused)))
+                });
             }
             Request::Agent(call) => Response::Agent(self.run_agent_function(&call)),
             Request::Upgrade(_) => Response::Agent(Err(needs_cluster("an upgrade"))),
@@ -174,7 +176,7 @@ impl Masters for Caller {
 }
 
 /// Returns the response with the controls in the encoded `pillar`.
-fn controls_of(pillar: &[u8]) -> MasterResult {
+fn controls_of(pillar: &[u8]) -> Result<CallResponse, String> {
     let pillar: Pillar = decode(pillar).map_err(|error| error.to_string())?;
     let json = serde_json::to_vec(&controls(&unpack(&pillar.data)));
     json.map(in_one_part).map_err(|error| error.to_string())
