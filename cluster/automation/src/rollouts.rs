@@ -42,10 +42,12 @@ pub(crate) async fn preview(
     let tables = context.tables();
     tables.check_rollout(&actor, &spec)?;
 
+    let concurrency = cast::saturating::<u32>(spec.unfinished_max());
     let unplanned = waves.iter().fold(spec.minions, |rest, wave| rest - &wave.minions);
     Ok(RolloutPreview {
         plan: spec.request.plan,
         budget: cast::saturating::<u32>(spec.budget),
+        concurrency,
         waves: waves.iter().map(|wave| tables.sorted_names(&wave.minions)).collect(),
         unplanned: tables.sorted_names(&unplanned),
         back_to: spec.back_to,
@@ -143,6 +145,7 @@ async fn draft(
     let mut spec = RolloutSpec {
         id: context.jobs.new_jid(),
         budget: request.budget.slot_count(count),
+        concurrency: request.concurrency.map(|size| size.slot_count(count)),
         request,
         sealed_url,
         target: plan.job.target,
@@ -182,7 +185,15 @@ async fn draft(
     }
     if spec.budget >= count && count > 1 {
         notices.push(format!(
-            "the budget of {} lets all {count} minions fail before the rollout stops",
+            "the budget of {} lets all {count} minions fail, so it does not limit the rollout",
+            spec.budget
+        ));
+    }
+    let at_risk = spec.at_risk_max().min(count);
+    if at_risk > spec.budget {
+        notices.push(format!(
+            "the concurrency is larger than the budget of {}, so up to {at_risk} minions can fail \
+             before the rollout stops",
             spec.budget
         ));
     }

@@ -124,6 +124,7 @@ pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     let waves = RolloutPreview {
         plan: plan_id(),
         budget: 1,
+        concurrency: 1,
         waves: vec![vec![minion("web-1")]],
         unplanned: vec![minion("web-2")],
         back_to: None,

@@ -41,6 +41,7 @@ use std::sync::Arc;
 pub struct RolloutForm {
     waves: String,
     budget: String,
+    concurrency: String,
     healthy_for: String,
     soak: String,
     timeout: String,
@@ -61,6 +62,7 @@ impl RolloutForm {
             plan,
             waves: if waves.is_empty() { default.waves } else { waves },
             budget: non_empty(&self.budget).map(size).transpose()?.unwrap_or(default.budget),
+            concurrency: non_empty(&self.concurrency).map(size).transpose()?,
             healthy_for_ms: parse_millis(&self.healthy_for)?.unwrap_or(default.healthy_for_ms),
             soak_ms: parse_millis(&self.soak)?.unwrap_or(default.soak_ms),
             timeout_ms: parse_millis(&self.timeout)?.unwrap_or(default.timeout_ms),
@@ -73,10 +75,11 @@ impl RolloutForm {
         Ok(request)
     }
 
-    fn fields(&self) -> [Field<'_>; 9] {
+    fn fields(&self) -> [Field<'_>; 10] {
         [
             ("waves", &self.waves),
             ("budget", &self.budget),
+            ("concurrency", &self.concurrency),
             ("healthy_for", &self.healthy_for),
             ("soak", &self.soak),
             ("timeout", &self.timeout),
@@ -212,7 +215,8 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
             (form_key_field(viewer))
             (text_field("waves", "Minions changed after each wave", &form.waves, &waves.join(",")))
             (text_field("budget", "Stop at this many failed minions", &form.budget, &budget))
-            p class="hint" { "At most as many minions are changed at the same time." }
+            p class="hint" { "A wave with no healthy minion always stops the rollout." }
+            (text_field("concurrency", "Minions changed at once", &form.concurrency, "the budget"))
             (text_field("healthy_for", "Health checks must pass for", &form.healthy_for, "0s"))
             (text_field("soak", "Soak time after each wave", &form.soak, "0s"))
             (text_field("timeout", "A minion fails when offline for", &form.timeout, &timeout))
@@ -306,6 +310,7 @@ mod tests {
         let typed = json!({
             "waves": "2, 100%", "budget": "5%", "healthy_for": "1s", "soak": "2s", "timeout": "3s",
             "check": "https://a.example/", "approve": "true", "window": "night", "back_to": "7",
+            "concurrency": "10%",
         });
         let typed: RolloutForm = serde_json::from_value(typed).expect("a form");
 
@@ -316,7 +321,7 @@ mod tests {
         let expected = json!({
             "plan": plan(), "waves": ["2", "100%"], "budget": "5%", "healthy_for_ms": 1000,
             "soak_ms": 2000, "timeout_ms": 3000, "check_url": "https://a.example/",
-            "approve": true, "window": "night", "back_to": "7",
+            "approve": true, "window": "night", "back_to": "7", "concurrency": "10%",
         });
         assert_eq!(json!(posted.to_request(plan()).expect("a request")), expected);
     }

@@ -260,6 +260,7 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
             @if let Some(ended) = summary.ended { (fact("Ended", timestamp(ended))) }
         }
         dl class="facts small" {
+            (fact("Concurrency", plural(view.concurrency, "minion")))
             (fact("Healthy for", duration_or(view.healthy_for_ms, "one check")))
             (fact("Soak time", duration_or(view.soak_ms, "none")))
             (fact("Timeout", human_millis(view.timeout_ms)))
@@ -312,7 +313,7 @@ fn wave_section(wave: &WaveView, has_stopped: bool) -> Markup {
             badge(Tone::Busy, wave.status)
         }
         WaveStatus::Done => badge(Tone::Good, wave.status),
-        WaveStatus::Stopped => badge(Tone::Bad, wave.status),
+        WaveStatus::Failed | WaveStatus::Stopped => badge(Tone::Bad, wave.status),
     };
 
     let mut minions: Vec<&RolloutMinion> = wave.minions.iter().collect();

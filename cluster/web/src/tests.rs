@@ -393,7 +393,9 @@ fn rollout_view(text: &str) -> RolloutView {
 
     let counts =
         ["wave", "wave_count", "minions", "changed", "failed", "skipped", "budget", "held"];
-    for field in counts.into_iter().chain(["healthy_for_ms", "soak_ms", "timeout_ms"]) {
+    for field in
+        counts.into_iter().chain(["concurrency", "healthy_for_ms", "soak_ms", "timeout_ms"])
+    {
         view[field] = Value::from(1);
     }
     serde_json::from_value(view).expect("a rollout")

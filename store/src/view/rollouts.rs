@@ -270,6 +270,7 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
         waves.push(WaveView {
             number: cast::saturating::<u32>(position + 1),
             status: match (wave.started, wave.passed) {
+                (_, Some(_)) if rollout.is_unhealthy(wave) => WaveStatus::Failed,
                 (_, Some(_)) => WaveStatus::Done,
                 (None, None) => WaveStatus::Pending,
                 (Some(_), None) => status_of_current_wave(index, rollout),
@@ -304,6 +305,7 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
 
     RolloutView {
         summary: summary(index, rollout),
+        concurrency: cast::saturating::<u32>(rollout.spec.unfinished_max()),
         healthy_for_ms: request.healthy_for_ms,
         soak_ms: request.soak_ms,
         timeout_ms: request.timeout_ms,

@@ -42,6 +42,7 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
         revisions: Revisions::default(),
         by_admin: false,
         budget: 1,
+        concurrency: None,
         back_to: None,
         minions: minions.iter().copied().collect(),
         excerpt: RolloutExcerpt::default(),
@@ -233,6 +234,18 @@ fn a_rollout_without_a_budget_is_refused() {
     let mut command = start(JobId::mint(scene.replica.now, 3), &[2]);
     if let Command::Automation(AutomationCommand::StartRollout { spec, .. }) = &mut command {
         spec.budget = 0;
+    }
+
+    assert_refused(scene.replica.run(command), "the waves of rollout");
+}
+
+#[test]
+fn a_rollout_with_a_concurrency_of_zero_is_refused() {
+    let storage = TestStorage::memory();
+    let mut scene = Scene::new(&storage, &[1]);
+    let mut command = start(JobId::mint(scene.replica.now, 3), &[2]);
+    if let Command::Automation(AutomationCommand::StartRollout { spec, .. }) = &mut command {
+        spec.concurrency = Some(0);
     }
 
     assert_refused(scene.replica.run(command), "the waves of rollout");

@@ -9,7 +9,7 @@ use saltern_model::access::ReadScope;
 use saltern_model::environment::{Advance, FilesCommand};
 use saltern_model::rollout::{
     MinionState, RolloutControl, RolloutRequest, RolloutStatus, RolloutView, RolloutWait,
-    StopReason,
+    StopReason, WaveStatus,
 };
 use saltern_store::command::{
     AccessCommand, Applied, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
@@ -254,6 +254,10 @@ impl Run<'_> {
         minions.into_iter().map(|minion| minion.state).collect()
     }
 
+    fn wave_statuses(&self) -> Vec<WaveStatus> {
+        self.view().waves.iter().map(|wave| wave.status).collect()
+    }
+
     /// Returns the newest job.
     fn job(&self) -> Job {
         let jid = self.tables().rollout_record(self.id).unwrap().jobs.last().unwrap().jid;
@@ -386,6 +390,124 @@ async fn one_budget_counts_failed_and_unfinished_minions_across_waves() {
         Some("health_checks: port 80 is closed")
     );
     assert_eq!(view.summary.held, 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_canary_stops_the_rollout_below_its_budget_and_is_rolled_back() {
+    let fleet = Fleet::new().await;
+    let options = json!({ "waves": ["1", "100%"], "budget": "3", "back_to": "previous" });
+    let run = fleet.start(options).await;
+
+    // No time passes, so no leader has a part in the stop.
+    run.answer(1, false);
+    assert_eq!(run.status(), RolloutStatus::RollingBack);
+    assert_eq!(run.reason(), StopReason::UnhealthyWave);
+
+    fleet.pass(1).await;
+    run.finish_job().await;
+    assert_eq!(run.states()[..2], [RolledBack, Pending]);
+    assert_eq!(run.wave_statuses(), [WaveStatus::Stopped, WaveStatus::Pending]);
+    assert_eq!(run.changes(), ["started", "wave", "stopping", "rolling_back", "rolled_back"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_refusing_and_frozen_minions_do_not_make_a_wave_healthy() {
+    let fleet = Fleet::new().await;
+    let options = json!({ "waves": ["3", "100%"], "budget": "5", "timeout_ms": 5000 });
+    let run = fleet.start(options).await;
+    run.accept(1);
+    record(&fleet.world, run.job().jid, 2, false, json!("refused"));
+    fleet.freeze(&[3]);
+    assert_eq!(run.status(), RolloutStatus::Running);
+
+    fleet.disconnect(1);
+    fleet.pass(7).await;
+
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopped, StopReason::UnhealthyWave));
+    assert_eq!(run.states()[..4], [Lost, Failed, Frozen, Pending]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_replacement_of_an_absent_canary_must_be_healthy_too() {
+    let fleet = Fleet::new().await;
+    let options = json!({ "waves": ["1", "100%"], "budget": "3", "timeout_ms": 3000 });
+    let run = fleet.start(options).await;
+    fleet.disconnect(1);
+    fleet.pass(6).await;
+
+    run.answer(2, false);
+
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopped, StopReason::UnhealthyWave));
+    assert_eq!(run.states()[..3], [Absent, Failed, Pending]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_last_wave_without_a_healthy_minion_does_not_succeed() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["7", "100%"], "budget": "3" })).await;
+    run.finish_wave().await;
+
+    run.answer(8, false);
+
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopped, StopReason::UnhealthyWave));
+    assert_eq!(run.wave_statuses(), [WaveStatus::Done, WaveStatus::Stopped]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wave_whose_only_minion_fails_later_is_no_longer_shown_as_done() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["1", "100%"], "budget": "3" })).await;
+    run.finish_wave().await;
+    run.finish_job().await;
+
+    run.answer(1, false);
+
+    assert_eq!(run.wave_statuses(), [WaveStatus::Failed, WaveStatus::Stopped]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_concurrency_below_the_budget_is_not_used_up_by_failed_or_lost_minions() {
+    let fleet = Fleet::new().await;
+    let options =
+        json!({ "waves": ["100%"], "budget": "3", "concurrency": "1", "timeout_ms": 5000 });
+    let run = fleet.start(options).await;
+    assert_eq!(run.offered(), [1]);
+
+    run.answer(1, false);
+    run.accept(2);
+    assert!(run.offered().is_empty());
+
+    fleet.disconnect(2);
+    fleet.pass(6).await;
+    assert_eq!((run.status(), run.offered()), (RolloutStatus::Running, vec![3]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_concurrency_above_the_budget_bounds_the_broken_minions_and_paces_the_rollback() {
+    let fleet = Fleet::new().await;
+    let options =
+        json!({ "waves": ["100%"], "budget": "2", "concurrency": "50%", "back_to": "previous" });
+    let request = fleet.request(options.clone());
+    let preview = fleet.driver.automations.preview_rollout(admin("ann"), request).await.unwrap();
+    assert_has(&preview.notices.join("\n"), "so up to 4 minions can fail");
+
+    let run = fleet.start(options).await;
+    assert_eq!((run.view().concurrency, run.offered()), (4, vec![1, 2, 3, 4]));
+
+    // A healthy minion frees its place, and a failed one does not.
+    run.answer(1, true);
+    run.answer(2, true);
+    run.answer(3, false);
+    assert_eq!(run.offered(), [4, 5, 6]);
+
+    run.accept(5);
+    run.answer(4, false);
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopping, StopReason::Budget));
+    assert!(run.offered().is_empty());
+
+    record(&fleet.world, run.job().jid, 5, false, json!("failed"));
+    fleet.pass(2).await;
+    assert_eq!((run.status(), run.offered()), (RolloutStatus::RollingBack, vec![1, 3, 4, 5]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,14 +1,17 @@
 //! Checks promise P14 for rollouts, from the starts and results that minions record.
 //!
-//! - A minion starts only while the failed and the unfinished minions are fewer than the budget. A
-//!   minion that has crashed stays unfinished.
+//! - A minion starts only while the failed and the unfinished minions are fewer than the budget, or
+//!   than the concurrency if that is larger. A minion that has crashed stays unfinished.
+//! - A minion starts only while the unfinished minions are fewer than the concurrency. Those that
+//!   the masters report as failed do not count here, because the masters may have given them up.
+//! - After a wave with no healthy minion, no minion starts and the rollout does not succeed.
 //! - A late failure, which is the failure of a minion that had passed, stops the rollout even below
 //!   the budget.
 //! - A wave begins only after the earlier ones have been checked again, and after its approval.
 //! - No minion applies the plan twice, or rolls back twice.
 //! - The rollout ends. It succeeds only below its budget, and after it has reached every minion
 //!   that it does not report as absent or failed. It stops only at its budget, after a late
-//!   failure, or if all minions are absent.
+//!   failure, after a wave with no healthy minion, or if all minions are absent.
 //! - Only changed minions are rolled back, and all of them are if the rollout says so.
 
 use super::Violation;
@@ -22,6 +25,7 @@ struct Ledger<'a> {
     /// The masters' final report. It is known from the beginning, because it has the waves.
     report: Option<&'a Report>,
     budget: usize,
+    concurrency: usize,
     /// The number of waves that may have begun.
     allowed_waves: usize,
     starts: BTreeMap<(Stage, &'a str), usize>,
@@ -40,14 +44,16 @@ impl<'a> Ledger<'a> {
     /// Adds the next `fact`, which `minion` or the operator has recorded.
     fn add(&mut self, minion: &'a str, fact: &Fact) {
         match *fact {
-            Fact::Expected { budget, needs_approval } => {
+            Fact::Expected { budget, concurrency, needs_approval } => {
                 self.budget = budget;
+                self.concurrency = concurrency;
                 self.allowed_waves = if needs_approval { 1 } else { usize::MAX };
             }
             Fact::Approved => self.allowed_waves = self.allowed_waves.saturating_add(1),
             Fact::Started(stage) => {
                 if stage == Stage::Apply {
                     self.check_budget(minion);
+                    self.check_concurrency(minion);
                     self.check_wave(minion);
                     self.unfinished.insert(minion);
                 }
@@ -76,14 +82,40 @@ impl<'a> Ledger<'a> {
             self.problems.push(format!("{minion} started after the late failure of {late}"));
         }
 
-        let Self { budget, failed, unfinished, .. } = &*self;
-        if failed.union(unfinished).count() >= *budget {
+        let Self { budget, concurrency, failed, unfinished, .. } = &*self;
+        if failed.union(unfinished).count() >= (*budget).max(*concurrency) {
             let problem = format!(
                 "{minion} started beyond the budget of {budget}, with {failed:?} failed and \
                  {unfinished:?} unfinished"
             );
             self.problems.push(problem);
         }
+    }
+
+    /// Checks that the unfinished minions allow `minion` to start, which it does now.
+    fn check_concurrency(&mut self, minion: &str) {
+        let Some(report) = self.report else { return };
+        let mut running = self.unfinished.clone();
+        running.retain(|other| !report.failed.contains(*other));
+
+        let concurrency = self.concurrency;
+        if running.len() >= concurrency {
+            self.problems.push(format!(
+                "{minion} started beyond the concurrency of {concurrency}, with {running:?} \
+                 unfinished"
+            ));
+        }
+    }
+
+    /// Returns the number of the first of `waves` in which minions have started to apply the plan,
+    /// and none has succeeded so far.
+    fn unhealthy_wave(&self, waves: &'a [Vec<String>]) -> Option<usize> {
+        let position = waves.iter().position(|members| {
+            let keys = || members.iter().map(|member| (Stage::Apply, member.as_str()));
+            keys().any(|key| self.starts.contains_key(&key))
+                && !keys().any(|key| self.successes.contains_key(&key))
+        });
+        position.map(|position| position + 1)
     }
 
     /// Checks that the wave of `minion`, which starts to apply the plan now, may have begun.
@@ -96,6 +128,10 @@ impl<'a> Ledger<'a> {
         };
         if wave >= self.allowed_waves {
             self.problems.push(format!("{minion} started before its wave was approved"));
+        }
+        if let Some(number) = self.unhealthy_wave(&report.waves[..wave]) {
+            self.problems
+                .push(format!("{minion} started after wave {number}, which had no healthy minion"));
         }
 
         // A healthy minion is checked after its own wave, and after each later one that has changed
@@ -148,12 +184,22 @@ impl<'a> Ledger<'a> {
             if let Some(late) = self.late_failure.or(failed_after(Stage::Check)) {
                 return Some(format!("it succeeded after the late failure of {late}"));
             }
+            if let Some(number) = self.unhealthy_wave(&report.waves) {
+                return Some(format!(
+                    "it succeeded after wave {number}, which had no healthy minion"
+                ));
+            }
             return (failed.len().max(report.failed.len()) >= *budget).then(|| {
                 format!("it succeeded at its budget of {budget}, with {failed:?} failed")
             });
         }
 
+        let has_failed = |members: &Vec<String>| {
+            members.iter().any(|member| report.failed.contains(member))
+                && !members.iter().any(|member| report.claims_healthy(member))
+        };
         let has_reason = report.failed.len() >= *budget
+            || report.waves.iter().any(has_failed)
             || failed_after(Stage::Apply).is_some()
             || report.waves.iter().flatten().all(|minion| report.absent.contains(minion));
         (!has_reason).then(|| format!("it stopped below its budget of {budget}"))
@@ -228,12 +274,23 @@ mod tests {
     /// start to apply, to check and to roll back. A following `y` or `n` finishes that job instead,
     /// with or without success. `failed` lists the minions that the masters report as failed.
     fn judge(budget: usize, words: &str, ending: Option<Ending>, failed: &str) -> Vec<String> {
+        judge_with_concurrency(budget, budget, words, ending, failed)
+    }
+
+    /// Does the same as [`judge`] for a rollout whose `concurrency` differs from its budget.
+    fn judge_with_concurrency(
+        budget: usize,
+        concurrency: usize,
+        words: &str,
+        ending: Option<Ending>,
+        failed: &str,
+    ) -> Vec<String> {
         let history = History::default();
         let note = |process: &str, fact| {
             history.note(process, Op::Rollout { name: "r1".into(), fact }, 0, Duration::ZERO);
         };
 
-        note("script", Fact::Expected { budget, needs_approval: true });
+        note("script", Fact::Expected { budget, concurrency, needs_approval: true });
         for word in words.split_whitespace() {
             let stage = match &word[1..2] {
                 "+" => Stage::Apply,
@@ -263,6 +320,7 @@ mod tests {
             (2, "a+ a+y a?n", Ending::Stopped, "a"),
             (2, "a+ a+y", Ending::Stopped, "a"),
             (1, "a+", Ending::Stopped, "a"),
+            (3, "a+ a+n", Ending::Stopped, "a"),
             (1, "a+ a+y a?y ok b+ b+n b< b<y a< a<y", Ending::RolledBack, "b"),
         ] {
             assert_eq!(judge(budget, words, Some(ending), failed), Vec::<String>::new(), "{words}");
@@ -279,6 +337,29 @@ mod tests {
             let violations = judge(3, words, Some(Ending::Succeeded), "a");
             assert!(violations.iter().any(|text| text.contains(expected)), "{violations:#?}");
         }
+    }
+
+    #[test]
+    fn a_wave_with_no_healthy_minion_must_stop_the_rollout() {
+        for (words, failed, expected) in [
+            ("a+ a+n ok b+", "a", "b started after wave 1, which had no healthy minion"),
+            ("a+ ok b+", "a", "b started after wave 1, which had no healthy minion"),
+            ("a+ a+y a?y ok b+ b+n c+ c+n a?y", "bc", "it succeeded after wave 2, which had no"),
+        ] {
+            let violations = judge(3, words, Some(Ending::Succeeded), failed);
+            assert!(violations.iter().any(|text| text.contains(expected)), "{violations:#?}");
+        }
+    }
+
+    #[test]
+    fn the_concurrency_limits_the_unfinished_minions_whatever_the_budget() {
+        let words = "a+ a+y a?y ok b+ c+ b+y c+y a?y b?y c?y";
+        let succeeded = Some(Ending::Succeeded);
+        assert_eq!(judge_with_concurrency(1, 2, words, succeeded, ""), Vec::<String>::new());
+
+        let violations = judge_with_concurrency(3, 1, words, succeeded, "");
+        let expected = "c started beyond the concurrency of 1";
+        assert!(violations.iter().any(|text| text.contains(expected)), "{violations:#?}");
     }
 
     #[test]

@@ -55,6 +55,8 @@ pub enum Fact {
     Expected {
         /// The failure budget, in minions.
         budget: usize,
+        /// The number of minions that may be unfinished at the same time.
+        concurrency: usize,
         /// Whether each wave after the first needs an approval.
         needs_approval: bool,
     },

@@ -1,12 +1,12 @@
 //! The workload of the plan `rollouts` (promise P14). An operator makes one plan after another, and
-//! rolls it out with random waves, budget, soak time, approval and rollback.
+//! rolls it out with random waves, budget, concurrency, soak time, approval and rollback.
 
 use super::Session;
 use crate::history::Op;
 use crate::history::rollouts::{Ending, Fact, Report};
 use crate::operator::TTL_MS;
 use crate::requests::{OPERATOR, OperatorRequest};
-use crate::workflow_jobs::rollouts::{LETTERS, PREFIX};
+use crate::workflow_jobs::rollouts::{BROKEN, LETTERS, PREFIX};
 use anyhow::{Context, bail};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -29,6 +29,10 @@ const EARLY_WAVES: [&[u32]; 4] = [&[], &[1], &[2], &[1, 3]];
 /// The probability that a rollout is paused, and also that it needs approvals.
 const PROBABILITY: f64 = 0.25;
 
+/// The probability that a change is made to break the first minion, which is often the only one of
+/// its wave.
+const BROKEN_CANARY_PROBABILITY: f64 = 0.15;
+
 /// Runs one rollout after another on this number of `minions`, while the run's clients are active.
 ///
 /// Fails if a request is refused, if a rollout ends in a way that the workload does not cause, or
@@ -42,8 +46,11 @@ pub async fn operate(mut session: Session, minions: u8) -> anyhow::Result<()> {
     let mut round = 0;
     while session.is_active() {
         round += 1;
-        let letters: String =
+        let mut letters: String =
             (0..minions).filter_map(|_| LETTERS.choose(&mut session.rng)).collect();
+        if session.rng.random_bool(BROKEN_CANARY_PROBABILITY) {
+            letters = std::iter::once(BROKEN).chain(letters.chars().skip(1)).collect();
+        }
         let name = format!("{PREFIX}{round}-{letters}");
         roll_out(&mut session, &name).await.with_context(|| format!("rollout {name}"))?;
     }
@@ -58,11 +65,13 @@ async fn roll_out(session: &mut Session, name: &str) -> anyhow::Result<()> {
     // Each new leader starts the timeout again, so only a short one lets minions be lost or absent.
     let rng = &mut session.rng;
     let budget: u32 = rng.random_range(1..=3);
+    let concurrency: Option<u32> = rng.random_bool(0.5).then(|| rng.random_range(1..=4));
     let early_waves = EARLY_WAVES.choose(rng).copied().unwrap_or_default();
     let waves = early_waves.iter().map(|count| BatchSize::Minions(*count));
     let rollout = RolloutRequest {
         waves: waves.chain([BatchSize::Percentage(10_000)]).collect(),
         budget: BatchSize::Minions(budget),
+        concurrency: concurrency.map(BatchSize::Minions),
         soak_ms: rng.random_range(0..600),
         timeout_ms: rng.random_range(1_000..3_000),
         approve: rng.random_bool(PROBABILITY),
@@ -70,7 +79,12 @@ async fn roll_out(session: &mut Session, name: &str) -> anyhow::Result<()> {
         ..RolloutRequest::new(plan)
     };
 
-    note(session, Fact::Expected { budget: budget as usize, needs_approval: rollout.approve });
+    let expected = Fact::Expected {
+        budget: budget as usize,
+        concurrency: concurrency.unwrap_or(budget) as usize,
+        needs_approval: rollout.approve,
+    };
+    note(session, expected);
     let request = session.request_id();
     let start = OperatorRequest::StartRollout { rollout: Box::new(rollout), request };
     let id = session.request(start).await?.context("the reply has no id")?;

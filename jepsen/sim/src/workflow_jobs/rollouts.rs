@@ -22,7 +22,7 @@ pub const PREFIX: &str = "change-";
 const HEALTHY: char = 'h';
 
 /// The letter of a minion that fails to apply the change.
-const BROKEN: char = 'b';
+pub const BROKEN: char = 'b';
 
 /// The letter of a minion that applies the change, but fails every later health check.
 const LATE: char = 'l';

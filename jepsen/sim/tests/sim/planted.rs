@@ -1,4 +1,4 @@
-//! Checks that the simulation catches 27 of the planted bugs (mistakes that a test switches on)
+//! Checks that the simulation catches 28 of the planted bugs (mistakes that a test switches on)
 //! within a few runs. `saltern-sim planted` tries all of them.
 //!
 //! The seed that catches a bug is run again without the bug, and must then show no violation.
@@ -157,12 +157,20 @@ fn an_orchestration_step_that_is_restarted_is_caught() {
 
 #[test]
 fn a_rollout_that_does_not_count_unfinished_minions_is_caught() {
-    assert_caught(Planted::UnfinishedHostsNotCounted, &["started beyond the budget"]);
+    assert_caught(
+        Planted::UnfinishedHostsNotCounted,
+        &["started beyond the budget", "started beyond the concurrency"],
+    );
 }
 
 #[test]
 fn a_rollout_that_ignores_a_late_failure_is_caught() {
     assert_caught(Planted::LateFailureIgnored, &["after the late failure of"]);
+}
+
+#[test]
+fn a_rollout_that_goes_on_after_a_wave_with_no_healthy_minion_is_caught() {
+    assert_caught(Planted::UnhealthyWavePassed, &["which had no healthy minion"]);
 }
 
 #[test]

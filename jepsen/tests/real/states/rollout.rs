@@ -61,6 +61,14 @@ async fn a_failed_check_stops_a_rollout_whenever_it_is_found() -> anyhow::Result
     scenario.the_next_wave_waits_for_the_soak_time()
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_canary_stops_a_rollout_whatever_its_budget_and_concurrency() -> anyhow::Result<()>
+{
+    let scenario = RolloutScenario::start().await?;
+    scenario.a_failed_canary_keeps_the_change_from_the_others()?;
+    scenario.the_concurrency_may_exceed_the_budget()
+}
+
 impl RolloutScenario {
     /// Starts the cluster, and applies the version `one` to all minions.
     async fn start() -> anyhow::Result<Self> {
@@ -207,6 +215,28 @@ impl RolloutScenario {
         self.check(&format!("{dismiss} < /dev/null"), 64, &["current revision to 4 minions"])?;
         self.dismiss(&id)?;
         self.wait_for_metric("saltern_rollouts_active{status=\"rolled_back\"} 0")
+    }
+
+    /// The change fails everywhere, and the budget would allow two more failures.
+    fn a_failed_canary_keeps_the_change_from_the_others(&self) -> anyhow::Result<()> {
+        let plan = self.plan("two")?;
+        self.run("for number in 1 2 3 4; do touch minion-$number/sick-two; done")?;
+        let id = self.start_rollout(&plan, "--waves 1,100% --budget 3 --back-to previous")?;
+
+        let stop = "was rolled back, because a wave had no healthy minion: 1 of 4 minions changed, \
+                    1 failed (budget 3)";
+        self.check(&format!("saltern rollout follow {id}"), 1, &[stop])?;
+        self.wait_until_shown(&id, "1 minion, stopped")?;
+        self.expect_applied("two", &[1])?;
+        self.run("grep -x one minion-1/version")?;
+        self.dismiss(&id)
+    }
+
+    fn the_concurrency_may_exceed_the_budget(&self) -> anyhow::Result<()> {
+        let start = format!("saltern rollout start {} --concurrency 3 --yes", self.plan("three")?);
+        let preview = ["at most 3 minions at a time", "so up to 3 minions can fail"];
+        self.check(&start, 0, &preview)?;
+        self.expect_applied("three", &[1, 2, 3, 4])
     }
 
     /// The first minion passes its check once. The long period would otherwise outlast the test.

@@ -105,6 +105,8 @@ pub enum Planted {
     UnfinishedHostsNotCounted,
     /// A rollout ignores the failures that the health check after a soak time finds.
     LateFailureIgnored,
+    /// A rollout goes on after a wave with no healthy minion, as long as its budget lasts.
+    UnhealthyWavePassed,
     /// A cloud minion trusts an empty listing, although an earlier request may have created an
     /// instance that the provider does not list yet.
     EmptyListingTrusted,
@@ -157,7 +159,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 38] = [
+    pub const ALL: [(Planted, &str); 39] = [
         (Planted::PoisonousEvent, "poisonous-event"),
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
@@ -191,6 +193,7 @@ mod chosen {
         (Planted::NewLeaderRestartsStep, "new-leader-restarts-step"),
         (Planted::UnfinishedHostsNotCounted, "unfinished-hosts-not-counted"),
         (Planted::LateFailureIgnored, "late-failure-ignored"),
+        (Planted::UnhealthyWavePassed, "unhealthy-wave-passed"),
         (Planted::EmptyListingTrusted, "empty-listing-trusted"),
         (Planted::DestroyedMachineKeepsKey, "destroyed-machine-keeps-key"),
         (Planted::DuplicateNotReported, "duplicate-not-reported"),

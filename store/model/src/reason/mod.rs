@@ -72,6 +72,8 @@ pub enum Reason {
     OrchestrationRestored,
     #[error("its failure budget is used up")]
     BudgetUsed,
+    #[error("a wave had no healthy minion")]
+    UnhealthyWave,
     #[error("a minion failed after it had passed its checks")]
     LateFailure,
     #[error("the check of its URL failed: {error}")]

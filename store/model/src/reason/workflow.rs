@@ -41,6 +41,7 @@ impl From<&StopReason> for Reason {
     fn from(reason: &StopReason) -> Self {
         match reason {
             StopReason::Budget => Self::BudgetUsed,
+            StopReason::UnhealthyWave => Self::UnhealthyWave,
             StopReason::LateFailure => Self::LateFailure,
             StopReason::Check(error) => Self::UrlCheckFailed { error: error.clone() },
             StopReason::Killed(by) => Self::Killed { by: by.clone() },

@@ -5,6 +5,7 @@
 //!   └──────────────────────────── the next wave ◀───────────────────────────────────────┘
 //!
 //!   the budget is used up ─▶ minions in progress finish ─▶ roll back, if that was asked for
+//!   a wave has no healthy minion ────────────────────────▶ roll back, if that was asked for
 //! ```
 //!
 //! This module has the operator's request. [`record`] has the replicated state of a rollout, and
@@ -55,10 +56,13 @@ pub struct RolloutRequest {
     /// last wave must include all of them. The default is `1`, `10%`, `100%`.
     #[serde(default = "default_waves")]
     pub waves: Vec<BatchSize>,
-    /// The number or percentage of failed minions at which the rollout stops. It also limits the
-    /// number of minions that are changed at the same time. The default is 1.
+    /// The number or percentage of failed minions at which the rollout stops. The default is 1.
     #[serde(default = "default_budget")]
     pub budget: BatchSize,
+    /// The number or percentage of minions that are changed at the same time. The default is the
+    /// budget. If it is larger than the budget, that many minions can fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<BatchSize>,
     /// The time for which a minion's health checks must keep passing after its states have been
     /// applied, in milliseconds. With 0, the checks run once.
     #[serde(default)]
@@ -185,6 +189,7 @@ impl RolloutRequest {
             plan,
             waves: default_waves(),
             budget: default_budget(),
+            concurrency: None,
             healthy_for_ms: 0,
             soak_ms: 0,
             timeout_ms: TIMEOUT_MS_DEFAULT,

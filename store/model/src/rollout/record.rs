@@ -51,6 +51,9 @@ pub struct RolloutSpec {
     pub by_admin: bool,
     /// The number of failed minions at which the rollout stops, at least 1.
     pub budget: u64,
+    /// The number of minions that `request.concurrency` selected, at least 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u64>,
     /// The revision that `request.back_to` selected.
     pub back_to: Option<RollbackTarget>,
     /// The ordinals of all minions that the rollout holds, including those that are in no wave.
@@ -240,11 +243,23 @@ impl RolloutSpec {
         Invocation { function: function.into(), arguments, keywords }
     }
 
+    /// Returns the number of minions that may be unfinished at the same time.
+    pub fn unfinished_max(&self) -> u64 {
+        self.concurrency.unwrap_or(self.budget)
+    }
+
+    /// Returns the number of minions that may be failed or unfinished at the same time. No more
+    /// than these can be broken by a fault that shows while they are being changed.
+    pub fn at_risk_max(&self) -> u64 {
+        self.budget.max(self.unfinished_max())
+    }
+
     /// Returns the batch options of a job with this `purpose`. A check runs everywhere at once.
     pub fn batch_policy(&self, purpose: JobPurpose) -> Option<BatchPolicy> {
-        // In a rollback, a lost minion keeps its slot but frees its place in the budget.
+        // The size is only an upper bound, because the rollout itself admits each minion. A lost
+        // minion keeps its slot but no longer counts as unfinished, nor in a rollback as at risk.
         let size = match purpose {
-            JobPurpose::Apply => BatchSize::Minions(cast::saturating::<u32>(self.budget)),
+            JobPurpose::Apply => BatchSize::Minions(cast::saturating::<u32>(self.at_risk_max())),
             JobPurpose::Rollback => BatchSize::Percentage(10_000),
             JobPurpose::Check => return None,
         };
@@ -396,7 +411,10 @@ impl Rollout {
         let has_failed = |stop: &Stop| {
             matches!(
                 stop.reason,
-                StopReason::Budget | StopReason::LateFailure | StopReason::Check(_)
+                StopReason::Budget
+                    | StopReason::UnhealthyWave
+                    | StopReason::LateFailure
+                    | StopReason::Check(_)
             )
         };
         self.spec.back_to.is_some()
@@ -424,6 +442,16 @@ impl Rollout {
     pub fn failed(&self) -> RoaringBitmap {
         let counting = self.jobs.iter().filter(|job| job.purpose != JobPurpose::Rollback);
         counting.fold(RoaringBitmap::new(), |all, job| all | &job.failed)
+    }
+
+    /// Returns whether minions of `wave` have started to apply the plan, and none of them is
+    /// healthy, as far as they have been absorbed. An unfinished minion is not healthy yet.
+    pub fn is_unhealthy(&self, wave: &Wave) -> bool {
+        let applying = self.jobs.iter().filter(|job| job.purpose == JobPurpose::Apply);
+        let passed = applying.fold(RoaringBitmap::new(), |all, job| all | &job.passed);
+        let healthy = passed - self.failed();
+
+        !wave.minions.is_disjoint(&self.changed()) && wave.minions.is_disjoint(&healthy)
     }
 
     /// Returns the minions of the current wave that have neither started nor been skipped.

@@ -58,6 +58,8 @@ pub struct RolloutView {
     /// The status and the totals.
     #[serde(flatten)]
     pub summary: RolloutSummary,
+    /// The number of minions that may be changed at the same time.
+    pub concurrency: u32,
     /// The time for which a minion's health checks must keep passing, in milliseconds.
     pub healthy_for_ms: u64,
     /// The time between a wave and the second check of all changed minions, in milliseconds.
@@ -90,6 +92,8 @@ pub struct RolloutPreview {
     pub plan: PlanId,
     /// The number of failed minions at which the rollout would stop.
     pub budget: u32,
+    /// The number of minions that could be changed at the same time.
+    pub concurrency: u32,
     /// The ids of the minions in each wave, sorted.
     pub waves: Vec<Vec<MinionId>>,
     /// The plan's targets that did not return for it. They would be held, but are in no wave.
@@ -154,6 +158,8 @@ pub struct Stop {
 pub enum StopReason {
     /// As many minions have failed as the budget allows.
     Budget,
+    /// Every minion of a wave that started to apply the plan has failed.
+    UnhealthyWave,
     /// A minion has failed or stopped answering after it had passed its health checks.
     LateFailure,
     /// The check of the URL has failed with this message.
@@ -263,6 +269,8 @@ pub enum WaveStatus {
     Checking,
     /// The wave has passed its checks.
     Done,
+    /// The wave had passed its checks, but all of its changed minions have failed since.
+    Failed,
     /// The rollout was stopped or killed in this wave.
     Stopped,
 }
@@ -369,6 +377,7 @@ impl fmt::Display for WaveStatus {
             Self::Soaking => "soaking",
             Self::Checking => "checking",
             Self::Done => "done",
+            Self::Failed => "failed",
             Self::Stopped => "stopped",
         })
     }

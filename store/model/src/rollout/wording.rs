@@ -9,14 +9,19 @@ use saltern_wire::MinionId;
 use saltern_wire::text::plural;
 
 impl RolloutPreview {
-    /// Returns the sentence that says when the rollout would stop, and what would happen then.
+    /// Returns the sentences that say when the rollout would stop, what would happen then, and how
+    /// many minions it would change at a time.
     pub fn stop_text(&self) -> String {
         let budget = plural(self.budget, "failed minion");
         let afterwards = match &self.back_to {
             Some(target) => format!("rolls back to {target}"),
             None => "does not roll back".to_owned(),
         };
-        format!("The rollout stops at {budget}, and {afterwards}.")
+        let concurrency = plural(self.concurrency, "minion");
+        format!(
+            "The rollout stops at {budget}, and {afterwards}. It also stops after a wave with no \
+             healthy minion. It changes at most {concurrency} at a time."
+        )
     }
 }
 

@@ -422,6 +422,7 @@ fn start_rollout(
         revisions: tables.revisions(),
         by_admin: false,
         budget: 1,
+        concurrency: None,
         back_to: None,
         minions: RoaringBitmap::from([ordinal.0]),
         excerpt: RolloutExcerpt::default(),

@@ -148,6 +148,7 @@ impl Scene {
                 revisions: earlier.clone(),
                 by_admin,
                 budget: 1,
+                concurrency: None,
                 back_to: None,
                 minions: ordinals.clone(),
                 excerpt: RolloutExcerpt::default(),

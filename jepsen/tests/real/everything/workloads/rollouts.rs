@@ -1,5 +1,6 @@
 //! Rollouts of good and of bad changes. The second wave follows the first, and a minion starts only
-//! while the failed and the unfinished ones are fewer than the budget (P14).
+//! while the failed and the unfinished ones are fewer than the budget. A wave with no healthy
+//! minion stops the rollout (P14).
 //!
 //! Stock minions have no plans, so they take no part.
 
@@ -39,6 +40,8 @@ struct Rollout {
 }
 
 struct Report {
+    /// The number of the minion's wave.
+    wave: u32,
     state: MinionState,
     /// The jobs that fail the minion if they are cut short: the plan, and its last job.
     jids: Vec<String>,
@@ -121,18 +124,20 @@ async fn finish(operator: &mut Operator, started: &RolloutView) -> anyhow::Resul
 
 fn reports_of(view: RolloutView) -> BTreeMap<String, Report> {
     let mut reports = BTreeMap::new();
-    for member in view.waves.into_iter().flat_map(|wave| wave.minions) {
-        let jids = member.jid.into_iter().chain([view.summary.plan.jid]);
-        let report =
-            Report { state: member.state, jids: jids.map(|jid| jid.to_string()).collect() };
-        reports.insert(member.minion.to_string(), report);
+    for wave in view.waves {
+        for member in wave.minions {
+            let jids = member.jid.into_iter().chain([view.summary.plan.jid]);
+            let jids = jids.map(|jid| jid.to_string()).collect();
+            let report = Report { wave: wave.number, state: member.state, jids };
+            reports.insert(member.minion.to_string(), report);
+        }
     }
     reports
 }
 
 impl Rollout {
     /// Checks that each of the rollout's `runs` had room in the budget, and that none started
-    /// during the first wave, which has one minion.
+    /// during the first wave, which has one minion, or after that minion had failed.
     fn check_pace(&self, runs: &[&Run]) -> Vec<String> {
         let mut violations = Vec::new();
         for (position, run) in runs.iter().enumerate().skip(1) {
@@ -142,20 +147,26 @@ impl Rollout {
                 violations.push(format!("{} started on {} over budget", run.token, run.minion));
             } else if runs[0].end.is_some() && !runs[0].ended_before(run) {
                 violations.push(format!("{} started on {} a wave early", run.token, run.minion));
+            } else if runs[0].note == BAD {
+                violations.push(format!("{} reached {} after a bad wave", run.token, run.minion));
             }
         }
         violations
     }
 
-    /// Returns whether the failures in `reports` stop the rollout: they use up its budget, or one
-    /// of them was found late, by the check after a wave.
+    /// Returns whether the failures in `reports` stop the rollout: they use up its budget, they
+    /// leave a wave with no healthy minion, or one of them was found by the check after a wave.
     fn may_stop(&self, reports: &BTreeMap<String, Report>, evidence: &Evidence) -> bool {
         let failed = || reports.iter().filter(|(_, report)| report.state == MinionState::Failed);
         let is_late = failed().any(|(minion, report)| {
             let mut results = report.jids.iter().filter_map(|jid| evidence.result(jid, minion));
             results.any(|result| result.call.starts_with("state.check"))
         });
-        is_late || failed().count() >= self.budget
+        let has_unhealthy_wave = failed().any(|(_, report)| {
+            let mut wave = reports.values().filter(|other| other.wave == report.wave);
+            wave.all(|other| matches!(other.state, MinionState::Failed | MinionState::Absent))
+        });
+        is_late || has_unhealthy_wave || failed().count() >= self.budget
     }
 
     /// Checks that each minion was changed once, unless the masters give a true reason.
@@ -169,7 +180,7 @@ impl Rollout {
 
         let mut violations = Vec::new();
         for minion in MINIONS {
-            let Some(Report { state, jids }) = reports.get(minion) else {
+            let Some(Report { state, jids, .. }) = reports.get(minion) else {
                 violations.extend(evidence.check_runs_on(token, minion, &(0..=0)));
                 continue;
             };
@@ -210,7 +221,8 @@ fn starts_over_budget_or_in_the_first_wave_are_found() {
     let good = ["start minion-1 a", "end minion-1 a", "start minion-2 a", "start minion-3 a"];
     let bad = ["start minion-1 a fail", "end minion-1 a", "start minion-2 a fail"];
 
-    assert!(check(2, &good).is_empty() && check(2, &bad).is_empty());
+    assert!(check(2, &good).is_empty());
+    assert_violation(&check(2, &bad), "minion-2 after a bad wave");
     assert_violation(&check(1, &good), "minion-3 over budget");
     assert_violation(&check(1, &bad), "minion-2 over budget");
     assert_violation(&check(2, &[good[0], good[2], good[1]]), "a wave early");
@@ -219,7 +231,8 @@ fn starts_over_budget_or_in_the_first_wave_are_found() {
 #[test]
 fn untrue_reports_about_minions_are_found() {
     let check = |state: MinionState, log: &[&str]| {
-        let reports = BTreeMap::from([("minion-1".to_owned(), Report { state, jids: Vec::new() })]);
+        let report = Report { wave: 1, state, jids: Vec::new() };
+        let reports = BTreeMap::from([("minion-1".to_owned(), report)]);
         let rollout =
             Rollout { token: "a".into(), budget: 1, outcome: Outcome::Acknowledged(reports) };
         rollout.check_minions(&Evidence::made_up(log))
@@ -235,20 +248,21 @@ fn untrue_reports_about_minions_are_found() {
 }
 
 #[test]
-fn a_rollout_stops_within_its_budget_only_after_a_late_failure() {
-    let check = |budget: usize, function: &str| {
+fn a_rollout_stops_within_its_budget_only_after_a_late_failure_or_an_unhealthy_wave() {
+    let check = |budget: usize, function: &str, pending_wave: u32| {
         let mut evidence = Evidence::made_up(&["start minion-1 a fail", "end minion-1 a"]);
         evidence.results.push(JobResult::made_up("minion-1", function, Progress::Failed));
 
-        let report = |state: MinionState| Report { state, jids: vec!["1".into()] };
+        let report = |wave: u32, state: MinionState| Report { wave, state, jids: vec!["1".into()] };
         let reports = BTreeMap::from([
-            ("minion-1".to_owned(), report(MinionState::Failed)),
-            ("minion-3".to_owned(), report(MinionState::Pending)),
+            ("minion-1".to_owned(), report(1, MinionState::Failed)),
+            ("minion-3".to_owned(), report(pending_wave, MinionState::Pending)),
         ]);
         let outcome = Outcome::Acknowledged(reports);
         Rollout { token: "a".into(), budget, outcome }.check_minions(&evidence)
     };
 
-    assert!(check(1, "state.apply_plan").is_empty() && check(2, "state.check").is_empty());
-    assert_violation(&check(2, "state.apply_plan"), "minion-3 Pending");
+    assert!(check(1, "state.apply_plan", 1).is_empty() && check(2, "state.check", 1).is_empty());
+    assert!(check(2, "state.apply_plan", 2).is_empty());
+    assert_violation(&check(2, "state.apply_plan", 1), "minion-3 Pending");
 }

@@ -118,10 +118,14 @@ pub struct StartArguments {
     /// [default: 1,10%,100%]
     #[arg(long, value_name = "N|N%,…", value_delimiter = ',')]
     waves: Vec<BatchSize>,
-    /// Stop when this many minions have failed. At most as many are changed at the same time
-    /// [default: 1]
+    /// Stop when this many minions have failed. A wave with no healthy minion always stops the
+    /// rollout [default: 1]
     #[arg(long, value_name = "N|N%")]
     budget: Option<BatchSize>,
+    /// Change at most this many minions at the same time. If that is more than the budget, this
+    /// many can fail [default: the budget]
+    #[arg(long, value_name = "N|N%")]
+    concurrency: Option<BatchSize>,
     /// Require a minion's health checks to keep passing for this long after its states were
     /// applied [default: check once]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
@@ -171,6 +175,7 @@ impl StartArguments {
             plan: self.plan,
             waves: if self.waves.is_empty() { default.waves } else { self.waves.clone() },
             budget: self.budget.unwrap_or(default.budget),
+            concurrency: self.concurrency,
             healthy_for_ms: self.healthy_for.map_or(default.healthy_for_ms, cast::millis),
             soak_ms: self.soak.map_or(default.soak_ms, cast::millis),
             timeout_ms: self.timeout.map_or(default.timeout_ms, cast::millis),

@@ -221,7 +221,7 @@ fn wave_row(wave: &WaveView, summary: &RolloutSummary, now: LogicalTime) -> Row 
         WaveStatus::Applying | WaveStatus::Checking => Mark::Running,
         WaveStatus::Soaking => Mark::Waiting,
         WaveStatus::Done => Mark::Succeeded,
-        WaveStatus::Stopped => Mark::Failed,
+        WaveStatus::Failed | WaveStatus::Stopped => Mark::Failed,
     };
 
     let mut detail = format!("{}, {}", plural(wave.minions.len(), "minion"), wave.status);
@@ -307,6 +307,7 @@ fn origin_text(summary: &RolloutSummary) -> String {
 fn options_text(view: &RolloutView) -> String {
     let duration = |name, millis| (millis > 0).then(|| format!("{name} {}", human_millis(millis)));
     let options = [
+        Some(format!("concurrency {}", view.concurrency)),
         duration("timeout", view.timeout_ms),
         duration("healthy for", view.healthy_for_ms),
         duration("soak", view.soak_ms),

@@ -1,9 +1,12 @@
-//! The failure budget, which decides how many minions of a rollout may start.
+//! The failure budget and the concurrency, which decide how many minions of a rollout may start.
 //!
 //! Every minion that is unfinished may yet fail, so it takes a place in the budget, as does every
 //! minion that has failed. A minion that has cut itself off never returns, and keeps its place. A
 //! minion starts only while a place is free. The log entry of the failure that uses up the budget
 //! also stops the rollout (ADR 84).
+//!
+//! The concurrency limits the unfinished minions. If it is larger than the budget, it is also the
+//! number of places, because the operator has accepted that so many minions can fail at once.
 //!
 //! A minion gives its place up when it has passed its health checks. The budget cannot limit a
 //! fault that shows only after that, so the first such failure stops the rollout.
@@ -59,19 +62,35 @@ pub(in crate::machine) fn admit(index: &Index, jid: JobId) -> Option<(RoaringBit
     if !failed.is_empty() {
         candidates = failed;
     }
-    Some((candidates, rollout.spec.budget.saturating_sub(places_taken(index, rollout, open))))
+
+    let free_slots = rollout.spec.unfinished_max().saturating_sub(unfinished(rollout, open).len());
+    let free_places = rollout.spec.at_risk_max().saturating_sub(places_taken(index, rollout, open));
+    Some((candidates, free_slots.min(free_places)))
+}
+
+/// Returns the minions that may start `open`, the current job of `rollout`, or are running it.
+///
+/// A lost minion counts as failed instead. It may never return, and would keep the others waiting.
+fn unfinished(rollout: &Rollout, open: &OpenJob) -> RoaringBitmap {
+    // Tests can switch on this deliberate bug to prove that they detect it.
+    if planted::is(Planted::UnfinishedHostsNotCounted) && rollout.rollback_job().is_none() {
+        return RoaringBitmap::new();
+    }
+
+    let mut unfinished = &open.waiting | &open.accepted;
+    if let Some(job) = rollout.jobs.last() {
+        unfinished -= &job.failed;
+    }
+    unfinished
 }
 
 /// Returns the number of places in the budget that are taken while `open` is the current job.
 pub(super) fn places_taken(index: &Index, rollout: &Rollout, open: &OpenJob) -> u64 {
-    let unfinished = &open.waiting | &open.accepted;
-    match rollout.rollback_job() {
-        Some(job) => (broken_by_rollback(rollout, open) | (unfinished - &job.failed)).len(),
-
-        // Tests can switch on this deliberate bug to prove that they detect it.
-        None if planted::is(Planted::UnfinishedHostsNotCounted) => failed(index, rollout).len(),
-        None => (failed(index, rollout) | unfinished).len(),
-    }
+    let broken = match rollout.rollback_job() {
+        Some(_) => broken_by_rollback(rollout, open),
+        None => failed(index, rollout),
+    };
+    (broken | unfinished(rollout, open)).len()
 }
 
 /// Returns the minions that count against the budget, including those of the current job.

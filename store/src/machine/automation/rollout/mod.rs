@@ -11,10 +11,12 @@
 //!
 //! # Invariants
 //!
-//! - A minion starts to apply the plan only while the failed and the unfinished minions together
-//!   are fewer than the budget. A minion that has failed counts for good.
+//! - A minion starts to apply the plan only while the unfinished minions are fewer than the
+//!   concurrency, and the failed and the unfinished minions together are fewer than the larger of
+//!   the budget and the concurrency. A minion that has failed counts for good.
 //! - A rollout stops in the log entry that records the failure which uses up its budget, or any
 //!   failure of a minion that had passed its health checks.
+//! - A rollout stops in the log entry that completes a wave whose changed minions have all failed.
 //! - A minion starts to apply the plan at most once, and the earlier revision at most once.
 //! - A rollout holds its minions from its start until it succeeds or is dismissed.
 
@@ -64,6 +66,7 @@ pub(super) fn start(
     check_start(tx.index, tx.time, &actor, spec)?;
     let is_consistent = (1..=WAVES_MAX).contains(&waves.len())
         && spec.budget > 0
+        && spec.unfinished_max() > 0
         && waves.iter().all(|wave| wave.minions.is_subset(&spec.minions));
     if !is_consistent {
         return Err(RolloutRefusal::MalformedWaves { rollout: spec.id }.into());

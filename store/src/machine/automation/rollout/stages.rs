@@ -26,6 +26,7 @@ use saltern_model::rollout::record::Stage;
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{Rollout, RolloutStatus, Stop, StopReason};
 use saltern_wire::job::Progress;
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, Ordinal, cast};
 
 /// The maximum number of jobs of one rollout. A wave needs a further job only if minions had to
@@ -224,7 +225,7 @@ fn lost_turns(tx: &Transaction<'_>, rollout: &Rollout, open: &OpenJob) -> Roarin
     // A refusal that arrives late can take a place that has been offered to another minion. That
     // one stays in its wave, and gets another job.
     let taken = budget::places_taken(tx.index, rollout, open).saturating_sub(minions.len());
-    let excess = cast::saturating::<usize>(taken.saturating_sub(rollout.spec.budget));
+    let excess = cast::saturating::<usize>(taken.saturating_sub(rollout.spec.at_risk_max()));
     minions.extend((&open.waiting - &frozen).iter().take(excess));
 
     // Frozen minions wait until the others have had their turn, in case they are unfrozen by then.
@@ -285,7 +286,8 @@ fn finish_checking(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<()
     Ok(())
 }
 
-/// Begins the soak time, or asks for another job if the current wave is not complete.
+/// Begins the soak time, or asks for another job if the current wave is not complete. Stops
+/// `rollout` if the wave is complete and has no healthy minion.
 fn finish_applying(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<(), StoreError> {
     let without_key = rollout.remaining_in_wave() - &tx.index.accepted;
     rollout.absent |= without_key;
@@ -301,9 +303,16 @@ fn finish_applying(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<()
         return abort(tx, rollout, StopReason::Error(Reason::TooManyUnavailable.into()));
     }
 
+    // Tests can switch on this deliberate bug to prove that they detect it.
     let wave = rollout.waves.get(rollout.wave);
+    let is_unhealthy = wave.is_some_and(|wave| rollout.is_unhealthy(wave))
+        && !planted::is(Planted::UnhealthyWavePassed);
+
     if !is_complete {
         rollout.enter(Stage::Due(JobPurpose::Apply), tx.time);
+    } else if is_unhealthy {
+        stop(tx, rollout, StopReason::UnhealthyWave);
+        wind_up(tx, rollout)?;
     } else if wave.is_some_and(|wave| wave.minions.is_disjoint(&changed)) {
         pass_wave(tx, rollout)?;
     } else {
@@ -354,6 +363,7 @@ pub(super) fn abort(
         StopReason::Killed(by) => (RolloutStatus::Killed, by.as_str()),
         _ if rollout.is_rolling_back() => (RolloutStatus::RollbackFailed, CLUSTER_USER),
         StopReason::Budget
+        | StopReason::UnhealthyWave
         | StopReason::LateFailure
         | StopReason::Check(_)
         | StopReason::Error(_)
