@@ -255,6 +255,7 @@ mod tests {
         let branch = FileRevision {
             commit: ObjectId([2; 20]),
             version: 1,
+            generation: 1,
             time: LogicalTime::ZERO,
             by: String::new(),
             subject: String::new(),

@@ -247,6 +247,7 @@ mod tests {
         let current = FileRevision {
             commit,
             version: version.into(),
+            generation: 1,
             time: LogicalTime::ZERO,
             by: "ada".into(),
             subject: format!("build {version}"),

@@ -12,7 +12,7 @@ use crate::files::{Environment, ObjectId, TreeKind};
 use crate::function::Invocation;
 use crate::stale::Staleness;
 use crate::target::NodeGroups;
-use crate::{LogicalTime, Value};
+use crate::{ClusterId, LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -43,6 +43,56 @@ pub struct Revisions {
     /// was opened. A minion cannot match their pillar with grains that it has reported since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chosen: Option<LogicalTime>,
+    /// The ages of the revisions, with which a minion refuses a run that would take it backwards.
+    /// Files that do not come from a cluster have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ages: Option<Box<RevisionAges>>,
+}
+
+/// The place of a revision in its cluster's history: the generation in which it became current,
+/// and the index of that log entry. A later revision compares as greater.
+// Every job carries one for each environment, so the numbers are encoded without names.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[schemars(with = "Vec<u64>")]
+pub struct RevisionAge(u64, u64);
+
+impl RevisionAge {
+    /// Returns the age of the revision that the log entry `version` made current in `generation`.
+    pub fn new(generation: u64, version: u64) -> Self {
+        Self(generation, version)
+    }
+}
+
+/// The ages of the revisions of a run, and the circumstances in which they were chosen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RevisionAges {
+    /// The id that the cluster had before its first restore. Ages can be compared only if this id
+    /// is the same.
+    pub founding_cluster: ClusterId,
+    /// The generation of the cluster in which the revisions were chosen.
+    pub generation: u64,
+    /// The age of the revision of each environment of the state tree.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<Environment, RevisionAge>,
+    /// The age of the revision of each environment of the pillar tree.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pillar: BTreeMap<Environment, RevisionAge>,
+    /// Whether an operator or a rollout has chosen earlier revisions on purpose.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rollback: bool,
+}
+
+impl RevisionAges {
+    /// Returns the age of the revision of `environment` in `tree`, if it has one.
+    pub fn of(&self, tree: TreeKind, environment: &Environment) -> Option<RevisionAge> {
+        match tree {
+            TreeKind::Files => self.files.get(environment).copied(),
+            TreeKind::Pillar => self.pillar.get(environment).copied(),
+            TreeKind::Reactor | TreeKind::Binaries => None,
+        }
+    }
 }
 
 impl Revisions {

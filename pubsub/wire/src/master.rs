@@ -164,6 +164,11 @@ impl Statement for MasterList {
 }
 
 impl MasterList {
+    /// Returns the id that the cluster had when it was founded, which no restore changes.
+    pub fn founding_cluster(&self) -> ClusterId {
+        self.succeeds.last().copied().unwrap_or(self.cluster)
+    }
+
     /// Returns the current master with this id, or `None` if the list has no such master.
     pub fn master(&self, id: MasterId) -> Option<&MasterRecord> {
         self.masters.iter().find(|master| master.id == id)

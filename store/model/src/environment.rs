@@ -3,6 +3,7 @@
 //! Each record lists the usable revisions of an environment (git commits that hold all of its
 //! files) and the sources that each revision was built from. The records contain no file content.
 
+use saltern_wire::fetch::RevisionAge;
 use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::stale::StaleSource;
 use saltern_wire::{LogicalTime, MasterId};
@@ -65,6 +66,9 @@ pub struct FileRevision {
     pub commit: ObjectId,
     /// The index of the Raft log entry that made this revision current.
     pub version: u64,
+    /// The generation of the cluster in which this revision became current.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub generation: u64,
     /// The cluster time at which this revision became current.
     pub time: LogicalTime,
     /// The operator who pushed the revision, or the master that detected the change.
@@ -79,6 +83,17 @@ pub struct FileRevision {
     /// The sources that were merged into this revision. If several contain the same file, the first
     /// source wins.
     pub sources: Vec<Source>,
+}
+
+impl FileRevision {
+    /// Returns the revision's place in the history of the cluster.
+    pub fn age(&self) -> RevisionAge {
+        RevisionAge::new(self.generation, self.version)
+    }
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// A file of one source that is not served, because another source has the same path.

@@ -124,6 +124,7 @@ mod tests {
         FileRevision {
             commit: format!("{digits:0<40}").parse().unwrap(),
             version,
+            generation: 1,
             time: LogicalTime::ZERO,
             by: "ops".into(),
             subject: String::new(),

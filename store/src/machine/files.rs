@@ -29,8 +29,9 @@ use saltern_model::environment::{
 };
 use saltern_model::refusal::FilesRefusal;
 use saltern_wire::binary::{BINARIES_KEPT, BinaryId};
-use saltern_wire::fetch::Revisions;
+use saltern_wire::fetch::{RevisionAge, RevisionAges, Revisions};
 use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
+use saltern_wire::master::MasterList;
 use saltern_wire::stale::{REASON_CHARS_MAX, StaleSource, Staleness};
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +79,7 @@ pub(super) fn apply(
             let revision = FileRevision {
                 commit: advance.commit,
                 version: tx.log_index,
+                generation: master_list(tx.index).map_or(0, |list| list.generation),
                 time: tx.time,
                 by: actor.map_or_else(
                     || names::master(tx.proposer),
@@ -185,7 +187,7 @@ pub(crate) fn current_revisions(index: &Index) -> Revisions {
         let sources = rows.flat_map(|row| row.stale.iter().map(move |stale| (&row.name, stale)));
         Staleness::group(tree, sources)
     };
-    Revisions {
+    let mut revisions = Revisions {
         files: commits_of(TreeKind::Files),
         pillar: commits_of(TreeKind::Pillar),
         binaries: BTreeMap::new(),
@@ -193,7 +195,37 @@ pub(crate) fn current_revisions(index: &Index) -> Revisions {
         nodegroups: index.settings.nodegroups.clone(),
         options: index.settings.master_options(),
         chosen: None,
-    }
+        ages: None,
+    };
+    revisions.ages = ages_of(index, &revisions);
+    revisions
+}
+
+/// Returns the ages of `revisions` if they are chosen now, or `None` before the cluster is
+/// bootstrapped. A commit that was current several times has the age of the last time.
+pub(crate) fn ages_of(index: &Index, revisions: &Revisions) -> Option<Box<RevisionAges>> {
+    let ages_in = |tree: TreeKind| -> BTreeMap<Environment, RevisionAge> {
+        let ages = revisions.for_tree(tree).iter().filter_map(|(name, commit)| {
+            let row = index.environments.get(&(tree, name.clone()))?;
+            let revision = row.revisions.iter().find(|revision| revision.commit == *commit)?;
+            Some((name.clone(), revision.age()))
+        });
+        ages.collect()
+    };
+
+    let list = master_list(index)?;
+    Some(Box::new(RevisionAges {
+        founding_cluster: list.founding_cluster(),
+        generation: list.generation,
+        files: ages_in(TreeKind::Files),
+        pillar: ages_in(TreeKind::Pillar),
+        is_rollback: false,
+    }))
+}
+
+/// Returns the current master list, or `None` before the cluster is bootstrapped.
+fn master_list(index: &Index) -> Option<MasterList> {
+    index.master_list.as_ref()?.decode_unverified().ok()
 }
 
 /// Checks that all `revisions` of files and pillar are still retained.

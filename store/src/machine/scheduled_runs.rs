@@ -66,13 +66,15 @@ fn open_jobs(index: &Index, row: Option<&ReporterRow>) -> impl Iterator<Item = J
     jobs.filter(move |jid| index.open.contains_key(jid))
 }
 
-/// Returns whether a run at the `pinned` revisions renders like one at the current revisions.
+/// Returns whether a run at the `pinned` revisions renders like one at the current revisions,
+/// and is as new.
 fn is_current(index: &Index, pinned: &Revisions) -> bool {
     let current = files::current_revisions(index);
     pinned.files == current.files
         && pinned.pillar == current.pillar
         && pinned.nodegroups == current.nodegroups
         && pinned.options == current.options
+        && pinned.ages == current.ages
 }
 
 /// Opens `signed` as the job of the run that `minion` knows as `run`, unless the report with this

@@ -1,6 +1,6 @@
 //! Reads the environments of files and pillar, and their revisions (git commits).
 
-use crate::machine::files::{current_revisions, revisions_in_use};
+use crate::machine::files::{ages_of, current_revisions, revisions_in_use};
 use crate::table::environment::EnvironmentRow;
 use crate::tables::Tables;
 use saltern_model::binary::BinaryRecord;
@@ -37,6 +37,15 @@ impl Tables {
     /// and the options that they are rendered with.
     pub fn revisions(&self) -> Revisions {
         current_revisions(&self.live().index)
+    }
+
+    /// Lets a run at `revisions`, in which earlier commits were selected, take hosts backwards.
+    /// Each commit gets its own age, so that the hosts accept every later revision afterwards.
+    pub fn mark_as_rollback(&self, revisions: &mut Revisions) {
+        revisions.ages = ages_of(&self.live().index, revisions);
+        if let Some(ages) = &mut revisions.ages {
+            ages.is_rollback = true;
+        }
     }
 
     /// Returns the current git commit of every environment of `tree`.

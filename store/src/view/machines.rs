@@ -120,7 +120,6 @@ impl Tables {
     /// Returns the id that the cluster had when it was founded, or `None` before that. The tags of
     /// instances have this id, because a restore gives the cluster a new one.
     pub fn founding_cluster(&self) -> Option<ClusterId> {
-        let list = self.decoded_master_list()?;
-        Some(list.succeeds.last().copied().unwrap_or(list.cluster))
+        Some(self.decoded_master_list()?.founding_cluster())
     }
 }

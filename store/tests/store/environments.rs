@@ -245,6 +245,27 @@ fn rollback(replica: &TestReplica, number: u8) -> Advance {
 }
 
 #[test]
+fn a_rolled_back_environment_is_newer_and_a_selected_revision_keeps_its_age() {
+    let mut replica = bootstrapped(&TestStorage::memory());
+    let base = Environment::base();
+    push(&mut replica, [1]);
+    let first = replica.tables.revisions().ages.unwrap();
+    push(&mut replica, [2]);
+    let second = replica.tables.revisions().ages.unwrap();
+    assert!(first.files[&base] < second.files[&base] && !second.is_rollback);
+
+    let mut selected = replica.tables.revisions();
+    selected.files.insert(base.clone(), commit(1));
+    replica.tables.mark_as_rollback(&mut selected);
+    let selected = selected.ages.unwrap();
+    assert!(selected.is_rollback && selected.files == first.files);
+
+    let back = rollback(&replica, 1);
+    propose(&mut replica, back).unwrap();
+    assert!(replica.tables.revisions().ages.unwrap().files[&base] > second.files[&base]);
+}
+
+#[test]
 fn a_rollback_holds_its_environment_until_it_is_resumed() {
     let mut replica = bootstrapped(&TestStorage::memory());
     push(&mut replica, [1, 2, 3]);

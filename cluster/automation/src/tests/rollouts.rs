@@ -655,7 +655,9 @@ async fn a_failure_after_the_soak_rolls_the_changed_minions_back_under_a_new_lea
     fleet.pass(2).await;
     let job = run.job();
     assert_eq!((run.status(), job.function.as_str()), (RolloutStatus::RollingBack, "state.apply"));
-    assert_eq!(job.revisions.unwrap().files[&Environment::base()], commit(1));
+    let revisions = job.revisions.unwrap();
+    assert_eq!(revisions.files[&Environment::base()], commit(1));
+    assert!(revisions.ages.unwrap().is_rollback);
     assert_eq!(run.offered(), [2], "the failed minion goes first");
 
     run.finish_job().await;

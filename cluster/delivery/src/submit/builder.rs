@@ -392,7 +392,10 @@ fn choose_revisions(
         RevisionSource::Inherited(revisions) => Revisions::clone(revisions),
     };
 
-    revisions.files.extend(plan::selected_revision(tables, call)?);
+    if let Some((environment, commit)) = plan::selected_revision(tables, call)? {
+        revisions.files.insert(environment, commit);
+        tables.mark_as_rollback(&mut revisions);
+    }
     Ok(Some(revisions))
 }
 

@@ -205,7 +205,7 @@ impl<'a> Provenance<'a> {
             JobOrigin::Rollout { workflow, rollout, purpose, grant } => Self {
                 permissions: Permissions::granted(workflow.starter.subject(), grant),
                 by_admin: rollout.spec.by_admin,
-                revisions: RevisionSource::fixed(Some(rollout.spec.revisions_for(purpose))),
+                revisions: RevisionSource::of_rollout(tables, rollout, purpose),
                 cause: Some(workflow.cause(&purpose.step_name(rollout.wave))),
                 ..Self::untrusted(workflow.starter.user())
             },
@@ -305,6 +305,15 @@ impl Permissions<'_> {
 impl RevisionSource<'_> {
     fn fixed(revisions: Option<Revisions>) -> Self {
         Self::Fixed(revisions.map(Box::new))
+    }
+
+    /// Returns the revisions of the job of `rollout` that has this `purpose`.
+    fn of_rollout(tables: &Tables, rollout: &Rollout, purpose: JobPurpose) -> Self {
+        let mut revisions = rollout.spec.revisions_for(purpose);
+        if purpose == JobPurpose::Rollback {
+            tables.mark_as_rollback(&mut revisions);
+        }
+        Self::fixed(Some(revisions))
     }
 }
 

@@ -206,7 +206,8 @@ impl HoldScenario {
             Ok(late)
         })?;
 
-        self.shell.retry(&format!("saltern job show {late} -o json | grep 'the newer job'"))?;
+        self.shell
+            .retry(&format!("saltern job show {late} -o json | grep 'back from revision'"))?;
         self.run("grep -x three minion-1.out").map(drop)
     }
 
@@ -240,8 +241,9 @@ impl HoldScenario {
         ensure!(!held.contains("minion-2"), "{held}");
 
         self.run(&format!("saltern rollout dismiss {rollout} --yes"))?;
+        self.push_states("four")?;
         self.run_schedule("apply")?;
-        self.shell.retry("grep -x one $LAB/minion-1.out").map(drop)
+        self.shell.retry("grep -x four $LAB/minion-1.out").map(drop)
     }
 
     /// Calls `action` while an operator's state run has the run lock of minion-1.

@@ -254,11 +254,16 @@ impl Engine {
     /// Returns the commit id of the masters' files from which `state` comes, or `None` if the run
     /// uses local files.
     pub(super) fn revision_of(&self, state: &State) -> Option<String> {
-        let environment = state.chunk.get("__env__").map_or_else(|| BASE.into(), python_str);
+        let environment = environment_of(state);
         let remote = self.run_context.remote.as_ref()?;
         remote.mark_used(&environment);
         Some(remote.revision(&environment).ok()??.commit.to_string())
     }
+}
+
+/// Returns the environment of the SLS that declares `state`.
+pub(super) fn environment_of(state: &State) -> String {
+    state.chunk.get("__env__").map_or_else(|| BASE.into(), python_str)
 }
 
 /// Fetches the files of all states in as few requests as possible. Files that a state may never

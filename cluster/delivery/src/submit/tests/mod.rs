@@ -224,7 +224,7 @@ impl Scene {
     fn row_of(&self, job: &Job) -> Row {
         let revisions = match &job.revisions {
             None => Pinned::Nothing,
-            Some(revisions) if *revisions == self.earlier => Pinned::Earlier,
+            Some(revisions) if revisions.files == self.earlier.files => Pinned::Earlier,
             Some(revisions) => {
                 assert_eq!(*revisions, self.consensus.replica().tables().revisions());
                 Pinned::Current

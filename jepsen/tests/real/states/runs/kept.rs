@@ -33,13 +33,13 @@ async fn a_host_ends_at_the_revision_of_the_newest_job() -> anyhow::Result<()> {
         let view = lab.wait_for_job(0, jid.trim()).await?;
         anyhow::ensure!(view.summary.failed == u32::from(index == 3), "{view:?}");
     }
-    let refusal = "has already applied SLS 'app' at another revision; submit this job again";
+    let refusal = "this run would take SLS 'app' back from revision";
     lab.shell.run(&format!("saltern job show {} | grep \"{refusal}\"", kept[3].trim()))?;
     lab.shell.run("grep -x 4 $LAB/app && test -e $LAB/other").map(drop)
 }
 
 /// Publishes an SLS `app` that writes `version` to the file of that name.
-fn push_version(lab: &StateLab, version: u32) -> anyhow::Result<()> {
+pub(super) fn push_version(lab: &StateLab, version: u32) -> anyhow::Result<()> {
     lab.write("salt/app.sls", &format!("$LAB/app: {{file.managed: [contents: '{version}']}}"))?;
     lab.push()
 }

@@ -1,6 +1,7 @@
 //! State runs and file transfers through masters: the operator's commands, and the failure of
 //! masters during a run.
 
+mod backwards;
 mod commands;
 pub mod failover;
 mod kept;

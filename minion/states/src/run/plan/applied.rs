@@ -1,16 +1,16 @@
 //! The record of the states that were last applied to this host.
 //!
 //! Plans use the record to tell drift from intended changes. If a state has the same inputs as last
-//! time but would change something, the host has drifted. The record holds only digests, and the
-//! names of the managed files, packages and services, from which plans find leftovers.
+//! time but would change something, the host has drifted. The record holds only digests, revisions,
+//! and the names of the managed files, packages and services, from which plans find leftovers.
 //!
 //! **Caveats.** The record is written at the end of a run. If it is lost, every change counts as
-//! intended.
+//! intended, and the next run may use any revision.
 
+use super::backwards::SlsUse;
 use super::digest::{Digest, DigestKey};
 use super::inputs::Inputs;
 use super::leftovers::ManagedResources;
-use super::overtaken::SlsUse;
 use super::{StateObservation, would_change};
 use saltern_modules::Host;
 use saltern_sls::compile::State;
@@ -50,7 +50,7 @@ pub(super) struct AppliedRecord {
     /// The resources that become leftovers when the state tree no longer mentions them.
     #[serde(default)]
     pub(super) managed: ManagedResources,
-    /// The job that last applied each SLS, by the digest of the SLS's name.
+    /// The revisions at which each SLS was last applied, by the digest of its environment and name.
     #[serde(default)]
     pub(super) sls_uses: BTreeMap<Digest, SlsUse>,
 }

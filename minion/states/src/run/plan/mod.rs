@@ -6,18 +6,19 @@
 //!   change (such as drift), which it derives from the record of earlier runs.
 //! - `state.apply_plan` fetches the plan's hashes from a master and repeats the dry run to build a
 //!   [`Guard`]. It then checks each state once more, and either applies or refuses it.
-//! - Every real run updates the record of what was applied.
+//! - Every real run updates the record of what was applied, and is refused if it would take the
+//!   host back to an older revision.
 //!
 //! **Invariants.** Making a plan writes nothing. Under a plan, a state makes changes only if the
 //! plan showed them, and only if its inputs and its check result are the same as in the plan. A
 //! plan is applied to a host at most once.
 
 mod applied;
+mod backwards;
 mod digest;
 mod guard;
 mod inputs;
 mod leftovers;
-mod overtaken;
 mod removals;
 
 pub(super) use digest::Digest;
@@ -102,7 +103,7 @@ impl Applying<'_> {
             "apply_plan" => self.apply_plan(low),
             "deploy" => self.deploy(low),
             _ => {
-                self.refuse_if_overtaken(&low)?;
+                self.refuse_if_backwards(&low)?;
                 Ok(self.apply_and_record(low, None, None))
             }
         }
@@ -130,6 +131,7 @@ impl Applying<'_> {
         let leftovers =
             if wants_leftovers { self.engine.find_leftovers(args, &low)? } else { Vec::new() };
 
+        self.refuse_if_backwards(&low)?;
         let run_digest = self.engine.digest_of(&low);
         let mut observer = Observer::for_planning(self.engine);
         let (mut returned, run) = self.apply(low, None, true, &mut observer);
@@ -168,7 +170,7 @@ impl Applying<'_> {
     ///
     /// Succeeds without running anything if the plan was already applied here. Fails if the call is
     /// not a job from the masters, an earlier job applied a part of the plan, the plan cannot be
-    /// fetched or recorded, or the set of states has changed.
+    /// fetched or recorded, the host has a newer revision, or the set of states has changed.
     fn apply_plan(&mut self, low: Low) -> Result<FunctionOutput, String> {
         let (Some(id), Some(jid), Some(masters)) = (
             self.options.plan,
@@ -193,6 +195,8 @@ impl Applying<'_> {
                  make a new plan"
             ));
         }
+
+        self.refuse_if_backwards(&low)?;
 
         // Fetch the plan's hashes, and check that the plan covers the same set of states.
         let CallResponse::Plan(planned) =
@@ -270,17 +274,20 @@ impl Applying<'_> {
         });
 
         let scope_key = self.engine.digest_key().digest_value(&scope.into());
-        if let Some(jid) = self.engine.host.context.job {
-            let own = self.engine.ordered(jid);
-            if let Some(OrderedJob { jid: newer, .. }) = AppliedRecord::load(&self.engine.data_dir)
+        let own = self.engine.host.context.job.map(|jid| self.engine.ordered(jid));
+        if let Some(own) = own
+            && let Some(OrderedJob { jid: newer, .. }) = AppliedRecord::load(&self.engine.data_dir)
                 .job(scope_key)
                 .filter(|last| last.is_newer_than(own))
-            {
-                return Err(format!(
-                    "{REFUSED}the newer deployment {newer} has already run on this minion; no \
-                     action is needed"
-                ));
-            }
+        {
+            return Err(format!(
+                "{REFUSED}the newer deployment {newer} has already run on this minion; no action \
+                 is needed"
+            ));
+        }
+        self.refuse_if_backwards(&low)?;
+
+        if let Some(own) = own {
             AppliedRecord::update(&self.engine.data_dir, |applied| {
                 applied.record_job(scope_key, own)
             });
@@ -297,7 +304,10 @@ impl Applying<'_> {
         loaded: Option<LoadedRun>,
         guard: Option<Guard>,
     ) -> FunctionOutput {
-        self.record_sls_uses(&low);
+        // A run that continues after a reboot was recorded before its first state.
+        if loaded.is_none() {
+            self.record_sls_uses(&low);
+        }
 
         let test = self.mode.test;
         let mut observer = Observer::new(self.engine, guard);
@@ -321,6 +331,11 @@ impl Engine {
     /// Returns a digest of the tags of all states in `low`, in order.
     fn digest_of(&self, low: &Low) -> Digest {
         self.digest_key().digest_value(&low.states().map(|state| state.tag()).collect())
+    }
+
+    /// Returns the place of `jid`, the id of the job that this engine runs, in the order of jobs.
+    fn ordered(&self, jid: JobId) -> OrderedJob {
+        OrderedJob { generation: self.run_context.location.generation, jid }
     }
 
     /// Returns this minion's key for computing digests.

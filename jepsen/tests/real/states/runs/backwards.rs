@@ -1,0 +1,110 @@
+//! Runs whose revisions are older than those that the host has.
+
+use super::StateLab;
+use super::kept::push_version;
+use crate::states::orchestration::show;
+use crate::support::backup_steps::{restore_backup, save_backup};
+use anyhow::Context;
+use saltern_jepsen::disk::move_path;
+use saltern_jepsen::real::SETTLE_TIMEOUT;
+
+/// A part of the message with which a minion refuses such a run.
+const REFUSAL: &str = "back from revision";
+
+/// The command that runs a function on minion-1 through its masters.
+const SALT_CALL: &str = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml $LAB/bin/salt-call";
+
+/// An orchestration that applies `app` after an event.
+const LATE: &str = "
+began: {salt.function: [name: cmd.run, tgt: minion-1, arg: ['touch $LAB/began']]}
+go: {salt.wait_for_event: [name: shop/go, id_list: [minion-1], timeout: 600, require: [began]]}
+apply: {salt.state: [tgt: minion-1, sls: [app], queue: true, require: [go]]}
+";
+
+/// A schedule for that orchestration, whose time does not come during a test.
+const SCHEDULE: &str =
+    "schedule: {late: {function: state.orchestrate, args: [late], cron: '0 0 29 2 *'}}";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_orchestration_does_not_undo_a_rollout() -> anyhow::Result<()> {
+    let lab = StateLab::up(1, 1).await?;
+    lab.write("salt/late.sls", LATE)?;
+    push_version(&lab, 1)?;
+    lab.write("automation.yaml", SCHEDULE)?;
+    lab.shell.run("saltern automation push $LAB/automation.yaml --yes")?;
+    lab.shell.run("saltern schedule run late")?;
+    lab.shell.retry("test -e $LAB/began")?;
+    let jid =
+        lab.shell.retry("saltern orchestration list -o table | grep -om1 '^[0-9]\\{20\\}'")?;
+
+    push_version(&lab, 2)?;
+    let fix = plan(&lab, "")?;
+    let options = "--waves 100% --healthy-for 0s --soak 0s --yes";
+    lab.shell.run(&format!("saltern rollout start {fix} {options} && grep -x 2 $LAB/app"))?;
+
+    lab.shell.run("salt minion-1 event.send shop/go")?;
+    lab.shell.check_output(&format!("saltern orchestration follow {jid}"), 1, &[])?;
+    let view = show(&lab.shell, &jid)?;
+    let step = view.steps.iter().flat_map(|step| &step.jids).max().context("no step has a job")?;
+    lab.shell.run(&format!("saltern job show {step} -o json | grep '{REFUSAL}'"))?;
+    lab.shell.run("grep -x 2 $LAB/app").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_plan_is_refused_and_only_a_rollback_goes_back() -> anyhow::Result<()> {
+    let lab = StateLab::up(1, 1).await?;
+    push_version(&lab, 1)?;
+    let first = lab.shell.run("saltern files log | awk 'NR == 2 { print $1 }'")?;
+    let old = plan(&lab, "")?;
+
+    // A run of `salt-call` is recorded like a job.
+    push_version(&lab, 2)?;
+    lab.shell.run(&format!("{SALT_CALL} state.apply app"))?;
+    lab.shell.check_output(&format!("saltern apply {old}"), 1, &[REFUSAL, "make a new plan"])?;
+    lab.shell.run("grep -x 2 $LAB/app")?;
+
+    // The current revision is accepted again after a plan at an earlier one.
+    let back = plan(&lab, &format!("--at {first}"))?;
+    lab.shell.run(&format!("saltern apply {back} -t 120 && grep -x 1 $LAB/app"))?;
+    lab.shell.run("salt minion-1 state.apply app && grep -x 2 $LAB/app")?;
+
+    lab.shell.run("saltern files rollback --yes")?;
+    lab.shell.run("salt minion-1 state.apply app && grep -x 1 $LAB/app").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_minions_schedule_does_not_revert_its_host_after_a_restore() -> anyhow::Result<()> {
+    let mut lab = StateLab::up(1, 1).await?;
+    push_version(&lab, 1)?;
+    let own = "schedule.add enforce function=state.apply job_args=[app] seconds=2";
+    lab.shell.run(&format!("saltern run minion-1 -t 120 {own}"))?;
+    let archive = lab.path("backup.archive");
+    save_backup(&lab.test_cluster, &[0], &archive)?;
+    push_version(&lab, 2)?;
+    lab.shell.retry("grep -x 2 $LAB/app")?;
+
+    lab.test_cluster.kill_master(0)?;
+    let data = lab.test_cluster.cluster.fleet.masters[0].data();
+    move_path(&data, data.with_file_name("former"))?;
+    restore_backup(&lab.test_cluster, 0, &archive)?;
+    lab.test_cluster.start_master(0)?;
+    lab.test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+    lab.test_cluster.cluster.wait_for_connected(0, 1).await?;
+    lab.shell.run("saltern automation resume --all")?;
+
+    lab.shell.retry(
+        "for jid in $(saltern job list --scheduled -o table | grep -o '[0-9]\\{20\\}'); do \
+         saltern job show $jid -o json; done | grep 'publish the newer revision again'",
+    )?;
+    lab.shell.run("grep -x 2 $LAB/app")?;
+
+    // An operator may apply what the restored cluster has.
+    lab.shell.run("salt minion-1 state.apply app queue=True && grep -x 1 $LAB/app").map(drop)
+}
+
+/// Makes a plan for the SLS `app` with further `options`, and returns its id.
+fn plan(lab: &StateLab, options: &str) -> anyhow::Result<String> {
+    lab.shell.run(&format!(
+        "saltern plan minion-1 app -t 120 {options} 2>&1 | grep -oPm1 'saltern apply \\K\\S+'"
+    ))
+}

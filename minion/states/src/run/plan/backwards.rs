@@ -1,0 +1,315 @@
+//! Keeps a run from taking this host back to older states or an older pillar (ADR 126).
+//!
+//! A job keeps the revisions with which it was opened, and may run much later: as a batch, a step
+//! of an orchestration, a plan or a job for an offline minion. A restored cluster even has older
+//! revisions as its current ones. The minion therefore records the revisions at which each SLS was
+//! last applied, and compares their ages with those of every new run.
+//!
+//! **Invariant.** Only a rollback, or an operator's run after a restore, applies an SLS at an older
+//! revision than the recorded one.
+
+use super::applied::AppliedRecord;
+use super::{Digest, REFUSED};
+use crate::run::apply::Applying;
+use crate::run::prefetch::environment_of;
+use saltern_sls::compile::Low;
+use saltern_wire::ClusterId;
+use saltern_wire::fetch::{RevisionAge, Revisions};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::hold::RunSource;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of recorded SLS above which those outside the latest run are forgotten.
+const SLS_MAX: usize = 20_000;
+
+/// The revisions at which a run applies one SLS.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct SlsUse {
+    /// The founding id of the cluster that the revisions come from.
+    founding_cluster: ClusterId,
+    /// The revision of the SLS's environment, and of each environment that the pillar came from.
+    revisions: Vec<UsedRevision>,
+}
+
+/// The revision of one environment that a run uses.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct UsedRevision {
+    tree: TreeKind,
+    environment: Environment,
+    commit: ObjectId,
+    age: RevisionAge,
+    /// The generation of the cluster in which the revision was chosen for the run.
+    chosen_in: u64,
+}
+
+/// The kind of a run, which decides whether it may go back.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum RunKind {
+    Automatic,
+    Operator,
+    Rollback,
+}
+
+/// A revision of a run that is older than the one that the host has.
+#[derive(Debug, PartialEq)]
+struct StepBack {
+    recorded: UsedRevision,
+    older: UsedRevision,
+}
+
+/// A run's use of each of its SLS.
+struct RunUses {
+    kind: RunKind,
+    /// The name and the use of each SLS, by its key in the record.
+    by_key: BTreeMap<Digest, (String, SlsUse)>,
+}
+
+impl SlsUse {
+    /// Returns the use of an SLS of `environment` by a run at `revisions`, whose pillar came from
+    /// the environments `pillar`. Returns `None` if the revisions have no ages.
+    fn at(revisions: &Revisions, environment: &str, pillar: &[String]) -> Option<Self> {
+        let ages = revisions.ages.as_deref()?;
+        let used = |tree: TreeKind, name: &str| {
+            let environment = Environment::new(name).ok()?;
+            let commit = *revisions.for_tree(tree).get(&environment)?;
+            let age = ages.of(tree, &environment)?;
+            Some(UsedRevision { tree, environment, commit, age, chosen_in: ages.generation })
+        };
+
+        let mut all = vec![used(TreeKind::Files, environment)?];
+        all.extend(pillar.iter().filter_map(|name| used(TreeKind::Pillar, name.as_str())));
+        Some(Self { founding_cluster: ages.founding_cluster, revisions: all })
+    }
+
+    /// Returns the revision in this record that is newer than the revision `own` of `run`, if any.
+    /// The ages of unrelated clusters cannot be compared.
+    fn newer_than(&self, run: &Self, own: &UsedRevision) -> Option<&UsedRevision> {
+        if self.founding_cluster != run.founding_cluster {
+            return None;
+        }
+        self.revisions.iter().find(|recorded| {
+            recorded.tree == own.tree
+                && recorded.environment == own.environment
+                && recorded.age > own.age
+        })
+    }
+
+    /// Returns the first revision of `run` that would take the host back from this record, unless
+    /// a run of this `kind` may do so.
+    fn step_back(&self, run: &Self, kind: RunKind) -> Option<StepBack> {
+        run.revisions.iter().find_map(|own| {
+            let recorded = self.newer_than(run, own)?;
+            let step = StepBack { recorded: recorded.clone(), older: own.clone() };
+            let is_allowed = match kind {
+                RunKind::Automatic => false,
+                RunKind::Operator => step.follows_restore(),
+                RunKind::Rollback => true,
+            };
+            (recorded.commit != own.commit && !is_allowed).then_some(step)
+        })
+    }
+
+    /// Returns the record that replaces this one when `run` is applied. The same files at a lower
+    /// age do not lower the record, except in a rollback.
+    fn after(&self, run: &Self, kind: RunKind) -> Self {
+        let revisions = run.revisions.iter().map(|own| {
+            let newer = self.newer_than(run, own).filter(|_| kind != RunKind::Rollback);
+            newer.filter(|newer| newer.commit == own.commit).unwrap_or(own).clone()
+        });
+        Self { founding_cluster: run.founding_cluster, revisions: revisions.collect() }
+    }
+}
+
+impl StepBack {
+    /// Returns whether the cluster was restored or recovered after the recorded run.
+    fn follows_restore(&self) -> bool {
+        self.older.chosen_in > self.recorded.chosen_in
+    }
+
+    /// Describes the step for the SLS `sls`, with the remedy for a run of `state.<verb>`.
+    fn describe(&self, sls: &str, verb: &str) -> String {
+        let remedy = if self.follows_restore() {
+            "the cluster was restored or recovered, so publish the newer revision again, or apply \
+             the states by hand to accept the older one"
+        } else if verb == "apply_plan" {
+            "make a new plan, with --at if you mean to go back"
+        } else {
+            "start the job or its orchestration again, or go back with `saltern plan --at`"
+        };
+        format!(
+            "this run would take SLS '{sls}' back from revision {} of {}/{} to the older revision \
+             {}; {remedy}",
+            self.recorded.commit.short(),
+            self.older.tree,
+            self.older.environment,
+            self.older.commit.short()
+        )
+    }
+}
+
+impl Applying<'_> {
+    /// Fails with the reason if this run would take one of the SLS in `low` back to an older
+    /// revision. A run that changes nothing gets a warning instead.
+    pub(super) fn refuse_if_backwards(&self, low: &Low) -> Result<(), String> {
+        let Some(uses) = self.sls_uses(low) else { return Ok(()) };
+        let applied = AppliedRecord::load(&self.engine.data_dir);
+        let reason = uses.by_key.iter().find_map(|(key, (sls, own))| {
+            let step = applied.sls_uses.get(key)?.step_back(own, uses.kind)?;
+            Some(step.describe(sls, self.options.verb))
+        });
+
+        let Some(reason) = reason else { return Ok(()) };
+        if self.mode.is_real() {
+            return Err(format!("{REFUSED}no state was applied, because {reason}"));
+        }
+        let warning = format!("Without test mode, no state would be applied, because {reason}");
+        self.engine.run_context.notes.warn(warning);
+        Ok(())
+    }
+
+    /// Records the revisions at which a real run applies the SLS in `low`. Must be called before
+    /// the first state, since a run that is killed may have changed the host too.
+    pub(super) fn record_sls_uses(&self, low: &Low) {
+        if !self.mode.is_real() {
+            return;
+        }
+        let Some(RunUses { kind, by_key }) = self.sls_uses(low) else { return };
+
+        AppliedRecord::update(&self.engine.data_dir, |applied| {
+            if applied.sls_uses.len() > SLS_MAX {
+                applied.sls_uses.retain(|key, _| by_key.contains_key(key));
+            }
+            for (key, (_, own)) in by_key {
+                let merged = applied.sls_uses.get(&key).map(|last| last.after(&own, kind));
+                applied.sls_uses.insert(key, merged.unwrap_or(own));
+            }
+        });
+    }
+
+    /// Returns this run's use of each SLS in `low`, or `None` unless it applies SLS files of a
+    /// cluster.
+    fn sls_uses(&self, low: &Low) -> Option<RunUses> {
+        let mut names = BTreeSet::new();
+        for state in low.states() {
+            if !state.sls.is_empty() {
+                names.insert((environment_of(state), state.sls.clone()));
+            }
+        }
+        if names.is_empty() {
+            return None;
+        }
+
+        let context = &self.engine.run_context;
+        let revisions = context.remote.as_ref()?.revisions().ok()?;
+        let kind = if revisions.ages.as_ref()?.is_rollback {
+            RunKind::Rollback
+        } else if context.location.source == RunSource::Automatic {
+            RunKind::Automatic
+        } else {
+            RunKind::Operator
+        };
+        let pillar = context.template_data.master_pillar.borrow().clone();
+        let pillar = pillar.map(|pillar| pillar.environments.clone()).unwrap_or_default();
+
+        let mut by_key = BTreeMap::new();
+        for (environment, sls) in names {
+            if let Some(own) = SlsUse::at(revisions, &environment, &pillar) {
+                let key = self.engine.digest_key().digest_bytes(format!("{environment} {sls}"));
+                by_key.insert(key, (sls, own));
+            }
+        }
+        Some(RunUses { kind, by_key })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RunKind::{Automatic, Operator, Rollback};
+    use super::*;
+
+    /// A revision's commit, and the generation and the version of its age.
+    type Revision = (u8, u64, u64);
+
+    /// Returns the use of `files` and `pillar` by a run of the generation `chosen_in`.
+    fn run(chosen_in: u64, files: Revision, pillar: Revision) -> SlsUse {
+        let used = |tree: TreeKind, (commit, generation, version): Revision| UsedRevision {
+            tree,
+            environment: Environment::base(),
+            commit: ObjectId([commit; 20]),
+            age: RevisionAge::new(generation, version),
+            chosen_in,
+        };
+        SlsUse {
+            founding_cluster: ClusterId::from_bytes([1; 16]),
+            revisions: vec![used(TreeKind::Files, files), used(TreeKind::Pillar, pillar)],
+        }
+    }
+
+    const OLD_FILES: Revision = (1, 1, 10);
+    const FILES: Revision = (2, 1, 20);
+    const PILLAR: Revision = (7, 1, 15);
+
+    #[test]
+    fn only_a_rollback_or_an_operator_after_a_restore_goes_back() {
+        let recorded = run(1, FILES, PILLAR);
+        let old = run(1, OLD_FILES, PILLAR);
+        let restored = run(2, OLD_FILES, PILLAR);
+        let old_pillar = run(1, (3, 1, 30), (6, 1, 5));
+        let unrelated = SlsUse { founding_cluster: ClusterId::from_bytes([2; 16]), ..old.clone() };
+        let mut other_pillar = old_pillar.clone();
+        other_pillar.revisions[1].environment = Environment::new("dev").unwrap();
+
+        let files = Some(TreeKind::Files);
+        for (case, own, kind, refused) in [
+            ("the same revisions", recorded.clone(), Automatic, None),
+            ("newer files", run(1, (3, 1, 30), PILLAR), Automatic, None),
+            ("older files", old.clone(), Automatic, files),
+            ("older files of an operator", old.clone(), Operator, files),
+            ("an older pillar", old_pillar, Operator, Some(TreeKind::Pillar)),
+            ("another pillar environment", other_pillar, Automatic, None),
+            ("the same files at a lower age", run(1, (2, 1, 5), PILLAR), Automatic, None),
+            ("a rolled back environment", run(1, (1, 1, 30), PILLAR), Automatic, None),
+            ("a rollback", old, Rollback, None),
+            ("a restored cluster", restored.clone(), Automatic, files),
+            ("an operator of a restored cluster", restored, Operator, None),
+            ("a push to a restored cluster", run(2, (3, 2, 12), PILLAR), Automatic, None),
+            ("an unrelated cluster", unrelated, Automatic, None),
+        ] {
+            let step = recorded.step_back(&own, kind);
+            assert_eq!(step.map(|step| step.older.tree), refused, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_record_is_lowered_only_by_a_run_that_goes_back() {
+        let recorded = run(1, FILES, PILLAR);
+        let same_files = run(1, (2, 1, 5), PILLAR);
+        assert_eq!(recorded.after(&same_files, Operator), recorded);
+
+        for (own, kind) in [
+            (same_files, Rollback),
+            (run(1, OLD_FILES, PILLAR), Rollback),
+            (run(2, OLD_FILES, PILLAR), Operator),
+            (run(1, (2, 1, 30), PILLAR), Automatic),
+        ] {
+            assert_eq!(recorded.after(&own, kind), own, "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn the_remedy_depends_on_the_run() {
+        let recorded = run(1, FILES, PILLAR);
+        for (chosen_in, verb, remedy) in [
+            (1, "apply", "start the job or its orchestration again"),
+            (1, "apply_plan", "make a new plan"),
+            (2, "apply", "publish the newer revision again"),
+        ] {
+            let step = recorded.step_back(&run(chosen_in, OLD_FILES, PILLAR), Automatic).unwrap();
+            let message = step.describe("app", verb);
+            assert!(message.contains("SLS 'app' back from revision 0202"), "{message}");
+            assert!(message.contains("of files/base to the older revision 0101"), "{message}");
+            assert!(message.contains(remedy), "{message}");
+        }
+    }
+}
