@@ -485,12 +485,13 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
                 return Err(job::bad_job(jid, cause));
             }
 
-            // These minions are finished without a return, so they belong to no set.
+            // These minions are finished without a return that counts, so they belong to no set.
             Progress::Expired
             | Progress::Unreachable
             | Progress::Cancelled
             | Progress::Skipped
             | Progress::Superseded
+            | Progress::LeftOut
             | Progress::Killed => {}
         }
     }

@@ -81,6 +81,9 @@ pub struct ReturnSummary {
     pub kind: OutcomeKind,
     /// Whether the function reported success.
     pub success: bool,
+    /// Whether the minion has [left out](Outcome::is_left_out) a state run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_left_out: bool,
     /// The size in bytes to which the return expands, if it is a packed state run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expanded: Option<u64>,
@@ -372,6 +375,7 @@ pub(crate) fn decode_opaque_summary(
     Ok(ReturnSummary {
         kind: outcome.head.kind,
         success: outcome.head.success,
+        is_left_out: outcome.head.is_left_out(),
         expanded: outcome.states.is_some().then(|| expanded_bytes(body) as u64),
         run_ms: run.is_some().then_some(outcome.head.duration_ms),
         run: run.map(Box::new),

@@ -265,8 +265,8 @@ pub struct SubmittedJob {
     pub jid: JobId,
     /// The ids of the targeted minions, sorted.
     pub targeted: Vec<MinionId>,
-    /// The ids in a list target that did not belong to an accepted minion. The job does not run on
-    /// them.
+    /// The ids in a list target that did not belong to an accepted minion, and the minions of an
+    /// applied plan that have lost their key since. The job does not run on them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmatched: Vec<MissingMinion>,
     /// Conditions that affect the job, such as frozen minions or an environment that was rolled
@@ -324,7 +324,8 @@ pub struct JobSummary {
     pub outcome: JobOutcome,
     /// The number of targeted minions.
     pub targeted: u32,
-    /// The number of minions that have returned, successfully or not.
+    /// The number of minions that have returned, successfully or not. A minion that was left out
+    /// does not count.
     pub returned: u32,
     /// The number of minions that have returned a failure. This includes minions that refused the
     /// job or were interrupted, but not minions that have not returned.
@@ -367,7 +368,7 @@ pub struct ReturnView {
     pub retcode: i32,
     /// Whether the function succeeded.
     pub success: bool,
-    /// The job's final status on the minion: `returned`, `failed` or `interrupted`.
+    /// The job's final status on the minion: `returned`, `failed`, `interrupted` or `left_out`.
     pub state: Progress,
     /// The name of the master that received the return and wrote it to the Raft log.
     pub master: String,
@@ -383,6 +384,11 @@ impl ReturnView {
     /// Returns whether the function has succeeded, and the value is its real result.
     pub fn is_complete_success(&self) -> bool {
         self.success && !self.output_dropped
+    }
+
+    /// Returns whether the function has failed. A run that was left out has not.
+    pub fn is_failure(&self) -> bool {
+        !self.success && self.state != Progress::LeftOut
     }
 }
 
@@ -458,8 +464,8 @@ pub struct JobView {
     pub returns: BTreeMap<MinionId, ReturnView>,
     /// The targeted minions that have not returned, each with the reason.
     pub missing: Vec<MissingMinion>,
-    /// The ids in a list target that did not belong to an accepted minion. The job does not run on
-    /// them.
+    /// The ids in a list target that did not belong to an accepted minion, and the minions of an
+    /// applied plan that have lost their key since. The job does not run on them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmatched: Vec<MissingMinion>,
     /// The value to pass as `after` to get the next page of `returns`. Absent if there are no more

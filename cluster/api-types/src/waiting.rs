@@ -78,6 +78,7 @@ impl Delay {
                 | Progress::Cancelled
                 | Progress::Skipped
                 | Progress::Superseded
+                | Progress::LeftOut
                 | Progress::Killed,
                 _,
             ) => return None,
@@ -300,6 +301,7 @@ pub fn missing_text(jid: JobId, missing: &MissingMinion) -> String {
         | Progress::Cancelled
         | Progress::Skipped
         | Progress::Superseded
+        | Progress::LeftOut
         | Progress::Killed => message,
     }
 }

@@ -14,7 +14,7 @@ use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::environment::FileRevision;
 use saltern_model::freeze::name_some;
 use saltern_model::rollback::History;
-use saltern_model::rollout::record::{RolloutExcerpt, Wave};
+use saltern_model::rollout::record::{RolloutExcerpt, Wave, removed_notice};
 use saltern_model::rollout::view::RollbackTarget;
 use saltern_model::rollout::{PREVIOUS, RolloutPreview, RolloutRequest, RolloutSpec};
 use saltern_model::sealed_call::{seal_job_call, seal_url};
@@ -44,6 +44,7 @@ pub(crate) async fn preview(
 
     let concurrency = cast::saturating::<u32>(spec.unfinished_max());
     let unplanned = waves.iter().fold(spec.minions, |rest, wave| rest - &wave.minions);
+    let unplanned = unplanned & tables.accepted_ordinals();
     Ok(RolloutPreview {
         plan: spec.request.plan,
         budget: cast::saturating::<u32>(spec.budget),
@@ -154,12 +155,14 @@ async fn draft(
         revisions,
         by_admin: plan.job.by_admin,
         back_to: None,
-        minions: minions.iter().map(|(ordinal, _)| ordinal.0).collect(),
+        minions: plan.expected.clone(),
         excerpt: RolloutExcerpt::default(),
     }
     .with_excerpt();
 
     let mut notices = report.notices.clone();
+    let removed = &spec.minions - tables.accepted_ordinals();
+    notices.extend(removed_notice(&tables.sorted_names(&removed)));
     if let Some(name) = spec.request.back_to.clone() {
         let (environment, revision) = select_revision(tables, &spec, &name)?;
         if name == PREVIOUS {

@@ -168,9 +168,10 @@ pub(super) fn job_badge(job: &JobSummary) -> Markup {
     match job.outcome {
         JobOutcome::Running => progress,
         JobOutcome::Succeeded => badge(Tone::Good, "done"),
-        JobOutcome::Incomplete => {
-            badge(Tone::Warn, format!("{} missing", job.targeted.saturating_sub(job.returned)))
-        }
+        JobOutcome::Incomplete => badge(
+            Tone::Warn,
+            format!("{} missing or left out", job.targeted.saturating_sub(job.returned)),
+        ),
         JobOutcome::Failed => html! {
             @if job.state == JobState::Open { (progress) " " }
             (badge(Tone::Bad, format!("{} failed", job.failed)))
@@ -192,6 +193,7 @@ pub(super) fn progress_badge(progress: Progress) -> Markup {
         Progress::Held => badge(Tone::Plain, "held"),
         Progress::Superseded => badge(Tone::Plain, "superseded"),
         Progress::Skipped => badge(Tone::Warn, "skipped"),
+        Progress::LeftOut => badge(Tone::Warn, "left out"),
         Progress::Killed => badge(Tone::Warn, "killed"),
     }
 }
@@ -277,7 +279,7 @@ pub(super) fn show_body(
     now: LogicalTime,
 ) -> Markup {
     let job = &view.summary;
-    let failed = view.returns.values().filter(|result| !result.success).count();
+    let failed = view.returns.values().filter(|result| result.is_failure()).count();
     let target = format!("{} ({})", job.target.expression, job.target.kind.as_str());
 
     let summary = html! {

@@ -381,6 +381,7 @@ fn minion_row(entry: &RolloutMinion, has_stopped: bool) -> Markup {
 pub(super) fn status_badge(rollout: &RolloutSummary) -> Markup {
     let tone = match rollout.status {
         RolloutStatus::Running => Tone::Busy,
+        RolloutStatus::Succeeded if rollout.skipped > 0 => Tone::Warn,
         RolloutStatus::Succeeded => Tone::Good,
         RolloutStatus::Paused | RolloutStatus::AwaitingApproval | RolloutStatus::Killed => {
             Tone::Warn
@@ -394,6 +395,9 @@ pub(super) fn status_badge(rollout: &RolloutSummary) -> Markup {
 
     html! {
         (badge(tone, rollout.status))
+        @if rollout.status == RolloutStatus::Succeeded && rollout.skipped > 0 {
+            " " (badge(Tone::Warn, format!("skipped {}", plural(rollout.skipped, "minion"))))
+        }
         @if rollout.needs_dismissal() {
             " " (badge(Tone::Warn, format!("holds {}", plural(rollout.held, "minion"))))
         }

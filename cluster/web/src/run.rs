@@ -175,7 +175,7 @@ async fn fill_in(
 
         let mut form = JobForm::of_job(&view.summary)?;
         if parameters.failed {
-            let failed = view.returns.iter().filter(|(_, result)| !result.success);
+            let failed = view.returns.iter().filter(|(_, result)| result.is_failure());
             let ids: Vec<&str> = failed.map(|(minion, _)| minion.as_str()).collect();
             form.target = TargetFields::of(&Target::new(TargetKind::List, ids.join(",")));
         }

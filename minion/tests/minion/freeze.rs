@@ -115,7 +115,7 @@ fn a_hold_leaves_out_only_automatic_runs_that_have_not_started() {
     let held = || Ok(CallResponse::Held(hold.clone(), since));
 
     let (files, retcode, value) = apply_from(RunSource::Automatic, vec![held()]);
-    assert_eq!((files, retcode), ([false, false], 0));
+    assert_eq!((files, retcode), ([false, false], 3));
     let expected = format!(
         "Left out: no state was applied, because this minion is {hold}; automatic runs apply \
          states again once that rollout has succeeded or is dismissed"

@@ -67,7 +67,7 @@ pub struct Job {
     #[serde(deserialize_with = "bitmap::deserialize")]
     pub targets: RoaringBitmap,
     /// The ids in a list target that did not belong to an accepted minion when the target was
-    /// resolved.
+    /// resolved. A job that applies a plan also lists the plan's minions that have lost their key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmatched: Vec<MinionId>,
     /// The name of the user who submitted the job.
@@ -507,6 +507,16 @@ pub enum Progress {
     /// A newer deployment, or a newer run of the same schedule, replaced this job before the minion
     /// accepted it.
     Superseded,
+    /// The minion applied no state, because a rollout holds it or its highstate is disabled. Its
+    /// return gives the reason. It counts neither as returned nor as failed.
+    LeftOut,
+}
+
+impl Progress {
+    /// Returns whether the minion has sent a return, of whatever kind.
+    pub fn has_return(self) -> bool {
+        matches!(self, Self::Returned | Self::Failed | Self::Interrupted | Self::LeftOut)
+    }
 }
 
 /// The stored return of one minion for one job.

@@ -27,6 +27,10 @@ pub const AT_KEYWORD: &str = "at";
 /// The name of the function that applies a plan created by `state.plan`.
 pub const APPLY_PLAN: &str = "state.apply_plan";
 
+/// The reason why a plan no longer applies to one of its minions, with the remedy.
+pub const KEY_CHANGED_SINCE_PLAN: &str = "its key was deleted, rejected or accepted again after \
+     the plan was made; once it has an accepted key, make a new plan with `saltern plan`";
+
 /// The name of the function that starts a deployment: a state run that offline minions catch up on
 /// when they reconnect.
 pub const DEPLOY: &str = "state.deploy";

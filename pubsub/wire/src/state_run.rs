@@ -18,6 +18,14 @@ pub const REFUSED_PREFIX: &str = "Refused: ";
 /// The beginning of the error that a minion returns while another state run has the run lock.
 pub const BUSY_PREFIX: &str = "The function \"state.";
 
+/// The return code of a state run that was left out. Salt's state runs do not use it, and it equals
+/// the command line's exit code for minions that did not return.
+pub const RETCODE_LEFT_OUT: i32 = 3;
+
+/// Salt's message for a highstate that `state.disable` has disabled.
+pub const HIGHSTATE_DISABLED: &str =
+    "Salt highstate run is disabled. To re-enable, run state.enable highstate";
+
 /// The outline of one state's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateOutline<'a> {
@@ -34,6 +42,23 @@ impl StateOutline<'_> {
     pub fn is_in_order(&self) -> bool {
         matches!(self.status, StateStatus::Changed | StateStatus::Unchanged)
     }
+}
+
+impl Outcome {
+    /// Returns whether a hold or a disabled highstate has left the run out. Such a run has not
+    /// succeeded, but it is not a failure of the host either (ADR 85).
+    pub fn is_left_out(&self) -> bool {
+        let is_held = self.value.as_str().is_some_and(|note| note.starts_with(LEFT_OUT));
+        self.kind == OutcomeKind::Finished
+            && !self.success
+            && self.retcode == RETCODE_LEFT_OUT
+            && (is_held || is_disabled_highstate(&self.value))
+    }
+}
+
+/// Returns whether `value` is Salt's return for a disabled highstate.
+pub fn is_disabled_highstate(value: &Value) -> bool {
+    value["name"] == HIGHSTATE_DISABLED
 }
 
 impl Unexpanded<Outcome> {
@@ -83,13 +108,15 @@ fn outline_entries<'a>(
 }
 
 /// Returns whether `outcome` says that the minion did not even begin the run. The reasons are a
-/// refusal, a hold, another run in progress, or a plan that was already applied.
+/// refusal, a hold, a disabled highstate, another run in progress, or a plan that was already
+/// applied.
 pub fn was_not_attempted(outcome: &Outcome) -> bool {
     let value = &outcome.value;
     let message = value.as_str().or_else(|| value[0].as_str()).unwrap_or_default();
     let first_state = value.as_object().and_then(|entries| entries.values().next());
 
     outcome.kind == OutcomeKind::Refused
+        || outcome.is_left_out()
         || [LEFT_OUT, REFUSED_PREFIX, BUSY_PREFIX].iter().any(|prefix| message.starts_with(prefix))
         || first_state.is_some_and(was_applied)
 }

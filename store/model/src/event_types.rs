@@ -530,6 +530,7 @@ const ROWS: &[EventType] = &[
             ("wave", "The number of the current wave. The first one is 1."),
             ("failed", "The number of minions that count against the failure budget."),
             ("budget", "The number of failed minions at which the rollout stops."),
+            ("skipped", "The number of minions that were left out so far, and lack the change."),
             ("reason", "The reason why the rollout has stopped, or null."),
             ("user", "The operator who made the change, or null."),
         ],

@@ -14,7 +14,8 @@ pub enum JobOutcome {
     Succeeded,
     /// The job has failed on at least one minion. It may still be waiting for others.
     Failed,
-    /// The job has ended without a failure, but at least one minion has not returned.
+    /// The job has ended without a failure, but at least one minion has not returned or was left
+    /// out.
     Incomplete,
 }
 

@@ -344,7 +344,8 @@ pub(super) fn put_progress(
 /// Records `progress` as the result of a minion's first return, and counts that return.
 ///
 /// The result replaces any earlier state, such as expired, even if the job is already closed. In a
-/// batch with `failhard`, a failure ends the job.
+/// batch with `failhard`, a failure ends the job. A minion that was left out counts neither as
+/// returned nor as failed, so its job ends as incomplete.
 ///
 /// Fails if the row of a closed job cannot be read.
 pub(super) fn put_result(
@@ -353,7 +354,8 @@ pub(super) fn put_result(
     ordinal: Ordinal,
     progress: Progress,
 ) -> Result<(), StoreError> {
-    if progress != Progress::Returned {
+    let returned = u32::from(progress != Progress::LeftOut);
+    if is_failure(progress) {
         tx.part(|tx| count_failure(tx, jid))?;
     }
 
@@ -361,9 +363,9 @@ pub(super) fn put_result(
     workflow::wake_owner(tx, jid);
     if let Some(open) = tx.index.open.get_mut(&jid) {
         batch::remove_minion(&mut tx.overlay, open, jid, ordinal, tx.time);
-        open.returned += 1;
+        open.returned += returned;
         track_failure(&mut open.failed, ordinal, progress);
-        if progress != Progress::Returned {
+        if is_failure(progress) {
             batch::handle_minion_failure(tx, jid);
         }
         return Ok(());
@@ -371,7 +373,7 @@ pub(super) fn put_result(
 
     // This is a late return for a closed job.
     if let Some(mut end) = job::get_end(&tx.overlay, jid)? {
-        end.returned += 1;
+        end.returned += returned;
         track_failure(&mut end.failed, ordinal, progress);
         job::put_end(&mut tx.overlay, jid, &end);
     }
@@ -390,9 +392,12 @@ pub(super) fn replace_result(
 ) -> Result<(), StoreError> {
     put_progress(tx, jid, ordinal, progress);
     workflow::wake_owner(tx, jid);
+    let left_out = u32::from(progress == Progress::LeftOut);
     if let Some(open) = tx.index.open.get_mut(&jid) {
+        open.returned = open.returned.saturating_sub(left_out);
         track_failure(&mut open.failed, ordinal, progress);
     } else if let Some(mut end) = job::get_end(&tx.overlay, jid)? {
+        end.returned = end.returned.saturating_sub(left_out);
         track_failure(&mut end.failed, ordinal, progress);
         job::put_end(&mut tx.overlay, jid, &end);
     }
@@ -412,11 +417,16 @@ fn count_failure(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreError>
 
 /// Updates a job's set of `failed` minions for a return with the result `progress`.
 fn track_failure(failed: &mut RoaringBitmap, ordinal: Ordinal, progress: Progress) {
-    if progress == Progress::Returned {
-        failed.remove(ordinal.0);
-    } else {
+    if is_failure(progress) {
         failed.insert(ordinal.0);
+    } else {
+        failed.remove(ordinal.0);
     }
+}
+
+/// Returns whether a return with the result `progress` counts as a failure.
+fn is_failure(progress: Progress) -> bool {
+    matches!(progress, Progress::Failed | Progress::Interrupted)
 }
 
 /// Advances a job after it stopped waiting for a minion, and closes the job if it waits for no more

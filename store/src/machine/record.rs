@@ -341,6 +341,10 @@ fn drop_assembly(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) -> Resu
 
 fn progress_of(summary: &Summarized) -> Progress {
     let Ok(summary) = summary else { return Progress::Failed };
+    if summary.is_left_out {
+        return Progress::LeftOut;
+    }
+
     match (summary.kind, summary.success) {
         (OutcomeKind::Finished | OutcomeKind::OutputDropped, true) => Progress::Returned,
         (OutcomeKind::Finished | OutcomeKind::OutputDropped, false) | (OutcomeKind::Refused, _) => {

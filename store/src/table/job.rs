@@ -316,6 +316,7 @@ fn encode_progress(progress: Progress) -> u8 {
         Progress::Skipped => 9,
         Progress::Killed => 10,
         Progress::Superseded => 11,
+        Progress::LeftOut => 12,
     }
 }
 
@@ -333,6 +334,7 @@ fn decode_progress(code: u8) -> Option<Progress> {
         9 => Progress::Skipped,
         10 => Progress::Killed,
         11 => Progress::Superseded,
+        12 => Progress::LeftOut,
         _ => return None,
     })
 }
@@ -388,6 +390,9 @@ mod tests {
             );
         }
 
-        assert_eq!([11, 12].map(decode_progress), [Some(Progress::Superseded), None]);
+        assert_eq!(
+            [11, 12, 13].map(decode_progress),
+            [Some(Progress::Superseded), Some(Progress::LeftOut), None]
+        );
     }
 }

@@ -46,6 +46,8 @@ pub struct JobRecord {
     pub accepted: RoaringBitmap,
     /// The ordinals (numeric ids) of the minions that have returned a result, successful or not.
     pub answered: RoaringBitmap,
+    /// Those of `answered` that were left out, and therefore do not count as returned.
+    pub left_out: RoaringBitmap,
     /// The time at which the last minion reached a final state, or `None` while a return is
     /// outstanding.
     pub done: Option<LogicalTime>,
@@ -120,12 +122,14 @@ impl Tables {
             // that have returned. The `bool` that each arm yields is ignored.
             let mut accepted = RoaringBitmap::new();
             let mut answered = RoaringBitmap::new();
+            let mut left_out = RoaringBitmap::new();
             for (ordinal, row) in job::progress_of(&live.kv, *jid)? {
                 match row.progress {
                     Progress::Accepted => accepted.insert(ordinal.0),
                     Progress::Returned | Progress::Failed | Progress::Interrupted => {
                         answered.insert(ordinal.0)
                     }
+                    Progress::LeftOut => answered.insert(ordinal.0) | left_out.insert(ordinal.0),
                     Progress::Waiting
                     | Progress::Expired
                     | Progress::Unreachable
@@ -147,6 +151,7 @@ impl Tables {
                 expected: row.expected,
                 accepted,
                 answered,
+                left_out,
                 done: job::get_end(&live.kv, *jid)?.map(|end| end.done),
                 batch,
             }))

@@ -61,6 +61,11 @@ impl Tables {
                 continue;
             }
             let Some(record) = self.return_of(&jid, ordinal)? else { continue };
+
+            // A state lists a held minion in its comment, and not among the returns.
+            if record.outcome.is_left_out() && record.outcome.value.is_string() {
+                continue;
+            }
             let value = record.outcome.value;
 
             // `salt.state` does not list a minion that has succeeded without changes.

@@ -11,7 +11,7 @@ use roaring::RoaringBitmap;
 use saltern_model::access::{Actor, ReadScope, site_of};
 use saltern_model::automation::workflow::WorkflowKind;
 use saltern_model::freeze::{NAMED_MAX, name_some};
-use saltern_model::rollout::record::{RolloutJob, Stage};
+use saltern_model::rollout::record::{RolloutJob, Stage, removed_notice};
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{
     MinionState, Rollout, RolloutMinion, RolloutSpec, RolloutStatus, RolloutSummary, RolloutView,
@@ -294,7 +294,9 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
             name_some(&index.sorted_names(&rollout.unchecked))
         ));
     }
-    let left_out = rollout.skipped();
+    let removed = rollout.unplanned() - &index.accepted;
+    notices.extend(removed_notice(&index.sorted_names(&removed)));
+    let left_out = rollout.skipped() - &removed;
     if rollout.status() == RolloutStatus::Succeeded && !left_out.is_empty() {
         notices.push(format!(
             "the rollout skipped {}; the next state run there brings the change without health \
@@ -315,7 +317,7 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
         back_to: rollout.spec.back_to.clone(),
         rollback_jid: rollout.rollback_job().map(|job| job.jid),
         waves,
-        unplanned: index.sorted_names(&rollout.unplanned()),
+        unplanned: index.sorted_names(&(rollout.unplanned() - &removed)),
         notices,
     }
 }

@@ -14,9 +14,10 @@ use saltern_store::command::{Command, Effect, JobCommand, RefusalKind};
 use saltern_wire::batch::{BatchSize, SlotVerdict};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::job::Progress::{
-    self, Accepted, Expired, Failed, Held, Killed, Returned, Skipped, Unreachable, Waiting,
+    self, Accepted, Expired, Failed, Held, Killed, LeftOut, Returned, Skipped, Unreachable, Waiting,
 };
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
+use saltern_wire::state_run::{HIGHSTATE_DISABLED, RETCODE_LEFT_OUT};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
@@ -332,6 +333,23 @@ fn a_freed_slot_stays_taken_during_batch_wait() {
         assert_eq!(granted_slots(&replica.apply(Command::Tick)), [0; 0]);
         replica.advance_seconds(2);
         assert_eq!(granted_slots(&replica.apply(Command::Tick)), [3]);
+    }
+}
+
+#[test]
+fn a_minion_that_is_left_out_frees_its_slot_and_has_neither_returned_nor_failed() {
+    let disabled = serde_json::json!({"name": HIGHSTATE_DISABLED, "result": "False"});
+    let held = Outcome { retcode: RETCODE_LEFT_OUT, ..outcome("Left out: held", false) };
+    for left_out in [Outcome { value: disabled, ..held.clone() }, held] {
+        let mut replica = replica_with_minions(&TestStorage::memory());
+        let jid = open(&mut replica, BatchPolicy { failhard: true, ..policy("1") });
+
+        let entry = replica.apply(record_return(1, return_parts(jid, &left_out)));
+
+        assert_eq!(granted_slots(&entry), [2]);
+        assert_eq!(minion_progress(&replica, jid)[..2], [LeftOut, Waiting]);
+        assert!(replica.tables.failed_minions(&jid).unwrap().is_empty());
+        assert_eq!(replica.tables.job(&jid).unwrap().unwrap().left_out.len(), 1);
     }
 }
 

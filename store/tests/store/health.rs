@@ -121,7 +121,7 @@ fn only_a_run_that_fixes_a_failed_highstate_hides_it() {
         ("state.apply", states("a=predicted b=predicted c=ok")),
         ("state.apply", error("Refused: no state was applied, because this minion is frozen")),
         ("state.apply", error("The function \"state.apply\" is running as PID 7")),
-        ("state.apply", outcome("Left out: no state was applied", true)),
+        ("state.apply", outcome("Left out: no state was applied", false)),
         ("state.single test.nop x", states("x=ok")),
         ("state.apply first", states("a=changed")),
     ] {

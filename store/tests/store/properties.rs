@@ -222,7 +222,7 @@ fn is_outstanding(progress: Progress) -> bool {
 }
 
 fn has_result(progress: Progress) -> bool {
-    matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted)
+    progress.has_return()
 }
 
 /// Returns whether a minion's progress in an unbatched job may change from `previous` to `current`.
@@ -239,7 +239,9 @@ fn may_follow(previous: Progress, current: Progress) -> bool {
             }
             // Only batches and deployments use these states, and they have their own tests.
             Progress::Held | Progress::Skipped | Progress::Superseded => false,
-            Progress::Returned | Progress::Failed | Progress::Interrupted => false,
+            Progress::Returned | Progress::Failed | Progress::Interrupted | Progress::LeftOut => {
+                false
+            }
         }
 }
 

@@ -298,8 +298,10 @@ fn restrict_counts(
     }
 
     // A job that has been purged in the meantime has no minions left to count.
-    let (expected, answered) =
-        tables.job(&job.jid)?.map(|record| (record.expected, record.answered)).unwrap_or_default();
+    let (expected, answered) = tables
+        .job(&job.jid)?
+        .map(|record| (record.expected, record.answered - record.left_out))
+        .unwrap_or_default();
     job.targeted = cast::saturating::<u32>(expected.intersection_len(counted));
     job.returned = cast::saturating::<u32>(answered.intersection_len(counted));
     Ok(expected.len())
@@ -351,7 +353,15 @@ pub async fn view(
         Ok(view) => {
             let mut view = operator.filter_job(view.ok_or_else(|| not_a_job(tables, jid))?)?;
 
-            // The view may hold only one page of returns, so its failures cannot be counted there.
+            // The view may hold only one page of returns, so neither the minions that were left out
+            // nor the failures can be counted there.
+            if let Some(counted) = counted_minions(tables, &operator)?
+                && let Some(record) = tables.job(&jid)?
+            {
+                let returned = (record.answered - record.left_out).intersection_len(&counted);
+                view.summary.returned =
+                    cast::saturating::<u32>(returned).min(view.summary.returned);
+            }
             if view.summary.failed > 0
                 && let Some(counted) = counted_minions(tables, &operator)?
             {

@@ -289,7 +289,10 @@ impl OutputStream {
             match progress {
                 Progress::Waiting | Progress::Held => continue,
                 Progress::Accepted => {}
-                Progress::Returned | Progress::Failed | Progress::Interrupted => {
+                Progress::Returned
+                | Progress::Failed
+                | Progress::Interrupted
+                | Progress::LeftOut => {
                     reader.has_ended = true;
                 }
                 Progress::Expired

@@ -106,8 +106,7 @@ impl Reading<'_> {
             let mut returned = Vec::new();
             let mut running = Vec::new();
             for (minion, progress) in self.readable_progress(job.jid)? {
-                if matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted)
-                {
+                if progress.has_return() {
                     returned.push(minion);
                 } else if progress == Progress::Accepted {
                     // Salt shows a process id, which the masters do not have.

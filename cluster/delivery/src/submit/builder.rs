@@ -181,7 +181,7 @@ impl Jobs {
         }
 
         // Determine the targeted minions.
-        let (mut targets, unmatched) = match &minions {
+        let (mut targets, mut unmatched) = match &minions {
             Minions::Exactly(ordinals) => (ordinals.clone(), Vec::new()),
             Minions::Matching | Minions::Subset { .. } => {
                 self.resolve_for(provenance.caller(), &target).await?
@@ -196,6 +196,11 @@ impl Jobs {
                 follow_plan(tables, actor, &mut call, &mut targets)?
             }
         };
+        if let (Some(planned), Minions::Matching) = (&planned, &minions) {
+            unmatched.extend(plan::removed_minions(tables, actor, &call, planned, &target));
+            unmatched.sort();
+            unmatched.dedup();
+        }
         let provenance = match planned {
             Some(planned) => provenance.applying(planned),
             None => provenance,

@@ -28,7 +28,7 @@ pub use origin::JobOrigin;
 pub(crate) use spec::check_call;
 pub use spec::{JobSpec, check, invocation};
 
-use crate::target::explain_unmatched;
+use crate::target::unmatched_of_job;
 use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
 use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::admission::workers::FairWorkers;
@@ -380,7 +380,7 @@ pub fn submitted(tables: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submit
         jid,
         targeted,
         notices: job.as_ref().map(|job| tables.job_notices(job, None)).unwrap_or_default(),
-        unmatched: explain_unmatched(tables, &job.map(|job| job.unmatched).unwrap_or_default()),
+        unmatched: job.map(|job| unmatched_of_job(tables, &job)).unwrap_or_default(),
     }
 }
 

@@ -15,7 +15,8 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN, PlanId};
-use saltern_wire::{JobId, LogicalTime, Map, Ordinal, Value, catalog};
+use saltern_wire::target::{Budget, Target};
+use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value, catalog};
 
 /// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan (the
 /// earlier dry run that it applies).
@@ -27,6 +28,8 @@ pub(super) struct PlanProperties {
     /// Whether an admin made the plan. An operator's `pillar=` argument does not become trusted
     /// just because an admin applies the plan.
     pub by_admin: bool,
+    /// The ordinals of the plan's minions whose keys have been deleted or rejected since.
+    removed: RoaringBitmap,
 }
 
 impl Jobs {
@@ -88,6 +91,7 @@ pub(super) fn fill_in_from_plan(
         [PlanId { jid, within }.to_string().into()].into_iter().chain(plan.job.arguments).collect();
     call.keywords = plan.job.keywords;
     call.keywords.extend(time_limit);
+    let removed = &plan.expected - tables.accepted_ordinals();
     *targets &= plan.expected;
 
     // The plan pins one Git commit for each environment. A commit is usable while the cluster
@@ -117,7 +121,46 @@ pub(super) fn fill_in_from_plan(
     stale.retain(|problem| !revisions.stale.contains(problem));
     revisions.stale.extend(stale);
 
-    Ok(Some(PlanProperties { jid, opened: plan.opened, revisions, by_admin: plan.job.by_admin }))
+    Ok(Some(PlanProperties {
+        jid,
+        opened: plan.opened,
+        revisions,
+        by_admin: plan.job.by_admin,
+        removed,
+    }))
+}
+
+/// Returns the ids of the minions of `plan` that `target` asks for, but that the job `call` cannot
+/// reach, because their keys have been deleted, rejected or accepted again. Omits the minions on
+/// which `actor` may not make the call.
+///
+/// A minion's grains and pillar are gone with its key. Only a target that excludes the minion by
+/// its id therefore counts as leaving it out on purpose.
+pub(super) fn removed_minions(
+    tables: &Tables,
+    actor: Option<&Actor>,
+    call: &Invocation,
+    plan: &PlanProperties,
+    target: &Target,
+) -> Vec<MinionId> {
+    if plan.removed.is_empty() {
+        return Vec::new();
+    }
+
+    let matcher = target.matcher(&tables.nodegroups(), &mut Budget::quick()).ok();
+    let matcher = matcher.filter(|matcher| !matcher.needs_grains());
+    let is_wanted = |id: &MinionId| {
+        matcher.as_ref().is_none_or(|matcher| {
+            matcher.matches(id, &Map::new(), &mut Budget::quick()).unwrap_or(true)
+        })
+    };
+
+    let is_allowed = |number: &u32| {
+        let minion: RoaringBitmap = std::iter::once(*number).collect();
+        !is_forbidden(tables, actor, call, &minion)
+    };
+    let allowed: RoaringBitmap = plan.removed.iter().filter(is_allowed).collect();
+    tables.sorted_names(&allowed).into_iter().filter(is_wanted).collect()
 }
 
 /// Returns the environment of a `state.plan` call, with the commit of the state tree that its
@@ -226,9 +269,8 @@ mod tests {
     use saltern_api_types::SubmitJobRequest;
     use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
     use saltern_store::command::KeyCommand;
+    use saltern_wire::RequestId;
     use saltern_wire::crypto::Identity;
-    use saltern_wire::target::Target;
-    use saltern_wire::{MinionId, RequestId};
     use std::sync::Arc;
     use std::time::Duration;
 
@@ -257,6 +299,7 @@ mod tests {
         consensus.enrol(&web, &web_key);
         consensus.enrol(&MinionId::new("db-1").expect("an id"), &Identity::from_seed([2; 32]));
         let plan = submit(1, "web-2", PLAN, Vec::new()).await.expect("a plan").0.jid;
+        let wide_plan = submit(3, "*", PLAN, Vec::new()).await.expect("a plan").0.jid;
 
         // Delete the planned minion's key, and accept it again.
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -272,6 +315,14 @@ mod tests {
             let applied = submit(2, target, APPLY_PLAN, vec![plan.to_string().into()]).await;
             let failure = applied.expect_err(target);
             assert!(failure.code == code && failure.message.contains(reason), "{failure:?}");
+        }
+
+        // A plan that still has other minions names the lost one, unless the target excludes it.
+        for (number, target, expected) in [(4, "*", vec![web]), (5, "db-*", Vec::new())] {
+            let applied = submit(number, target, APPLY_PLAN, vec![wide_plan.to_string().into()]);
+            let unmatched = applied.await.expect(target).0.unmatched;
+            assert!(unmatched.iter().all(|one| one.reason.contains("make a new plan")));
+            assert_eq!(unmatched.into_iter().map(|one| one.minion).collect::<Vec<_>>(), expected);
         }
     }
 }

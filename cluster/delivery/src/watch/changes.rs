@@ -7,7 +7,7 @@
 
 use super::view::{ViewError, missing};
 use crate::presence::Presence;
-use crate::target::explain_unmatched;
+use crate::target::unmatched_of_job;
 use roaring::RoaringBitmap;
 use saltern_api_types::MissingMinion;
 use saltern_api_types::changes::{Drift, JobChanges};
@@ -57,7 +57,8 @@ pub fn changes(
     let notices = tables.job_notices(&stored.job, Some(&readable));
 
     // Group the returns recorded before the cut-off, and list all other minions as missing.
-    let mut grouping = ChangesBuilder::new(jid, stored.job.revisions.unwrap_or_default(), notices);
+    let mut grouping =
+        ChangesBuilder::new(jid, stored.job.revisions.clone().unwrap_or_default(), notices);
     let mut latest_return = stored.opened;
     for (ordinal, minion, progress) in minions.iter().cloned() {
         match tables.return_of(&jid, ordinal)? {
@@ -93,9 +94,7 @@ pub fn changes(
 
     // Also list the minions that the target names but that the job did not match.
     changes.missing.extend(
-        explain_unmatched(tables, &stored.job.unmatched)
-            .into_iter()
-            .filter(|one| scope.contains(&one.minion)),
+        unmatched_of_job(tables, &stored.job).into_iter().filter(|one| scope.contains(&one.minion)),
     );
     Ok(Some(changes))
 }

@@ -155,8 +155,7 @@ impl JobFollower {
 
         let minions = tables.progress(&self.jid)?;
         for (ordinal, minion, progress) in minions {
-            let recorded =
-                matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
+            let recorded = progress.has_return();
             if recorded && self.reported.insert(ordinal, Sent::Returned) != Some(Sent::Returned) {
                 self.queue.push_back(QueuedItem::Recorded(ordinal));
             }
@@ -245,7 +244,9 @@ impl JobFollower {
             | Progress::Killed => {}
             Progress::Waiting | Progress::Accepted | Progress::Held => return,
             // These are reported with the return itself.
-            Progress::Returned | Progress::Failed | Progress::Interrupted => return,
+            Progress::Returned | Progress::Failed | Progress::Interrupted | Progress::LeftOut => {
+                return;
+            }
         }
 
         let Some(minion) = self.names.get(&ordinal) else { return };

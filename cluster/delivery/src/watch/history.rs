@@ -181,6 +181,7 @@ fn obstacle(facts: &HistoryFacts) -> Option<(HistoryStep, String)> {
         | Progress::Unreachable
         | Progress::Cancelled
         | Progress::Superseded
+        | Progress::LeftOut
         | Progress::Skipped
         | Progress::Killed => return None,
     };
@@ -264,7 +265,9 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
     let (progress, since) = facts.progress;
     let minion = &facts.minion;
     match progress {
-        Progress::Returned | Progress::Failed | Progress::Interrupted => return_steps(facts),
+        Progress::Returned | Progress::Failed | Progress::Interrupted | Progress::LeftOut => {
+            return_steps(facts)
+        }
         // The job is held back until a batch slot is free or an older deployment has finished.
         Progress::Held => vec![presence_step(facts)],
         // The job is on offer, but the minion has not accepted it yet.
@@ -416,7 +419,9 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         ),
     ];
 
-    if facts.progress.0 == Progress::Failed || record.outcome.kind == OutcomeKind::OutputDropped {
+    if matches!(facts.progress.0, Progress::Failed | Progress::LeftOut)
+        || record.outcome.kind == OutcomeKind::OutputDropped
+    {
         let reasons = failure::reasons(&record.outcome.value);
         steps.extend(reasons.into_iter().map(|text| step(None, HistoryStepKind::Reason, text)));
     }
@@ -476,6 +481,9 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
             Some(format!("check the minion's key with `saltern key show {minion}`"))
         }
         (Progress::Superseded, _) => None,
+        (Progress::LeftOut, _) => {
+            Some(format!("once the hold has ended or the highstate is enabled, {again}"))
+        }
         (Progress::Cancelled | Progress::Skipped | Progress::Killed, _) => Some(again),
     }
 }

@@ -2,7 +2,7 @@
 //! the reason why it has not returned.
 
 use crate::presence::{MinionPresence, Presence};
-use crate::target::explain_unmatched;
+use crate::target::unmatched_of_job;
 use saltern_api_types::{
     ApiError, ApiErrorCode, JobOutcome, JobState, JobSummary, JobView, MissingMinion,
     Presence as Presentness, ReturnView,
@@ -84,10 +84,9 @@ pub fn job_view(
     // selects only one page of returns.
     let mut minions = Vec::new();
     let mut missing_minions = Vec::new();
+    let mut left_out = 0;
     for (_, minion, progress) in progress {
-        let has_returned =
-            matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
-        let is_on_some_page = has_returned && matches!(selection, Returns::After(_));
+        let is_on_some_page = progress.has_return() && matches!(selection, Returns::After(_));
         if !is_on_some_page && !returns.contains_key(&minion) {
             missing_minions.push(missing(
                 tables,
@@ -97,12 +96,14 @@ pub fn job_view(
                 jid,
                 stored.opened,
             ));
+        } else if returns.get(&minion).map_or(progress, |view| view.state) == Progress::LeftOut {
+            left_out += 1;
         }
         minions.push(minion);
     }
 
     // Explain the names in the job's target that matched no minion.
-    let unmatched = explain_unmatched(tables, &stored.job.unmatched);
+    let unmatched = unmatched_of_job(tables, &stored.job);
     minions.sort();
     missing_minions.sort_by(|one, other| one.minion.cmp(&other.minion));
 
@@ -110,7 +111,7 @@ pub fn job_view(
         jid,
         opened: stored.opened,
         targeted: cast::saturating::<u32>(stored.expected.len()),
-        returned: cast::saturating::<u32>(minions.len() - missing_minions.len()),
+        returned: cast::saturating::<u32>(minions.len() - missing_minions.len() - left_out),
         failed,
         done: stored.done,
         batch: stored.batch,
@@ -235,6 +236,7 @@ pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
         Progress::Unreachable => "key not accepted".into(),
         Progress::Held => "waiting for a slot".into(),
         Progress::Superseded => "superseded by a newer job".into(),
+        Progress::LeftOut => "left out".into(),
         Progress::Skipped => "skipped: failhard".into(),
         Progress::Killed => "killed before the minion accepted the job".into(),
         Progress::Cancelled => "cancelled: the cluster was restored or recovered while the job \
@@ -249,8 +251,10 @@ pub fn return_view(
     record: ReturnRecord,
     master_list: Option<&MasterList>,
 ) -> (MinionId, ReturnView) {
+    let is_left_out = record.outcome.is_left_out();
     let Outcome { kind, success, retcode, value, duration_ms } = record.outcome;
     let state = match kind {
+        OutcomeKind::Finished if is_left_out => Progress::LeftOut,
         OutcomeKind::Interrupted => Progress::Interrupted,
         OutcomeKind::Finished | OutcomeKind::OutputDropped if success => Progress::Returned,
         OutcomeKind::Finished | OutcomeKind::OutputDropped | OutcomeKind::Refused => {

@@ -25,7 +25,10 @@ use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::plan::DEPLOY;
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::{Call, CallError, CallResponse};
-use saltern_wire::state_run::{REFUSED_PREFIX, StateOutline, StateStatus, freeze_refusal, outline};
+use saltern_wire::state_run::{
+    REFUSED_PREFIX, RETCODE_LEFT_OUT, StateOutline, StateStatus, freeze_refusal,
+    is_disabled_highstate, outline,
+};
 use saltern_wire::{JobId, Map, MinionId, Value};
 
 /// The functions without a row in the catalog with which Salt applies states.
@@ -85,8 +88,9 @@ fn with_job_variable(mut call: Invocation, jid: JobId) -> Invocation {
     call
 }
 
-/// Returns the outcome to record for job `jid`. That is `returned`, unless the minion's test mode
-/// has turned a deployment into a dry run, which must not count as a success.
+/// Returns the outcome to record for job `jid`. That is `returned`, unless the highstate is
+/// disabled or the minion's test mode has turned a deployment into a dry run. Salt reports both as
+/// a success.
 ///
 /// Fails if the tables cannot be read.
 pub(crate) fn check_outcome(
@@ -94,6 +98,10 @@ pub(crate) fn check_outcome(
     jid: JobId,
     returned: Outcome,
 ) -> Result<Outcome, CallError> {
+    if is_disabled_highstate(&returned.value) {
+        return Ok(left_out(returned.value));
+    }
+
     let states = outline(&returned.value).unwrap_or_default();
     if !returned.success || states.iter().all(StateOutline::is_in_order) {
         return Ok(returned);
@@ -155,12 +163,17 @@ fn stopped_run(
     restrictions: CallResponse,
 ) -> Option<Outcome> {
     if let CallResponse::Held(hold, now) = restrictions {
-        return Some(outcome(hold.note(source, now)?.into(), true));
+        return Some(left_out(hold.note(source, now)?.into()));
     }
 
     let CallResponse::Freezes(freezes) = restrictions else { return None };
     let refusal = freeze_refusal(minion, "no state was applied", &freezes)?;
     Some(outcome(vec![refusal].into(), false))
+}
+
+/// Returns the outcome of a state run that was left out, with `value` as its reason.
+fn left_out(value: Value) -> Outcome {
+    Outcome { retcode: RETCODE_LEFT_OUT, ..outcome(value, false) }
 }
 
 fn outcome(value: Value, success: bool) -> Outcome {

@@ -159,14 +159,14 @@ fn a_freeze_fails_every_run_and_a_hold_leaves_out_automatic_ones() {
     let since = LogicalTime::ZERO;
     let freeze = Freeze { id: 1, by: "root".into(), reason: "disk".into(), since, until: None };
     let hold = Hold { rollout: JobId::mint(since, 1), by: "root".into(), since };
-    let success = |source, restrictions| {
+    let is_left_out = |source, restrictions| {
         let outcome = stopped_run(&minion, source, restrictions)?;
-        assert!(was_not_attempted(&outcome), "{outcome:?}");
-        Some(outcome.success)
+        assert!(was_not_attempted(&outcome) && !outcome.success, "{outcome:?}");
+        Some(outcome.is_left_out())
     };
 
-    assert_eq!(success(RunSource::Automatic, CallResponse::Freezes(Vec::new())), None);
-    assert_eq!(success(RunSource::Operator, CallResponse::Freezes(vec![freeze])), Some(false));
-    assert_eq!(success(RunSource::Operator, CallResponse::Held(hold.clone(), since)), None);
-    assert_eq!(success(RunSource::Automatic, CallResponse::Held(hold, since)), Some(true));
+    assert_eq!(is_left_out(RunSource::Automatic, CallResponse::Freezes(Vec::new())), None);
+    assert_eq!(is_left_out(RunSource::Operator, CallResponse::Freezes(vec![freeze])), Some(false));
+    assert_eq!(is_left_out(RunSource::Operator, CallResponse::Held(hold.clone(), since)), None);
+    assert_eq!(is_left_out(RunSource::Automatic, CallResponse::Held(hold, since)), Some(true));
 }

@@ -128,12 +128,17 @@ impl HoldScenario {
         self.wait_until_left_out(&self.shell.retry(own)?)?;
 
         self.run("salt-run event.send shop/apply")?;
-        self.wait_until_left_out(&self.job_of_user("Reactor")?)?;
+        let of_rule = self.job_of_user("Reactor")?;
+        self.wait_until_left_out(&of_rule)?;
+        self.check("saltern --consistent job list --outcome incomplete -o table", 0, &[&of_rule])?;
+        self.check(&format!("saltern job show {of_rule} -o table"), 0, &["left out"])?;
 
         let peer = format!("{SALT_CALL} publish.publish minion-2 state.apply timeout=60");
         self.check(&peer, 0, &[LEFT_OUT])?;
 
-        self.run("lacks '[0-9]{20}' saltern job list --failed -o table")?;
+        // Only the command that has called `salt-call` fails, because of its exit code.
+        let failed = self.check("saltern job list --failed -o table", 0, &["cmd.run"])?;
+        ensure!(failed.lines().filter(|line| line.starts_with('2')).count() == 1, "{failed}");
         self.run("test ! -e minion-1.out && test ! -e minion-2.out").map(drop)
     }
 

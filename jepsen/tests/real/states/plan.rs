@@ -537,3 +537,30 @@ impl PlanScenario {
 fn last_word(text: &str) -> &str {
     text.rsplit(' ').next().unwrap_or_default()
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_planned_minion_that_has_lost_its_key_is_named_and_not_done() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
+    shell.run(
+        "mkdir -p $LAB/salt && echo \"$LAB/{{ grains.id }}.out: file.managed\" > $LAB/salt/out.sls",
+    )?;
+    shell.retry("saltern files push $LAB/salt")?;
+    let plan = "saltern plan '*' out -t 120 2>&1 | grep -oPm1 'saltern apply \\K\\S+'";
+    let plan = shell.check_output(plan, 0, &[])?;
+    let plan = plan.trim();
+
+    shell.run("saltern key delete minion-2 --yes")?;
+
+    let named = ["minion-2", "after the plan was made", "make a new plan"];
+    for line in [
+        format!("saltern rollout start {plan} --healthy-for 0s --soak 0s --yes"),
+        format!("saltern apply {plan}"),
+        format!("saltern apply {plan} -o json"),
+    ] {
+        shell.check_output(&line, 3, &named)?;
+    }
+    shell.run(&format!("saltern apply {plan} minion-1"))?;
+    shell.run("test -e $LAB/minion-1.out && test ! -e $LAB/minion-2.out")?;
+    Ok(())
+}

@@ -14,6 +14,7 @@ use super::time_limit::{Ending, TimeLimit};
 use saltern_modules::ArgumentError;
 use saltern_wire::Value;
 use saltern_wire::plan::AT_KEYWORD;
+use saltern_wire::state_run::HIGHSTATE_DISABLED;
 use serde_json::json;
 
 /// The outcome of the admission of a run that has not failed.
@@ -186,7 +187,7 @@ impl Engine {
     /// Salt's result for a disabled highstate, or `None` if the run may start.
     ///
     /// Fails if an SLS that the call names is disabled. Also fails for a disabled highstate that is
-    /// a plan, a deployment or `startup_states`, whose job must not be recorded as a success.
+    /// a plan, a deployment or `startup_states`, which need the states to run.
     fn check_disabled(&self, options: &RunOptions<'_>) -> Result<Option<Value>, StateRunError> {
         let RunOptions { verb, args, .. } = *options;
         let is_unattended = verb == "plan" || options.must_really_apply();
@@ -219,10 +220,9 @@ impl Engine {
         if self.reasons_disabled("highstate").is_empty() {
             return Ok(None);
         }
-        let message = "Salt highstate run is disabled. To re-enable, run state.enable highstate";
         if is_unattended {
-            return Err(refuse(message));
+            return Err(refuse(HIGHSTATE_DISABLED));
         }
-        Ok(Some(json!({"name": message, "result": "False", "comment": "Disabled"})))
+        Ok(Some(json!({"name": HIGHSTATE_DISABLED, "result": "False", "comment": "Disabled"})))
     }
 }

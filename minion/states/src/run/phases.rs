@@ -20,6 +20,7 @@ use super::rendering::{Rendered, Rendering};
 use super::time_limit::Ending;
 use saltern_modules::{ArgumentError, FunctionError, FunctionOutput, FunctionResult, Invocation};
 use saltern_sls::{Error, Renderer};
+use saltern_wire::state_run::RETCODE_LEFT_OUT;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -112,7 +113,9 @@ impl Engine {
     ) -> Result<FunctionOutput, StateRunError> {
         let run = match self.admit(options, ending)? {
             Admission::Admitted(run) => run,
-            Admission::Skipped(result) => return Ok(result.into()),
+            Admission::Skipped(value) => {
+                return Ok(FunctionOutput { value, retcode: RETCODE_LEFT_OUT });
+            }
         };
 
         let rendering = Rendering::new(&run)?;

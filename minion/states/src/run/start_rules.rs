@@ -62,7 +62,7 @@ pub(super) enum Decision {
     },
     /// The run starts as a dry run, because the minion is in test mode.
     StartInTestMode,
-    /// A hold leaves the run out, with this note. The run has not failed.
+    /// A hold leaves the run out, with this note. The run has neither succeeded nor failed.
     LeaveOut(String),
     /// The run fails with this message.
     Refuse(Obstacle, String),

@@ -62,7 +62,7 @@ fn the_grain_state_runs_disabled_stops_runs() {
     let config = "grains: {state_runs_disabled: [highstate, a, 'web.*']}";
     let sandbox = sandbox_with(config, "touch TMP/ran: cmd.run");
 
-    assert_eq!(sandbox.call("state.apply")["comment"], "Disabled");
+    sandbox.assert_fails("state.apply", 3, &[r#""comment":"Disabled""#]);
     sandbox.assert_fails("state.deploy", 1, &["Salt highstate run is disabled."]);
     sandbox.assert_fails(
         "state.sls b,a",

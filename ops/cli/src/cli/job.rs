@@ -265,6 +265,7 @@ pub(super) fn progress_word(progress: Progress) -> &'static str {
         Progress::Held => "held",
         Progress::Superseded => "superseded",
         Progress::Skipped => "skipped",
+        Progress::LeftOut => "left out",
         Progress::Killed => "killed",
     }
 }

@@ -196,8 +196,9 @@ pub async fn fetch_job(jid: JobId, session: &mut Session) -> Result<JobView, Cli
 
     // The first page may list a minion as missing whose return arrived in a later page.
     view.missing.retain(|missing| !view.returns.contains_key(&missing.minion));
-    view.summary.returned = cast::saturating::<u32>(view.returns.len());
-    let failures = view.returns.values().filter(|result| !result.success);
+    let returned = view.returns.values().filter(|result| result.success || result.is_failure());
+    view.summary.returned = cast::saturating::<u32>(returned.count());
+    let failures = view.returns.values().filter(|result| result.is_failure());
     view.summary.failed = cast::saturating::<u32>(failures.count());
     Ok(view)
 }

@@ -91,7 +91,7 @@ use std::sync::Arc;
 pub const EXIT_USAGE: u8 = 64;
 /// The exit code when a target or selection matched nothing.
 pub const EXIT_NO_MATCH: u8 = 2;
-/// The exit code when some targeted minions did not return, or their output was dropped.
+/// The exit code when some minions did not return or were left out, or their output was dropped.
 pub const EXIT_MISSING: u8 = 3;
 /// The exit code for invalid or corrupted data, such as a damaged backup archive.
 pub const EXIT_DATA: u8 = 65;
@@ -115,7 +115,7 @@ pub const EXIT_CODES: ExitCodes = &[
     (0, "Success."),
     (1, "A minion or a check failed, or the object was not found or is in a conflicting state."),
     (EXIT_NO_MATCH, "The target or selection matched nothing."),
-    (EXIT_MISSING, "Some of the targeted minions did not return, or their output was dropped."),
+    (EXIT_MISSING, "Some minions did not return or were left out, or their output was dropped."),
     (EXIT_USAGE, "The command line or the request is invalid."),
     (EXIT_DATA, "A backup or the audit log failed verification."),
     (EXIT_INPUT, "An input file cannot be read."),

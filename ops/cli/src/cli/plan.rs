@@ -14,10 +14,10 @@ use saltern_api_types::changes::JobChanges;
 use saltern_api_types::endpoints::{Endpoint, ShowJobChanges, SubmitJob};
 use saltern_api_types::{SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
-use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::plan::{ChangeCause, DEPLOY, PlanId};
 use saltern_wire::target::Target;
+use saltern_wire::{LEFT_OUT, cast};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -263,7 +263,7 @@ async fn wait_for_job(
 /// the next command to run.
 ///
 /// Returns the exit code: 1 if anything failed or `drift` found drift (a host that no longer
-/// matches its states), `EXIT_MISSING` if a minion did not return, and otherwise 0.
+/// matches its states), `EXIT_MISSING` if a minion did not return or was left out, and otherwise 0.
 async fn show_changes(
     command: &PlanCommand,
     id: PlanId,
@@ -321,12 +321,12 @@ async fn show_changes(
             .note(&format!("For the full results, run: saltern job show {}", id.jid))?,
     }
 
-    let failed = !report.errors.is_empty()
+    let failed = report.errors.keys().any(|error| !error.starts_with(LEFT_OUT))
         || (is_drift && !report.leftovers.is_empty())
         || report.changes.iter().any(|change| {
             (is_drift && change.state.is_drift()) || change.state.status.is_failure()
         });
-    Ok(match (failed, report.missing.is_empty()) {
+    Ok(match (failed, report.missing.is_empty() && report.errors.is_empty()) {
         (true, _) => 1,
         (false, true) => 0,
         (false, false) => EXIT_MISSING,

@@ -425,6 +425,7 @@ fn may_return(missing: &MissingMinion) -> bool {
         | Progress::Cancelled
         | Progress::Skipped
         | Progress::Superseded
+        | Progress::LeftOut
         | Progress::Killed => false,
     }
 }
@@ -480,7 +481,13 @@ impl Printable for JobOutput<'_> {
                 | Value::Object(_) => view.value.to_string(),
             };
 
-            let result = if view.success { "ok" } else { "failed" };
+            let result = if view.success {
+                "ok"
+            } else if view.is_failure() {
+                "failed"
+            } else {
+                "left out"
+            };
             table.row([minion.to_string(), result.into(), view.retcode.to_string(), shown]);
         }
 

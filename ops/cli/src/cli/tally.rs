@@ -149,7 +149,7 @@ impl Tally {
         self.pending().into_iter().map(with_reason).collect()
     }
 
-    /// Returns the number of minions that returned a failure.
+    /// Returns the number of minions that returned without success, including those left out.
     pub fn failures(&self) -> usize {
         self.returns.values().filter(|view| !view.success).count()
     }
@@ -165,14 +165,14 @@ impl Tally {
         })
     }
 
-    /// Returns the exit code for the job: 1 if any minion failed, else 3 if any did not return or
-    /// had its output dropped, else 0.
+    /// Returns the exit code for the job: 1 if any minion failed, else 3 if any did not return, was
+    /// left out or had its output dropped, else 0.
     pub fn exit_code(&self) -> u8 {
-        match (self.failures(), self.pending().is_empty() && self.dropped_notice().is_none()) {
-            (0, true) => 0,
-            (0, false) => EXIT_MISSING,
-            _ => 1,
+        if self.returns.values().any(ReturnView::is_failure) {
+            return 1;
         }
+        let is_complete = self.returns.values().all(ReturnView::is_complete_success);
+        if is_complete && self.pending().is_empty() { 0 } else { EXIT_MISSING }
     }
 
     /// Returns the JSON document that `run -o json` prints.
@@ -327,6 +327,17 @@ mod tests {
         assert_eq!(tally.returns()[&id("web-a")].value, json!(1));
         assert_eq!(tally.pending(), [id("web-b")]);
         assert_eq!(tally.exit_code(), 3);
+    }
+
+    #[test]
+    fn a_minion_that_was_left_out_is_neither_a_success_nor_a_failure() {
+        let mut tally = tally();
+        let view = ReturnView { state: Progress::LeftOut, ..view(json!("Left out: held"), 3) };
+
+        tally.handle_event(return_event("web-a", json!(true), 0));
+        tally.handle_event(JobEvent::Return { minion: id("web-b"), view });
+
+        assert_eq!(tally.exit_code(), EXIT_MISSING);
     }
 
     #[test]

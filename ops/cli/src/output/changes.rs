@@ -6,7 +6,7 @@ use super::table::Table;
 use super::{Printable, document};
 use saltern_api_types::changes::{GroupedChange, GroupedLeftover, JobChanges};
 use saltern_wire::text::plural;
-use saltern_wire::{MinionId, Value};
+use saltern_wire::{LEFT_OUT, MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of minions that are named for one change. `-o json` lists all of them.
@@ -23,7 +23,12 @@ impl Printable for JobChanges {
         let mut text: String = self.changes.iter().map(format_change).collect();
         text.extend(self.leftovers.iter().map(format_leftover));
         for (message, minions) in &self.errors {
-            text += &format!("{} {}\n", paint(BAD, "no state ran:"), format_minion_list(minions));
+            let (style, label) = if message.starts_with(LEFT_OUT) {
+                (WARN, "left out:")
+            } else {
+                (BAD, "no state ran:")
+            };
+            text += &format!("{} {}\n", paint(style, label), format_minion_list(minions));
             text.extend(message.lines().map(format_detail_line));
         }
 
@@ -159,13 +164,20 @@ fn summary(report: &JobChanges) -> String {
         entries.flat_map(|change| &change.minions)
     };
 
-    let failed: BTreeSet<_> = minions(true).chain(report.errors.values().flatten()).collect();
+    let without_states = |left_out: bool| {
+        let errors =
+            report.errors.iter().filter(move |(error, _)| error.starts_with(LEFT_OUT) == left_out);
+        errors.flat_map(|(_, minions)| minions)
+    };
+
+    let failed: BTreeSet<_> = minions(true).chain(without_states(false)).collect();
     let changed: BTreeSet<_> = minions(false).filter(|minion| !failed.contains(minion)).collect();
     let counts = [
         (changed.len(), "with changes"),
         (report.unchanged.len(), "unchanged"),
         (report.applied_before.len(), "applied before and not checked again"),
         (failed.len(), "with failures"),
+        (without_states(true).count(), "left out"),
         (report.missing.len(), "did not return"),
     ];
 

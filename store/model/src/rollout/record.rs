@@ -17,7 +17,7 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::health_check::HEALTH_KEYWORD;
 use saltern_wire::job::{Job, Progress, bitmap};
-use saltern_wire::plan::{APPLY_PLAN, PLAN};
+use saltern_wire::plan::{APPLY_PLAN, KEY_CHANGED_SINCE_PLAN, PLAN};
 use saltern_wire::sensitive::Sensitive;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogicalTime, Map, Value, cast};
@@ -56,12 +56,22 @@ pub struct RolloutSpec {
     pub concurrency: Option<u64>,
     /// The revision that `request.back_to` selected.
     pub back_to: Option<RollbackTarget>,
-    /// The ordinals of all minions that the rollout holds, including those that are in no wave.
+    /// The ordinals of all minions of the plan, including those that are in no wave. The rollout
+    /// holds those whose keys are still accepted.
     #[serde(with = "bitmap")]
     pub minions: RoaringBitmap,
     /// What the proposing master's catalog says about the plan and the rollout's jobs.
     #[serde(default, skip_serializing_if = "RolloutExcerpt::is_empty")]
     pub excerpt: RolloutExcerpt,
+}
+
+/// Returns the notice about the `minions` of a rollout's plan that have lost their key since, or
+/// `None` if there are none.
+pub fn removed_notice(minions: &[saltern_wire::MinionId]) -> Option<String> {
+    (!minions.is_empty()).then(|| {
+        let names = crate::freeze::name_some(minions);
+        format!("the rollout leaves out {names}, in each case because {KEY_CHANGED_SINCE_PLAN}")
+    })
 }
 
 /// The parts of the catalog from which the state machine checks the permissions for a rollout.
@@ -355,7 +365,8 @@ impl Rollout {
         self.since = now;
     }
 
-    /// Returns the minions that are in no wave, because they did not return for the plan.
+    /// Returns the minions that are in no wave, because they did not return for the plan or have
+    /// lost their key since.
     pub fn unplanned(&self) -> RoaringBitmap {
         self.waves.iter().fold(self.spec.minions.clone(), |rest, wave| rest - &wave.minions)
     }
@@ -484,7 +495,7 @@ impl Rollout {
             match progress {
                 Progress::Accepted => job.started.insert(minion),
                 Progress::Returned => job.started.insert(minion) | job.passed.insert(minion),
-                Progress::Failed | Progress::Interrupted => {
+                Progress::Failed | Progress::Interrupted | Progress::LeftOut => {
                     job.started.insert(minion) | job.failed.insert(minion)
                 }
                 Progress::Expired | Progress::Unreachable => {

@@ -15,6 +15,12 @@ use saltern_wire::cast;
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     // Zeros would end the alerts, so a master that cannot read the rollouts reports nothing.
     let Ok(mut rollouts) = api.consensus.tables().rollouts(&ReadScope::default()) else { return };
+
+    let succeeded = rollouts.iter().filter(|rollout| rollout.status == RolloutStatus::Succeeded);
+    let skipped = succeeded.max_by_key(|rollout| rollout.ended).map_or(0, |last| last.skipped);
+    let help = "The number of minions that the last rollout to succeed has left out";
+    register_gauge(registry, "rollout_skipped_minions", help, u64::from(skipped));
+
     rollouts.retain(RolloutSummary::is_active);
 
     let counts = Family::<Vec<(&str, &str)>, Gauge>::default();

@@ -136,6 +136,7 @@ impl Absence {
                 Self::Running
             }
             Progress::Held => Self::Queued,
+            Progress::LeftOut => Self::Held,
             Progress::Skipped => Self::Skipped,
             Progress::Cancelled | Progress::Killed | Progress::Superseded => Self::Stopped,
         }

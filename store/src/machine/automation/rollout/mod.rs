@@ -388,6 +388,7 @@ fn announce(tx: &mut Transaction<'_>, rollout: &Rollout, change: &str, by: Optio
         "wave": rollout.wave + 1,
         "failed": budget::failed(tx.index, rollout).len(),
         "budget": rollout.spec.budget,
+        "skipped": rollout.skipped().len(),
         "reason": null,
         "user": by,
     });
