@@ -8,6 +8,7 @@ use saltern_consensus::pki::secrets::DataKeys;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::submit::Jobs;
+use saltern_fileserver::EditsWaiter;
 use saltern_model::automation::Definition;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::event::Event;
@@ -17,6 +18,7 @@ use saltern_render::reactions::Reactions;
 use saltern_sls::compile::Low;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::fetch::Revisions;
 use saltern_wire::io::{Entropy, Io};
 use saltern_wire::reaction::RenderedFile;
 use saltern_wire::runner::RunnerCall;
@@ -82,7 +84,7 @@ impl Context {
     }
 
     /// Returns the change that `call` makes to the replicated state. It waits only to render a map
-    /// file.
+    /// file, and for the edits that an orchestration must see.
     ///
     /// Fails if the function is refused or its arguments are wrong. It fails with `Busy` if this
     /// master cannot render the map at the moment.
@@ -92,12 +94,38 @@ impl Context {
         source: CallSource<'_>,
     ) -> Result<RunnerWork, ApiError> {
         let Some(map) = MapFileCall::parse(call)? else {
-            return plan_call(self.tables(), call, source.pinned_key.as_ref());
+            // A step of an orchestration keeps the revisions of that orchestration.
+            let work = plan_call(self.tables(), call, source.pinned_key.as_ref())?;
+            if source.revisions.is_some() {
+                return Ok(work);
+            }
+            return Ok(self.with_latest_edits(work, source.waiter).await);
         };
 
         let revisions = source.revisions.cloned().unwrap_or_else(|| self.tables().revisions());
         let request = map.render_request(&source.name, source.grant, revisions)?;
         map.plan(self.reactions.show_orchestration(request).await?)
+    }
+
+    /// Returns the current revisions, once the edits in watched directories are published.
+    pub(crate) async fn latest_revisions(&self, waiter: EditsWaiter) -> Revisions {
+        let unchecked = self.jobs.wait_for_edits(waiter).await;
+        let mut revisions = self.tables().revisions();
+        revisions.stale.extend(unchecked);
+        revisions
+    }
+
+    /// Returns `work` at the [latest revisions](Self::latest_revisions), if it starts an
+    /// orchestration.
+    pub(crate) async fn with_latest_edits(
+        &self,
+        mut work: RunnerWork,
+        waiter: EditsWaiter,
+    ) -> RunnerWork {
+        if let RunnerWork::Orchestrate(start) = &mut work {
+            start.revisions = self.latest_revisions(waiter).await;
+        }
+        work
     }
 
     /// Returns whether this master is the leader, in contact with a majority and up to date. This

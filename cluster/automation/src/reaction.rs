@@ -9,6 +9,7 @@ use crate::runners::CallSource;
 use crate::senders::Confinement;
 use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_delivery::submit::{JobOrigin, JobSpec};
+use saltern_fileserver::EditsWaiter;
 use saltern_model::automation::Definition;
 use saltern_model::automation::reaction::ActionSource;
 use saltern_model::automation::runner::StartedRunner;
@@ -126,7 +127,9 @@ pub(crate) async fn plan(
             }
             (Ok(Request::Runner(call)), None) => {
                 let rule = CallSource::new(definition.subject(), &definition.grant);
-                plan_runner(context, call, CallSource { pinned_key: key_of(event), ..rule }).await?
+                let waiter = EditsWaiter::Reaction(event.revision);
+                let source = CallSource { pinned_key: key_of(event), waiter, ..rule };
+                plan_runner(context, call, source).await?
             }
         };
 

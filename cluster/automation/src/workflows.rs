@@ -7,6 +7,7 @@ use crate::runners::{OrchestrateCall, plan_call};
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode, KillResult};
 use saltern_consensus::handle::ProposeRequest;
+use saltern_fileserver::EditsWaiter;
 use saltern_model::access::{Actor, Grant};
 use saltern_model::automation::orchestration::StepStatus;
 use saltern_model::automation::reaction::ActionOutcome;
@@ -63,6 +64,7 @@ async fn start_once(
         None => {
             refuse_runner_masks(&mut call)?;
             let work = plan(&call)?;
+            let work = context.with_latest_edits(work, EditsWaiter::Operator).await;
             seal_runner_call(&mut call, &context.jobs.grant_of(&actor), context.jobs.keys())?;
 
             let action = RunnerAction { jid: context.jobs.new_jid(), call, work };
@@ -96,7 +98,8 @@ pub(crate) async fn show(
     };
 
     let by_operator = !cause.is_some_and(Cause::is_automatic);
-    let request = call.compile_request(context.tables().revisions(), grant, by_operator);
+    let waiter = if cause.is_some() { EditsWaiter::Automatic } else { EditsWaiter::Operator };
+    let request = call.compile_request(context.latest_revisions(waiter).await, grant, by_operator);
     let shown = context.reactions.show_orchestration(request).await?;
 
     // The result for an automation is stored, while an operator only gets it as the response.

@@ -1,7 +1,9 @@
 //! The handle through which the rest of a master uses the file tree and the pillar tree.
 
+use crate::edits::{EditChecks, EditsWaiter};
 use crate::local::{LocalTree, Repositories, RepositoryStats};
 use crate::packs::Packs;
+use crate::scans::ScanRequests;
 use crate::survey::Survey;
 use crate::{advance, fetch, upkeep};
 use saltern_api_types::{ApiError, ApiErrorCode};
@@ -13,6 +15,7 @@ use saltern_model::refusal::FilesRefusal;
 use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::stale::Staleness;
 use saltern_wire::{LogIndex, MasterId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -72,6 +75,7 @@ pub struct Files {
     /// The repositories of the trees, in the order of [`TreeKind::ALL`].
     trees: [Arc<LocalTree>; TreeKind::ALL.len()],
     packs: Arc<Packs>,
+    edits: Arc<EditChecks>,
 }
 
 impl Files {
@@ -94,7 +98,12 @@ impl Files {
         };
 
         let packs = Arc::new(Packs::new(tasks.clone(), stop.clone()));
-        let files = Self { consensus: consensus.clone(), trees: TreeKind::ALL.map(local), packs };
+        let files = Self {
+            consensus: consensus.clone(),
+            trees: TreeKind::ALL.map(local),
+            packs,
+            edits: Arc::default(),
+        };
 
         tasks.spawn(
             stop.clone().run_until_cancelled_owned(files.clone().wake_fetchers_on_changes()),
@@ -105,6 +114,26 @@ impl Files {
         }
 
         files
+    }
+
+    /// Waits until this master has applied the revisions that hold every edit made so far in the
+    /// watched directories of files and pillar, on any master. Sends nothing if there are none.
+    ///
+    /// Gives up after a few seconds. Returns the directories that could not be checked, for
+    /// `Revisions::stale`. A rejected edit is not among them, because the tables have it as stale.
+    pub async fn wait_for_edits(&self, waiter: EditsWaiter) -> Vec<Staleness> {
+        self.edits.wait(self.local(TreeKind::Files), self.local(TreeKind::Pillar), waiter).await
+    }
+
+    /// Registers the watcher of the directories of `environment`, and returns the requests that it
+    /// must answer.
+    pub fn register_watcher(&self, tree: TreeKind, environment: Environment) -> ScanRequests {
+        self.edits.watchers.register(tree, environment)
+    }
+
+    /// Returns the number of scans of this master's directories of `tree` that jobs have caused.
+    pub fn requested_scans(&self, tree: TreeKind) -> u64 {
+        self.edits.watchers.requested_scans(tree)
     }
 
     /// Returns a guard that blocks garbage collection in the repository of `tree`. Hold it from
@@ -325,7 +354,7 @@ impl Files {
     }
 
     /// Handles a request from the master `from`: to list this master's file revisions, to store a
-    /// new revision, or to send a part of a git pack.
+    /// new revision, to send a part of a git pack, or to scan its watched directories.
     ///
     /// Fails with a message for the other master if the revision cannot be stored or the pack
     /// cannot be read.
@@ -346,6 +375,9 @@ impl Files {
             }
             FilesCall::Read { transfer, offset } => {
                 self.packs.read(tree, from, transfer, offset).await.map_err(PeerRequestError::Pack)
+            }
+            FilesCall::Scan { after, is_urgent, within_ms } => {
+                Ok(self.edits.handle_scan(local, after, is_urgent, within_ms).await)
             }
         }
     }
@@ -414,6 +446,113 @@ mod tests {
         let reply =
             cluster.files.handle_peer_request(PEER, FilesRequest { tree: TREE, call }).await;
         reply.map_err(|error| error.to_string())
+    }
+
+    /// The time that a scan of [`watch_base`] takes.
+    const SCAN_TIME: Duration = Duration::from_millis(100);
+
+    /// The rest of [`watch_base`] before a scan that no operator has requested.
+    const REST: Duration = Duration::from_millis(400);
+
+    /// Publishes `base` as a directory of the master called `master`.
+    async fn publish_as_directory(cluster: &TestCluster, master: &str) {
+        let mut advance = cluster.next_revision(TREE, "base", cluster.store(TREE, &[("a", "1")]));
+        advance.sources[0].kind = SourceKind::Roots;
+        advance.sources[0].master = Some(master.into());
+        cluster.files.advance(None, advance, None).await.unwrap();
+    }
+
+    /// Publishes `base` as a directory of the cluster's own master.
+    async fn publish_as_own_directory(cluster: &TestCluster) {
+        let consensus = &cluster.master.consensus;
+        publish_as_directory(cluster, &crate::peers::name(consensus, consensus.id())).await;
+    }
+
+    /// Starts a cluster with a watcher of `base` that scans only on request.
+    async fn watch_base() -> TestCluster {
+        let cluster = TestCluster::start().await;
+        publish_as_own_directory(&cluster).await;
+
+        let requests = cluster.files.register_watcher(TREE, Environment::base());
+        tokio::spawn(async move {
+            loop {
+                requests.wait_until_due(REST, Duration::from_secs(3600)).await;
+                let is_requested = requests.begin_round();
+                tokio::time::sleep(SCAN_TIME).await;
+                requests.finish_round(true, u64::from(is_requested));
+            }
+        });
+        cluster
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn jobs_that_arrive_during_a_scan_share_the_next_one() {
+        let cluster = watch_base().await;
+
+        let jobs = (0..100).map(|_| cluster.files.wait_for_edits(EditsWaiter::Operator));
+        let warnings = futures::future::join_all(jobs).await;
+
+        assert!(warnings.iter().all(Vec::is_empty), "{warnings:?}");
+        assert_eq!(cluster.files.requested_scans(TREE), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_scan_that_began_before_a_request_does_not_answer_it() {
+        let cluster = TestCluster::start().await;
+        publish_as_own_directory(&cluster).await;
+        let requests = cluster.files.register_watcher(TREE, Environment::base());
+        requests.begin_round();
+
+        let finish = async {
+            tokio::time::sleep(SCAN_TIME).await;
+            requests.finish_round(true, 0);
+        };
+        let job = cluster.files.wait_for_edits(EditsWaiter::Operator);
+        let (warnings, ()) = futures::future::join(job, finish).await;
+
+        assert_eq!(warnings.iter().map(Staleness::names).collect::<Vec<_>>(), ["files/base"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_of_reactions_shares_one_scan_until_a_later_event() {
+        let cluster = watch_base().await;
+        let event = cluster.master.consensus.revision();
+
+        for _ in 0..100 {
+            cluster.files.wait_for_edits(EditsWaiter::Reaction(event)).await;
+        }
+        assert_eq!(cluster.files.requested_scans(TREE), 1);
+
+        cluster.push(TREE, "dev", &[("motd", "hello")]).await;
+        let later = cluster.master.consensus.revision();
+        cluster.files.wait_for_edits(EditsWaiter::Reaction(later)).await;
+        assert_eq!(cluster.files.requested_scans(TREE), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_operator_ends_the_rest_of_a_watcher() {
+        let cluster = watch_base().await;
+        let clock = cluster.master.consensus.clock();
+        cluster.files.wait_for_edits(EditsWaiter::Operator).await;
+
+        let began = clock.monotonic();
+        cluster.files.wait_for_edits(EditsWaiter::Operator).await;
+        let between = clock.monotonic();
+        cluster.files.wait_for_edits(EditsWaiter::Automatic).await;
+
+        assert!(between - began < REST);
+        assert!(clock.monotonic() - between >= REST);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watching_master_that_cannot_be_asked_is_named_in_a_warning() {
+        let cluster = TestCluster::start().await;
+        publish_as_directory(&cluster, "gone").await;
+
+        let warnings = cluster.files.wait_for_edits(EditsWaiter::Operator).await;
+
+        let sources: Vec<_> = warnings.iter().map(|warning| warning.source.as_str()).collect();
+        assert_eq!(sources, ["the directories on master gone"]);
     }
 
     #[tokio::test(start_paused = true)]

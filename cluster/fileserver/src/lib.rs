@@ -25,19 +25,24 @@
 
 mod advance;
 pub mod backup;
+mod edits;
 mod fetch;
 mod handle;
 mod local;
 mod packs;
 mod peers;
 pub mod salvage;
+mod scans;
 mod serve;
 mod survey;
 #[cfg(any(test, debug_assertions))]
 pub mod testing;
 mod upkeep;
 
+pub use edits::EditsWaiter;
 pub use handle::{Files, PeerRequestError, RevisionUnavailable};
 pub use local::{Repositories, RepositoryStats};
+pub use peers::member_id;
+pub use scans::ScanRequests;
 pub use serve::{FileServer, ServeError};
 pub use survey::Survey;

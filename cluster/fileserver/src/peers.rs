@@ -19,6 +19,9 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// link of 1 Mbit/s.
 const PART_TIMEOUT: Duration = Duration::from_secs(6);
 
+/// The time that a reply may take in addition to the scan that it reports.
+const SCAN_REPLY_MARGIN: Duration = Duration::from_millis(500);
+
 /// The reason why a request to another master failed.
 pub(crate) enum PeerCallError {
     /// The master did not respond. The same request may succeed later.
@@ -40,6 +43,12 @@ pub(crate) fn name(consensus: &Consensus, master: MasterId) -> String {
     master_name(consensus.tables().decoded_master_list().as_ref(), master)
 }
 
+/// Returns the id of the master called `name`, or `None` if the cluster has no such master.
+pub fn member_id(consensus: &Consensus, name: &str) -> Option<MasterId> {
+    let master_list = consensus.tables().decoded_master_list()?;
+    master_list.masters.iter().filter(|master| master.name == name).map(|master| master.id).max()
+}
+
 /// Sends `call` to the master `to` and returns its reply. Git packs use the connection for Raft
 /// snapshots, so that they never delay a proposal.
 pub(crate) async fn send_call(
@@ -50,6 +59,9 @@ pub(crate) async fn send_call(
     let (channel, timeout) = match call {
         FilesCall::Inventory | FilesCall::Offer { .. } => (Channel::Work, REPLY_TIMEOUT),
         FilesCall::Pack { .. } | FilesCall::Read { .. } => (Channel::Snapshot, PART_TIMEOUT),
+        FilesCall::Scan { within_ms, .. } => {
+            (Channel::Work, Duration::from_millis(within_ms) + SCAN_REPLY_MARGIN)
+        }
     };
     let request = Request::Files(FilesRequest { tree: local.tree, call });
     match local.consensus.mesh().call(to, channel, &request, timeout).await {

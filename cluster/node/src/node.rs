@@ -376,8 +376,11 @@ impl Node {
             stop.clone(),
         ));
         tasks.spawn(promote::run_failover(consensus.clone(), sessions.clone(), stop.clone()));
-        let jobs =
-            Arc::new(Jobs::new(Arc::clone(&replica), &credentials).with_pillar(pillar.clone()));
+        let jobs = Arc::new(
+            Jobs::new(Arc::clone(&replica), &credentials)
+                .with_pillar(pillar.clone())
+                .with_files(files.clone()),
+        );
         sessions.enable_startup_states(Arc::clone(&jobs));
         sessions.enable_peer_calls(Arc::clone(&jobs), runners.read_access("the calling minion"));
 

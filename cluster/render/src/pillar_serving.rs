@@ -14,6 +14,7 @@ use crate::handle::Pillars;
 use crate::pillar_cache::EncodedPillar;
 use crate::pillar_rendering::RenderRequest;
 use saltern_consensus::pki::secrets::{ClusterKeys, DataKeys};
+use saltern_fileserver::EditsWaiter;
 use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::PILLAR_PART_BYTES_MAX;
@@ -130,6 +131,12 @@ impl Pillars {
         };
         if let Some(job) = &mut job {
             sensitive::open(&mut job.arguments, &mut job.keywords, &self.sealing_keys())?;
+        }
+
+        // A job that pins revisions has waited already. Controls are read before any function.
+        let is_pinned = job.as_ref().is_some_and(|job| job.revisions.is_some());
+        if !is_pinned && !controls_only && offset == 0 {
+            self.master.files.wait_for_edits(EditsWaiter::Automatic).await;
         }
 
         let render_request = self.build_request(minion, job.as_ref(), environment, saltenv).await?;

@@ -82,6 +82,7 @@ impl Followers {
                     environment.clone(),
                     master.clone(),
                     dirs,
+                    sources.files.register_watcher(tree, environment.clone()),
                 )));
             }
 
@@ -120,7 +121,8 @@ impl Followers {
         }
         for watched in &self.watched {
             let mut watched = Exclusive::new(watched.lock().await);
-            failures.extend(self.update_dirs(&mut watched).await);
+            let outcome = watched.update(&self.sources).await;
+            failures.extend(self.report_dirs(&watched, outcome));
         }
 
         let mut problems: Vec<String> =
@@ -137,16 +139,33 @@ impl Followers {
     }
 
     /// Repeatedly scans the directories of `self.watched[index]` and publishes their changes, while
-    /// this master is in contact with a quorum. Never returns.
+    /// this master is in contact with a quorum. A job's request shortens the pause. Never returns.
     async fn watch(self: Arc<Self>, index: usize) {
         loop {
             let mut watched = self.watched[index].lock().await;
-            if self.sources.consensus().quorum().fresh {
-                self.update_dirs(&mut watched).await;
+            let requests = watched.requests.clone();
+            let is_requested = requests.begin_round();
+            let scans_before = watched.scan_count;
+
+            // A job is worth waiting for the end of an election.
+            let mut is_fresh = self.sources.consensus().quorum().fresh;
+            if !is_fresh && is_requested {
+                is_fresh = self.sources.confirm().await.is_ok();
             }
+
+            let mut has_succeeded = false;
+            if is_fresh {
+                let outcome = watched.update(&self.sources).await;
+                has_succeeded = outcome.is_ok();
+                self.report_dirs(&watched, outcome);
+            }
+            let scans = if is_requested { watched.scan_count - scans_before } else { 0 };
+            requests.finish_round(has_succeeded, scans);
+
+            let rest = watched.rest();
             let pause = watched.pause();
             drop(watched);
-            tokio::time::sleep(pause).await;
+            requests.wait_until_due(rest, pause).await;
         }
     }
 
@@ -199,10 +218,14 @@ impl Followers {
         consensus.quorum().leader == Some(consensus.id())
     }
 
-    /// Publishes the changes in one environment's directories, records the failures for the cluster
-    /// status, and returns them.
-    async fn update_dirs(&self, watched: &mut RootsWatcher) -> Vec<ApiError> {
-        let failures = watched.update(&self.sources).await.unwrap_or_else(|failure| vec![failure]);
+    /// Records the failures in the `outcome` of an update of one environment's directories for the
+    /// cluster status, and returns them.
+    fn report_dirs(
+        &self,
+        watched: &RootsWatcher,
+        outcome: Result<Vec<ApiError>, ApiError>,
+    ) -> Vec<ApiError> {
+        let failures = outcome.unwrap_or_else(|failure| vec![failure]);
         self.report(watched.tree, &watched.key(), failures)
     }
 

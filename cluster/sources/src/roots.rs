@@ -5,15 +5,16 @@
 //! file systems. A change is published once two consecutive scans agree, so that a checkout in
 //! progress is not mistaken for a finished tree. A directory that cannot be published keeps its
 //! previous files, and does not hold back the others.
+//!
+//! A job that reads files does not wait for the next poll, but requests a scan (ADR 125).
 
 use crate::isolate::{LayerUpdate, PartialOutcome};
 use crate::publish::{SourceChange, Sources, blocking, invalid, repository_error_to_api};
 use crate::spool::SpaceAllowance;
 use saltern_api_types::ApiError;
-use saltern_consensus::handle::Consensus;
+use saltern_fileserver::{ScanRequests, member_id};
 use saltern_repository::dir::{Directory, Hashed, Scan};
 use saltern_repository::{MemoryRepository, layer};
-use saltern_wire::MasterId;
 use saltern_wire::files::{Environment, Source, SourceKind, TreeKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,12 @@ const KIND: SourceKind = SourceKind::Roots;
 /// The time for which the watched `file_roots` or `pillar_roots` must stay unchanged before a
 /// change is published.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
+
+/// The time that replaces [`SETTLE_TIME`] on a file system whose timestamps are whole seconds.
+///
+/// A file is read only after the tick of its timestamp has passed. Otherwise a second edit of the
+/// same size could keep the timestamp, and neither a scan nor the reused hashes would show it.
+const SETTLE_TIME_COARSE: Duration = Duration::from_millis(1_100);
 
 /// The number of consecutive differing scans after which the watched directories are reported as
 /// constantly changing.
@@ -34,6 +41,16 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// The minimum pause after a scan, as a multiple of the time that the scan took. This limits a
 /// large tree to 5 % of a CPU core.
 const PAUSE_PER_SCAN: u32 = 20;
+
+/// The pause before a scan that a minion or an automation has requested, as a multiple of the time
+/// that the last scan took. This limits them to 20 % of a CPU core.
+const REST_PER_SCAN: u32 = 4;
+
+/// The shortest such pause.
+const REST_MIN: Duration = Duration::from_millis(50);
+
+/// The longest such pause, which leaves a job enough of its time for the scan.
+const REST_MAX: Duration = Duration::from_secs(2);
 
 /// The time after which directories whose content was rejected are tried again, even if they have
 /// not changed.
@@ -55,6 +72,10 @@ pub(crate) struct RootsWatcher {
     last: Option<PublishAttempt>,
     /// The duration of the last scan, which determines the pause until the next.
     scan_took: Duration,
+    /// The number of scans so far.
+    pub(crate) scan_count: u64,
+    /// The requests of jobs to scan now.
+    pub(crate) requests: ScanRequests,
 }
 
 /// The last attempt to publish the directories.
@@ -71,9 +92,20 @@ impl RootsWatcher {
         environment: Environment,
         master: String,
         dirs: Vec<Directory>,
+        requests: ScanRequests,
     ) -> Self {
         let hashed = vec![None; dirs.len()];
-        Self { tree, environment, master, dirs, hashed, last: None, scan_took: Duration::ZERO }
+        Self {
+            tree,
+            environment,
+            master,
+            dirs,
+            hashed,
+            last: None,
+            scan_took: Duration::ZERO,
+            scan_count: 0,
+            requests,
+        }
     }
 
     /// Returns the label under which problems are reported, such as `file_roots of base`.
@@ -84,6 +116,11 @@ impl RootsWatcher {
     /// Returns the time to wait before the next scan, which grows with the duration of a scan.
     pub(crate) fn pause(&self) -> Duration {
         PAUSE_MIN.max(self.scan_took * PAUSE_PER_SCAN)
+    }
+
+    /// Returns the time to wait before a scan that a minion or an automation has requested.
+    pub(crate) fn rest(&self) -> Duration {
+        (self.scan_took * REST_PER_SCAN).clamp(REST_MIN, REST_MAX)
     }
 
     /// Scans the directories and publishes them, unless the current revision already has their
@@ -159,6 +196,7 @@ impl RootsWatcher {
 
     /// Scans all directories on a blocking thread, and records how long that took.
     async fn scan(&mut self, sources: &Sources) -> Result<Scans, ApiError> {
+        self.scan_count += 1;
         let clock = sources.consensus().clock();
         let dirs = self.dirs.clone();
         let began = clock.monotonic();
@@ -182,7 +220,8 @@ impl RootsWatcher {
         // Whether the last two scans of each directory agreed.
         let mut has_settled = vec![false; scans.len()];
         for _ in 0..UNSETTLED_SCANS_MAX {
-            tokio::time::sleep(SETTLE_TIME).await;
+            let is_coarse = scans.iter().flatten().any(Scan::has_coarse_timestamps);
+            tokio::time::sleep(if is_coarse { SETTLE_TIME_COARSE } else { SETTLE_TIME }).await;
             let next = self.scan(sources).await?;
             if next == scans {
                 return Ok(scans);
@@ -332,10 +371,4 @@ pub(crate) fn configuration_key(tree: TreeKind) -> &'static str {
         TreeKind::Pillar => "pillar_roots",
         TreeKind::Reactor => "reactor_roots",
     }
-}
-
-/// Returns the id of the master called `name`, or `None` if the cluster has no such master.
-pub(crate) fn member_id(consensus: &Consensus, name: &str) -> Option<MasterId> {
-    let master_list = consensus.tables().decoded_master_list()?;
-    master_list.masters.iter().filter(|master| master.name == name).map(|master| master.id).max()
 }

@@ -1,8 +1,9 @@
 //! Watched directories whose master is offline or has left the cluster. Edits in them are no longer
 //! published.
 
-use crate::roots::{configuration_key, member_id, removal_command};
+use crate::roots::{configuration_key, removal_command};
 use saltern_consensus::handle::Consensus;
+use saltern_fileserver::member_id;
 use saltern_wire::MasterId;
 use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use std::collections::BTreeSet;
@@ -23,19 +24,10 @@ impl UnwatchedRoots {
     /// Returns the roots of all environments whose watching master is not in `reachable`.
     pub(crate) fn find(consensus: &Consensus, reachable: &BTreeSet<MasterId>) -> Vec<Self> {
         let mut unwatched = Vec::new();
-        for record in consensus.tables().environments() {
-            let roots =
-                record.current.sources.iter().find(|source| source.kind == SourceKind::Roots);
-            let Some(master) = roots.and_then(|source| source.master.clone()) else { continue };
-
+        for (tree, environment, master) in consensus.tables().watched_environments() {
             let id = member_id(consensus, &master);
             if !id.is_some_and(|id| reachable.contains(&id)) {
-                unwatched.push(Self {
-                    master,
-                    is_member: id.is_some(),
-                    tree: record.tree,
-                    environment: record.name,
-                });
+                unwatched.push(Self { master, is_member: id.is_some(), tree, environment });
             }
         }
 

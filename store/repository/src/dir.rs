@@ -122,6 +122,21 @@ impl Scan {
     pub fn is_empty(&self) -> bool {
         self.top.is_empty()
     }
+
+    /// Returns whether a file's ctime is a whole second, as on a file system that stores no
+    /// fractions. Two edits within one second may then look the same to a scan.
+    pub fn has_coarse_timestamps(&self) -> bool {
+        self.top.iter().any(|(_, node)| node.has_coarse_timestamp())
+    }
+}
+
+impl Node {
+    fn has_coarse_timestamp(&self) -> bool {
+        match self {
+            Self::File(fingerprint) => fingerprint.changed.1 == 0,
+            Self::Directory(nodes) => nodes.iter().any(|(_, node)| node.has_coarse_timestamp()),
+        }
+    }
 }
 
 impl Hashed {
@@ -540,3 +555,21 @@ fn unreadable(root: &Path, path: &str, error: &io::Error) -> RepositoryError {
 
 #[cfg(test)]
 saltern_formats::fixtures!(saltern_wire::codec, "repository-known-ids" => KnownIds);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a scan of one file in a subdirectory, whose ctime has these `nanoseconds`.
+    fn scan_with(nanoseconds: i64) -> Scan {
+        let file = FileFingerprint { inode: (1, 2), changed: (9, nanoseconds), size: 1, mode: 0 };
+        let dir = Node::Directory(vec![("init.sls".into(), Node::File(file))]);
+        Scan { top: Arc::new(vec![("web".into(), dir)]), links: Arc::default(), notes: Vec::new() }
+    }
+
+    #[test]
+    fn only_timestamps_without_a_fraction_are_coarse() {
+        assert!(scan_with(0).has_coarse_timestamps());
+        assert!(!scan_with(4_000_000).has_coarse_timestamps());
+    }
+}

@@ -7,7 +7,7 @@ use saltern_model::binary::BinaryRecord;
 use saltern_model::environment::EnvironmentRecord;
 use saltern_wire::binary::BinaryId;
 use saltern_wire::fetch::Revisions;
-use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Tables {
@@ -19,6 +19,21 @@ impl Tables {
     /// Returns the environment `name` of the file or pillar tree, if it exists.
     pub fn environment(&self, tree: TreeKind, name: &Environment) -> Option<EnvironmentRecord> {
         self.live().index.environments.get(&(tree, name.clone())).and_then(environment_record)
+    }
+
+    /// Returns the environments that have watched directories, each with its tree and the name of
+    /// the master that has published them.
+    pub fn watched_environments(&self) -> Vec<(TreeKind, Environment, String)> {
+        let live = self.live();
+        let mut watched = Vec::new();
+        for row in live.index.environments.values() {
+            let mut sources = row.current().into_iter().flat_map(|current| &current.sources);
+            let roots = sources.find(|source| source.kind == SourceKind::Roots);
+            if let Some(master) = roots.and_then(|source| source.master.clone()) {
+                watched.push((row.tree, row.name.clone(), master));
+            }
+        }
+        watched
     }
 
     /// Returns the minion binaries that admins have uploaded, newest first.

@@ -36,7 +36,7 @@ use saltern_config::pillar::PillarConfig;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
-use saltern_fileserver::Files;
+use saltern_fileserver::{EditsWaiter, Files};
 use saltern_model::access::{Actor, Grant, ReadScope, Role};
 use saltern_model::automation::runner::RunnerWork;
 use saltern_model::automation::runner_response::RunnerResponse;
@@ -109,6 +109,8 @@ pub(crate) struct CallSource<'a> {
     /// The key that the causing event is about. A call that accepts keys then accepts no other key,
     /// so that an impostor cannot replace it in the meantime.
     pub(crate) pinned_key: Option<(MinionId, Fingerprint)>,
+    /// The party for which an orchestration waits for the edits in watched directories.
+    pub(crate) waiter: EditsWaiter,
 }
 
 /// The inputs of one read of the tables.
@@ -131,7 +133,7 @@ struct ReadAccess {
 impl<'a> CallSource<'a> {
     /// Creates a source that pins neither revisions nor a key.
     pub(crate) fn new(name: String, grant: &'a Grant) -> Self {
-        Self { name, grant, revisions: None, pinned_key: None }
+        Self { name, grant, revisions: None, pinned_key: None, waiter: EditsWaiter::Automatic }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The messages with which masters replicate git revisions of files and pillar to each other.
 
-use saltern_wire::LogicalTime;
-use saltern_wire::files::{ObjectId, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::{LogIndex, LogicalTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -47,6 +47,17 @@ pub enum FilesCall {
         /// The offset of the chunk in the pack, in bytes.
         offset: u64,
     },
+    /// Requests that the peer scan its watched directories now, and publish any change. The
+    /// response is [`FilesReply::Scanned`].
+    Scan {
+        /// The log entry that the peer must have applied before it scans.
+        after: LogIndex,
+        /// Whether an operator is waiting, so that the watchers do not rest first.
+        is_urgent: bool,
+        /// The time after which the peer replies with the environments that are done, in
+        /// milliseconds.
+        within_ms: u64,
+    },
 }
 
 /// A master's response to a request about its repository of files or pillar.
@@ -65,6 +76,13 @@ pub enum FilesReply {
         /// The bytes of the chunk.
         #[serde(with = "serde_bytes")]
         data: Vec<u8>,
+    },
+    /// The result of a scan that began after the request had arrived.
+    Scanned {
+        /// The environments whose directories are published, or recorded as stale.
+        environments: BTreeSet<Environment>,
+        /// The index of a log entry by which that has happened.
+        index: LogIndex,
     },
 }
 

@@ -180,6 +180,10 @@ impl Jobs {
             sealed_call::refuse_masks(&mut call)?;
         }
 
+        // Edits in watched directories must be published before any revision or pillar is read.
+        let unchecked =
+            self.wait_for_edits_of_job(origin, &provenance.revisions, &call, &target).await;
+
         // Determine the targeted minions.
         let (mut targets, mut unmatched) = match &minions {
             Minions::Exactly(ordinals) => (ordinals.clone(), Vec::new()),
@@ -234,6 +238,7 @@ impl Jobs {
 
         let mut revisions = choose_revisions(tables, &provenance.revisions, &call)?;
         if let Some(revisions) = &mut revisions {
+            revisions.stale.extend(unchecked);
             match name_binary(tables, &call, &targets, revisions) {
                 // As with plans, the state machine refuses and audits a caller without permission.
                 Err(_) if plan::is_forbidden(tables, actor, &call, &targets) => {}

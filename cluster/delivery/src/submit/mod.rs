@@ -15,6 +15,7 @@
 
 mod batch;
 mod builder;
+mod edits;
 mod kill;
 mod origin;
 mod plan;
@@ -122,6 +123,8 @@ pub struct Jobs {
     keys: Box<dyn SealingKeys>,
     jid_generator: Mutex<JidGenerator>,
     pillar: Option<saltern_render::Pillars>,
+    /// The handle through which jobs wait for edits in watched directories.
+    files: Option<saltern_fileserver::Files>,
     /// The threads that match operators' targets. Minions' targets run on other threads, so they
     /// cannot delay a job.
     matching: FairWorkers,
@@ -155,6 +158,7 @@ impl Jobs {
             keys: Box::new(FixedKey(key.into())),
             jid_generator: mint,
             pillar: None,
+            files: None,
             matching,
             pillar_targets,
         }

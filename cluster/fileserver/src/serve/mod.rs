@@ -12,6 +12,7 @@
 mod large;
 mod received;
 
+use crate::edits::EditsWaiter;
 use crate::handle::{Files, RevisionUnavailable};
 use large::LargeFiles;
 use saltern_repository::{
@@ -147,7 +148,17 @@ impl FileServer {
                     .confirm(CONFIRM_TIMEOUT)
                     .await
                     .map_err(|error| ServeError::TryAnotherMaster(error.to_string()))?;
-                Ok(FileResponse::Revisions(consensus.tables().revisions()))
+
+                // A stock minion asks again for each file. Its request for the pillar has waited.
+                let tables = consensus.tables();
+                let mut unchecked = Vec::new();
+                if !tables.ordinal_of(minion).is_some_and(|ordinal| tables.is_stock(ordinal)) {
+                    unchecked = self.files.wait_for_edits(EditsWaiter::Automatic).await;
+                }
+
+                let mut revisions = tables.revisions();
+                revisions.stale.extend(unchecked);
+                Ok(FileResponse::Revisions(revisions))
             }
             FileRequest::Read(read) => self.read(read).await.map(FileResponse::Parts),
             FileRequest::Push(push) => {

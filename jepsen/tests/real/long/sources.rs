@@ -14,6 +14,45 @@ async fn twenty_thousand_files_and_one_of_a_gigabyte_are_pushed() -> anyhow::Res
     TranscriptRunner::start().await?.run_transcript("large.txt")
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_thousand_rounds_of_edit_and_apply_never_apply_old_content() -> anyhow::Result<()> {
+    TranscriptRunner::with_watched_directories().await?.run("edit_and_apply 1000")?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn twenty_thousand_unchanged_files_cost_a_job_one_scan() -> anyhow::Result<()> {
+    let runner = TranscriptRunner::with_watched_directories().await?;
+    runner.run(
+        "for a in $(seq 200); do mkdir -p many/$a; for b in $(seq 100); do echo $a-$b > \
+         many/$a/$b; done; done; mv many salt",
+    )?;
+    runner.run_transcript("edits-large.txt")?;
+    let scans =
+        || runner.test_cluster.metric(0, r#"saltern_files_requested_scans_total{tree="files"}"#);
+
+    // Submit through a master that does not watch. No minion matches, so only the check remains.
+    let submit = |function: &str, count: usize| {
+        runner.run(&format!(
+            "export SALTERN_SERVER=unix://${{SOCKET[2]}}; exec 2>&1; TIMEFORMAT=%R; \
+             time {{ for _ in $(seq {count}); do salt absent {function} > /dev/null 2>&1 & \
+             done; wait; }}"
+        ))
+    };
+    let timed = |function: &str, count: usize| -> anyhow::Result<f64> {
+        let before = scans()?;
+        let seconds = submit(function, count)?;
+        let caused = scans()? - before;
+        println!("{count} times {function}: {caused} scans, {seconds} s");
+        Ok(caused)
+    };
+
+    ensure!(timed("test.ping", 1)? < 1.0, "a job that reads no files caused a scan");
+    ensure!((1.0..2.0).contains(&timed("state.apply", 1)?), "a job did not cause exactly one scan");
+    ensure!(timed("state.apply", 30)? < 30.0, "simultaneous jobs shared no scan");
+    Ok(())
+}
+
 mod machine {
     use super::*;
 

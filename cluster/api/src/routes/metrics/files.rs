@@ -20,7 +20,7 @@ struct TreeLabel {
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let environments = api.consensus.tables().environments();
     let [usable, missing, stale]: [Family<TreeLabel, Gauge>; 3] = Default::default();
-    let [fetched, resets]: [Family<TreeLabel, Counter>; 2] = Default::default();
+    let [fetched, resets, scans]: [Family<TreeLabel, Counter>; 3] = Default::default();
     for tree in TreeKind::ALL {
         let label = TreeLabel { tree: tree.as_str() };
         let stats = api.files.stats(tree);
@@ -28,6 +28,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         missing.get_or_create(&label).set(stats.missing.cast_signed());
         fetched.get_or_create(&label).inc_by(stats.fetched_bytes);
         resets.get_or_create(&label).inc_by(stats.resets);
+        scans.get_or_create(&label).inc_by(api.files.requested_scans(tree));
 
         let of_tree = environments.iter().filter(|record| record.tree == tree);
         let stale_count = of_tree.filter(|record| !record.stale.is_empty()).count();
@@ -52,6 +53,13 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         "The number of environments with a directory or git remote whose changes are not being \
          published. The label `tree` is `files`, `pillar`, `reactor` or `binaries`",
         stale,
+    );
+    registry.register(
+        "files_requested_scans",
+        "The number of times that this master has scanned the watched directories of an \
+         environment because a job or a minion was waiting. The label `tree` is `files`, \
+         `pillar`, `reactor` or `binaries`",
+        scans,
     );
 
     registry.register_with_unit(

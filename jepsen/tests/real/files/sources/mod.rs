@@ -27,7 +27,8 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 /// A test cluster of three masters, with a shell that runs transcripts (files of commands and their
 /// expected results) against it.
 pub struct TranscriptRunner {
-    test_cluster: RealCluster,
+    /// The cluster.
+    pub test_cluster: RealCluster,
     shell: Shell,
     /// Shell code that runs before each transcript line. It defines the masters' addresses and
     /// paths, and loads `prelude.sh`.
@@ -60,6 +61,25 @@ impl TranscriptRunner {
         prelude +=
             &format!("MASTER={:?}; . '{TRANSCRIPTS_DIR}/prelude.sh'\n", fleet.binaries().master);
         Ok(Self { shell: Shell::of(&test_cluster)?, test_cluster, prelude })
+    }
+
+    /// Starts three masters, of which the first watches the directories `salt` and `pillar`, and
+    /// one minion.
+    ///
+    /// Fails if the cluster does not come up or does not publish the directories.
+    pub async fn with_watched_directories() -> anyhow::Result<Self> {
+        let mut runner = Self::with_minions(1).await?;
+        runner.run_transcript("edits-configure.txt")?;
+        runner.restart().await?;
+        runner.run_transcript("edits-ready.txt")?;
+        Ok(runner)
+    }
+
+    /// Runs `line` with the functions of `prelude.sh`, and returns its trimmed standard output.
+    ///
+    /// Fails unless the line exits with 0.
+    pub fn run(&self, line: &str) -> anyhow::Result<String> {
+        self.shell.run(&format!("{}{line}", self.prelude))
     }
 
     /// Runs the shell commands in the transcript file `name` and compares their results with those
@@ -182,4 +202,18 @@ async fn branches_are_environments_and_runs_say_when_theirs_is_stale() -> anyhow
     runner.run_transcript("branches.txt")?;
     runner.test_cluster.kill_master(0)?;
     runner.run_transcript("branches-unwatched.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_sees_every_edit_before_it_or_warns() -> anyhow::Result<()> {
+    let mut runner = TranscriptRunner::with_watched_directories().await?;
+    runner.run("edit_and_apply 20")?;
+    runner.run_transcript("edits.txt")?;
+
+    let watcher = runner.test_cluster.cluster.fleet.masters[0].process.as_ref();
+    let watcher = watcher.context("the watching master is not running")?;
+    ensure!(watcher.freeze_and_wait(RESTART_TIMEOUT).await, "the watching master did not pause");
+    runner.run_transcript("edits-unchecked.txt")?;
+    runner.test_cluster.kill_master(0)?;
+    runner.run_transcript("edits-unchecked.txt")
 }

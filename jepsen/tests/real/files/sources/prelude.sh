@@ -42,3 +42,18 @@ http() { curl -sS --cacert "$GIT_SSL_CAINFO" -w ' status %{http_code}\n' "$@"; }
 problems() { saltern doctor --no-local -o ndjson | grep '"sources"'; }
 # Has a master read a file with these lines.
 configure() { put trial.yaml "$@" && "$MASTER" check --config trial.yaml --data-dir "$LAB/absent"; }
+# edit FILE WORD NUMBER: overwrites the number after WORD, and keeps the file's inode and size.
+edit() { local text; text=$(sed -E "s/$2[0-9]{4}/$2$3/" "$1") && printf '%s\n' "$text" 1<>"$1"; }
+# edit_and_apply ROUNDS: edits a state or the pillar, and applies at once through a random master.
+edit_and_apply() {
+    local round word output
+    for round in $(seq -f %04g "$1"); do
+        if ((RANDOM % 2)); then word=state; else word=pillar; fi
+        case $word in
+            state) edit salt/app.sls state "$round" ;;
+            pillar) edit pillar/data.sls pillar "$round" ;;
+        esac
+        output=$(SALTERN_SERVER=unix://${SOCKET[RANDOM % 3 + 1]} again salt minion-1 state.apply app 2>&1)
+        grep -q "$word$round" <<<"$output" || { echo "round $round missed the $word: $output"; return 1; }
+    done
+}
