@@ -79,12 +79,18 @@ pub struct RevisionAges {
     /// The age of the revision of each environment of the pillar tree.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pillar: BTreeMap<Environment, RevisionAge>,
-    /// Whether an operator or a rollout has chosen earlier revisions on purpose.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_rollback: bool,
+    /// The age of the newest revision that the run may undo, if an operator or a rollout has chosen
+    /// earlier revisions on purpose.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<RevisionAge>,
 }
 
 impl RevisionAges {
+    /// Returns the age of the newest revision that was known when these were chosen.
+    pub fn newest(&self) -> Option<RevisionAge> {
+        self.files.values().chain(self.pillar.values()).chain(&self.undoes).copied().max()
+    }
+
     /// Returns the age of the revision of `environment` in `tree`, if it has one.
     pub fn of(&self, tree: TreeKind, environment: &Environment) -> Option<RevisionAge> {
         match tree {

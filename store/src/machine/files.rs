@@ -219,7 +219,7 @@ pub(crate) fn ages_of(index: &Index, revisions: &Revisions) -> Option<Box<Revisi
         generation: list.generation,
         files: ages_in(TreeKind::Files),
         pillar: ages_in(TreeKind::Pillar),
-        is_rollback: false,
+        undoes: None,
     }))
 }
 

@@ -54,12 +54,14 @@ impl Tables {
         current_revisions(&self.live().index)
     }
 
-    /// Lets a run at `revisions`, in which earlier commits were selected, take hosts backwards.
-    /// Each commit gets its own age, so that the hosts accept every later revision afterwards.
+    /// Lets a run at `revisions`, in which earlier commits were selected, take hosts back from
+    /// any revision up to the newest among its ages. Each commit then gets its own age, so that the
+    /// hosts accept every later revision afterwards.
     pub fn mark_as_rollback(&self, revisions: &mut Revisions) {
+        let undoes = revisions.ages.as_ref().and_then(|ages| ages.newest());
         revisions.ages = ages_of(&self.live().index, revisions);
         if let Some(ages) = &mut revisions.ages {
-            ages.is_rollback = true;
+            ages.undoes = undoes;
         }
     }
 

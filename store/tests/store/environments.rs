@@ -252,13 +252,13 @@ fn a_rolled_back_environment_is_newer_and_a_selected_revision_keeps_its_age() {
     let first = replica.tables.revisions().ages.unwrap();
     push(&mut replica, [2]);
     let second = replica.tables.revisions().ages.unwrap();
-    assert!(first.files[&base] < second.files[&base] && !second.is_rollback);
+    assert!(first.files[&base] < second.files[&base] && second.undoes.is_none());
 
     let mut selected = replica.tables.revisions();
     selected.files.insert(base.clone(), commit(1));
     replica.tables.mark_as_rollback(&mut selected);
     let selected = selected.ages.unwrap();
-    assert!(selected.is_rollback && selected.files == first.files);
+    assert!(selected.undoes == Some(second.files[&base]) && selected.files == first.files);
 
     let back = rollback(&replica, 1);
     propose(&mut replica, back).unwrap();

@@ -657,7 +657,7 @@ async fn a_failure_after_the_soak_rolls_the_changed_minions_back_under_a_new_lea
     assert_eq!((run.status(), job.function.as_str()), (RolloutStatus::RollingBack, "state.apply"));
     let revisions = job.revisions.unwrap();
     assert_eq!(revisions.files[&Environment::base()], commit(1));
-    assert!(revisions.ages.unwrap().is_rollback);
+    assert!(revisions.ages.unwrap().undoes.is_some());
     assert_eq!(run.offered(), [2], "the failed minion goes first");
 
     run.finish_job().await;

@@ -48,7 +48,8 @@ struct UsedRevision {
 enum RunKind {
     Automatic,
     Operator,
-    Rollback,
+    /// A rollback, which may undo the revisions up to this age, but no fix that came after them.
+    Rollback(RevisionAge),
 }
 
 /// A revision of a run that is older than the one that the host has.
@@ -88,11 +89,8 @@ impl SlsUse {
         if self.founding_cluster != run.founding_cluster {
             return None;
         }
-        self.revisions.iter().find(|recorded| {
-            recorded.tree == own.tree
-                && recorded.environment == own.environment
-                && recorded.age > own.age
-        })
+        let mut recorded = self.revisions.iter();
+        recorded.find(|recorded| recorded.has_environment_of(own) && recorded.age > own.age)
     }
 
     /// Returns the first revision of `run` that would take the host back from this record, unless
@@ -104,20 +102,35 @@ impl SlsUse {
             let is_allowed = match kind {
                 RunKind::Automatic => false,
                 RunKind::Operator => step.follows_restore(),
-                RunKind::Rollback => true,
+                RunKind::Rollback(undoes) => recorded.age <= undoes || step.follows_restore(),
             };
             (recorded.commit != own.commit && !is_allowed).then_some(step)
         })
     }
 
     /// Returns the record that replaces this one when `run` is applied. The same files at a lower
-    /// age do not lower the record, except in a rollback.
+    /// age do not lower the record, except in a rollback. Environments that `run` does not use keep
+    /// their entries.
     fn after(&self, run: &Self, kind: RunKind) -> Self {
-        let revisions = run.revisions.iter().map(|own| {
-            let newer = self.newer_than(run, own).filter(|_| kind != RunKind::Rollback);
-            newer.filter(|newer| newer.commit == own.commit).unwrap_or(own).clone()
+        if self.founding_cluster != run.founding_cluster {
+            return run.clone();
+        }
+
+        let used = run.revisions.iter().map(|own| {
+            let newer = self.newer_than(run, own).filter(|_| !matches!(kind, RunKind::Rollback(_)));
+            newer.filter(|newer| newer.commit == own.commit).unwrap_or(own)
         });
-        Self { founding_cluster: run.founding_cluster, revisions: revisions.collect() }
+        let is_unused = |recorded: &&UsedRevision| {
+            !run.revisions.iter().any(|own| own.has_environment_of(recorded))
+        };
+        let revisions = used.chain(self.revisions.iter().filter(is_unused)).cloned().collect();
+        Self { founding_cluster: run.founding_cluster, revisions }
+    }
+}
+
+impl UsedRevision {
+    fn has_environment_of(&self, other: &Self) -> bool {
+        self.tree == other.tree && self.environment == other.environment
     }
 }
 
@@ -202,8 +215,8 @@ impl Applying<'_> {
 
         let context = &self.engine.run_context;
         let revisions = context.remote.as_ref()?.revisions().ok()?;
-        let kind = if revisions.ages.as_ref()?.is_rollback {
-            RunKind::Rollback
+        let kind = if let Some(undoes) = revisions.ages.as_ref()?.undoes {
+            RunKind::Rollback(undoes)
         } else if context.location.source == RunSource::Automatic {
             RunKind::Automatic
         } else {
@@ -270,7 +283,8 @@ mod tests {
             ("another pillar environment", other_pillar, Automatic, None),
             ("the same files at a lower age", run(1, (2, 1, 5), PILLAR), Automatic, None),
             ("a rolled back environment", run(1, (1, 1, 30), PILLAR), Automatic, None),
-            ("a rollback", old, Rollback, None),
+            ("a rollback", old.clone(), Rollback(RevisionAge::new(1, 20)), None),
+            ("a rollback from before a fix", old, Rollback(RevisionAge::new(1, 19)), files),
             ("a restored cluster", restored.clone(), Automatic, files),
             ("an operator of a restored cluster", restored, Operator, None),
             ("a push to a restored cluster", run(2, (3, 2, 12), PILLAR), Automatic, None),
@@ -287,9 +301,14 @@ mod tests {
         let same_files = run(1, (2, 1, 5), PILLAR);
         assert_eq!(recorded.after(&same_files, Operator), recorded);
 
+        let mut without_pillar = recorded.clone();
+        without_pillar.revisions.pop();
+        assert_eq!(recorded.after(&without_pillar, Operator), recorded);
+
+        let rollback = Rollback(RevisionAge::new(1, 20));
         for (own, kind) in [
-            (same_files, Rollback),
-            (run(1, OLD_FILES, PILLAR), Rollback),
+            (same_files, rollback),
+            (run(1, OLD_FILES, PILLAR), rollback),
             (run(2, OLD_FILES, PILLAR), Operator),
             (run(1, (2, 1, 30), PILLAR), Automatic),
         ] {
