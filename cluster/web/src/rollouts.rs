@@ -312,6 +312,7 @@ fn wave_section(wave: &WaveView, has_stopped: bool) -> Markup {
         WaveStatus::Applying | WaveStatus::Soaking | WaveStatus::Checking => {
             badge(Tone::Busy, wave.status)
         }
+        WaveStatus::Skipped => badge(Tone::Warn, wave.status),
         WaveStatus::Done => badge(Tone::Good, wave.status),
         WaveStatus::Failed | WaveStatus::Stopped => badge(Tone::Bad, wave.status),
     };

@@ -271,6 +271,7 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
             number: cast::saturating::<u32>(position + 1),
             status: match (wave.started, wave.passed) {
                 (_, Some(_)) if rollout.is_unhealthy(wave) => WaveStatus::Failed,
+                (_, Some(_)) if wave.minions.is_disjoint(&rollout.changed()) => WaveStatus::Skipped,
                 (_, Some(_)) => WaveStatus::Done,
                 (None, None) => WaveStatus::Pending,
                 (Some(_), None) => status_of_current_wave(index, rollout),

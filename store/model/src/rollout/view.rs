@@ -269,6 +269,8 @@ pub enum WaveStatus {
     Checking,
     /// The wave has passed its checks.
     Done,
+    /// All minions of the wave were offline or frozen, and no others could take their place.
+    Skipped,
     /// The wave had passed its checks, but all of its changed minions have failed since.
     Failed,
     /// The rollout was stopped or killed in this wave.
@@ -377,6 +379,7 @@ impl fmt::Display for WaveStatus {
             Self::Soaking => "soaking",
             Self::Checking => "checking",
             Self::Done => "done",
+            Self::Skipped => "skipped",
             Self::Failed => "failed",
             Self::Stopped => "stopped",
         })

@@ -221,6 +221,7 @@ fn wave_row(wave: &WaveView, summary: &RolloutSummary, now: LogicalTime) -> Row 
         WaveStatus::Applying | WaveStatus::Checking => Mark::Running,
         WaveStatus::Soaking => Mark::Waiting,
         WaveStatus::Done => Mark::Succeeded,
+        WaveStatus::Skipped => Mark::Skipped,
         WaveStatus::Failed | WaveStatus::Stopped => Mark::Failed,
     };
 

@@ -30,7 +30,7 @@ use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, Ordinal, cast};
 
 /// The maximum number of jobs of one rollout. A wave needs a further job only if minions had to
-/// give their turn back, or if all of the first wave was absent.
+/// give their turn back, or if all of the wave was absent.
 const JOBS_MAX: usize = 200;
 
 /// Brings the rollout that has opened the job `jid` up to date with that job. Call this whenever a
@@ -292,9 +292,11 @@ fn finish_applying(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<()
     let without_key = rollout.remaining_in_wave() - &tx.index.accepted;
     rollout.absent |= without_key;
 
-    // A first wave that has changed nothing proves nothing, so other minions take its place.
+    // A wave that has changed nothing proves nothing, so minions of later waves take its place.
     let changed = rollout.changed();
-    if changed.is_empty() && rollout.remaining_in_wave().is_empty() {
+    let is_untried =
+        rollout.waves.get(rollout.wave).is_some_and(|wave| wave.minions.is_disjoint(&changed));
+    if is_untried && rollout.remaining_in_wave().is_empty() {
         rollout.refill_wave(&(&tx.index.accepted - budget::frozen(tx.index)));
     }
 
