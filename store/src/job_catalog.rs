@@ -88,6 +88,8 @@ struct Entry {
     /// The position of the job's kind in the catalog, or `None` if there are too many kinds.
     kind: Option<u16>,
     is_scheduled: bool,
+    /// Whether the job applies a plan, and could not be sent to some of the plan's minions.
+    misses_planned: bool,
     /// The counts of a finished job, or `None` while it is open.
     end: Option<End>,
 }
@@ -239,7 +241,9 @@ impl JobCatalog {
 
     /// Lists a job as open.
     fn insert(&mut self, jid: JobId, row: &JobRow) -> Result<(), StoreError> {
-        let Job { function, user, scheduled, targets, .. } = job::decode_job(jid, &row.job)?;
+        let job = job::decode_job(jid, &row.job)?;
+        let misses_planned = job.missed_planned_count() > 0;
+        let Job { function, user, scheduled, targets, .. } = job;
         let is_scheduled = scheduled.is_some();
         let reporter = targets.min().filter(|_| is_scheduled);
         let kind = self.kind_number(JobKind { function, user }, reporter);
@@ -248,7 +252,15 @@ impl JobCatalog {
             Some(_) | None => Targets::Many(Box::new(targets)),
         };
 
-        let entry = Entry { jid, opened: row.opened, targets, kind, is_scheduled, end: None };
+        let entry = Entry {
+            jid,
+            opened: row.opened,
+            targets,
+            kind,
+            is_scheduled,
+            misses_planned,
+            end: None,
+        };
         self.bytes += entry.bytes();
         self.entries.insert(self.position(jid), entry);
         Ok(())
@@ -269,7 +281,7 @@ impl JobCatalog {
         entry.end = Some(End {
             has_success: returned > end.failed.len(),
             has_failure: !end.failed.is_empty(),
-            lacks_return: returned < targeted,
+            lacks_return: returned < targeted || entry.misses_planned,
         });
     }
 

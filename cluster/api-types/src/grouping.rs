@@ -12,8 +12,8 @@ use saltern_wire::job::Outcome;
 use saltern_wire::plan::Leftover;
 use saltern_wire::plan::{APPLIED_BY_KEY, ChangeCause, LEFTOVERS_KEY, RUN_WARNINGS_KEY};
 use saltern_wire::stale::{STALE_KEY, Staleness};
-use saltern_wire::state_run::StateStatus;
-use saltern_wire::{JobId, MinionId, Value};
+use saltern_wire::state_run::{HIGHSTATE_DISABLED, StateStatus, is_disabled_highstate};
+use saltern_wire::{JobId, LEFT_OUT, MinionId, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -115,6 +115,12 @@ impl ChangesBuilder {
     /// Adds one minion's return to the summary, in which minions with equal results are grouped.
     /// [`Self::bytes`] tracks the size of the summary, so that the caller can limit it.
     pub fn add(&mut self, minion: &MinionId, outcome: &Outcome) {
+        if is_disabled_highstate(&outcome.value) {
+            let note = format!("{LEFT_OUT}{HIGHSTATE_DISABLED}");
+            self.bytes += list_under(&mut self.changes.errors, note, minion);
+            return;
+        }
+
         let Some(states) = parse_state_results(&outcome.value) else {
             // The return has no state results, so list its text as an error of this minion. The
             // value is either one message or an array of messages.

@@ -129,6 +129,12 @@ impl Statement for Job {
 }
 
 impl Job {
+    /// Returns the number of minions that the job names but cannot be sent to, if it applies a plan.
+    /// They count as targeted, so that a plan which has missed a minion is not done.
+    pub fn missed_planned_count(&self) -> usize {
+        if self.function == crate::plan::APPLY_PLAN { self.unmatched.len() } else { 0 }
+    }
+
     /// Returns a copy of the job's function name and arguments.
     pub fn invocation(&self) -> Invocation {
         Invocation {

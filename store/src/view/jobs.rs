@@ -64,7 +64,7 @@ pub struct JobSummary {
     pub job: Job,
     /// The time at which the job's log entry was applied.
     pub opened: LogicalTime,
-    /// The number of minions that must return.
+    /// The number of minions that must return, including those of a plan that have lost their keys.
     pub targeted: u32,
     /// The number of minions that have returned a result.
     pub returned: u32,
@@ -545,16 +545,8 @@ fn summary(
         },
     };
 
-    let targeted = cast::saturating::<u32>(row.expected.len());
+    let job = job::decode_job(jid, &row.job)?;
+    let targeted = cast::saturating::<u32>(row.expected.len() + job.missed_planned_count() as u64);
     let batch = batch::batch_progress(kv, index, jid, &row)?;
-    Ok(JobSummary {
-        jid,
-        job: job::decode_job(jid, &row.job)?,
-        opened: row.opened,
-        targeted,
-        returned,
-        failed,
-        done,
-        batch,
-    })
+    Ok(JobSummary { jid, job, opened: row.opened, targeted, returned, failed, done, batch })
 }

@@ -104,13 +104,14 @@ pub fn job_view(
 
     // Explain the names in the job's target that matched no minion.
     let unmatched = unmatched_of_job(tables, &stored.job);
+    let targeted = stored.expected.len() + stored.job.missed_planned_count() as u64;
     minions.sort();
     missing_minions.sort_by(|one, other| one.minion.cmp(&other.minion));
 
     let (summary, master_id) = summary(&JobSummaryRecord {
         jid,
         opened: stored.opened,
-        targeted: cast::saturating::<u32>(stored.expected.len()),
+        targeted: cast::saturating::<u32>(targeted),
         returned: cast::saturating::<u32>(minions.len() - missing_minions.len() - left_out),
         failed,
         done: stored.done,

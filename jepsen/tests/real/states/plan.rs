@@ -560,6 +560,7 @@ async fn a_planned_minion_that_has_lost_its_key_is_named_and_not_done() -> anyho
     ] {
         shell.check_output(&line, 3, &named)?;
     }
+    shell.check_output("saltern job list --outcome incomplete", 0, &["state.apply_plan"])?;
     shell.run(&format!("saltern apply {plan} minion-1"))?;
     shell.run("test -e $LAB/minion-1.out && test ! -e $LAB/minion-2.out")?;
     Ok(())

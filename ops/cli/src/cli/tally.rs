@@ -200,7 +200,8 @@ impl Tally {
     pub fn summary(&self) -> String {
         let rule = "-".repeat(43);
         let targeted = self.targeted.len();
-        let returned = self.returns.len();
+        let left_out = self.returns.values().filter(|view| view.state == Progress::LeftOut).count();
+        let returned = self.returns.len() - left_out;
         format!(
             "\n\n\
              {rule}\n\
@@ -212,7 +213,7 @@ impl Tally {
              # of minions with errors: {}\n\
              {rule}\n",
             targeted - returned,
-            self.failures()
+            self.failures() - left_out
         )
     }
 }

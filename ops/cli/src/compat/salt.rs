@@ -454,7 +454,8 @@ fn print_final_report(
     }
 
     // A retcode that does not fit into an exit code must not turn into success.
-    let retcode = tally.returns().values().map(|view| view.retcode).max().unwrap_or(0);
+    let finished = tally.returns().values().filter(|view| view.state != Progress::LeftOut);
+    let retcode = finished.map(|view| view.retcode).max().unwrap_or(0);
     let batch_code = u8::try_from(retcode).ok().filter(|code| renderer.batch && *code > 0);
     Ok(batch_code.unwrap_or_else(|| tally.exit_code()))
 }
