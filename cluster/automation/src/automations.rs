@@ -141,7 +141,8 @@ impl Automations {
     ) -> Result<saltern_model::automation::runner::RunnerAction, ApiError> {
         saltern_model::sealed_call::refuse_runner_masks(&mut call)?;
 
-        let source = crate::runners::CallSource::new(caller.into(), grant);
+        let mut source = crate::runners::CallSource::new(caller.into(), grant);
+        source.waiter = saltern_fileserver::EditsWaiter::Operator;
         self.context.runner_action(call, source).await
     }
 

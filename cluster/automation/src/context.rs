@@ -102,7 +102,10 @@ impl Context {
             return Ok(self.with_latest_edits(work, source.waiter).await);
         };
 
-        let revisions = source.revisions.cloned().unwrap_or_else(|| self.tables().revisions());
+        let revisions = match source.revisions {
+            Some(revisions) => revisions.clone(),
+            None => self.latest_revisions(source.waiter).await,
+        };
         let request = map.render_request(&source.name, source.grant, revisions)?;
         map.plan(self.reactions.show_orchestration(request).await?)
     }

@@ -13,6 +13,7 @@ use crate::peers;
 use crate::scans::LocalWatchers;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::files::{FilesCall, FilesReply};
+use saltern_system::lock::Exclusive;
 use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use saltern_wire::stale::Staleness;
 use saltern_wire::{LogIndex, MasterId, cast};
@@ -88,7 +89,7 @@ impl EditChecks {
         // Share a check that has begun meanwhile, or since the event. An event that never enters
         // the log has the index 0.
         let begun_before = queue.begun.load(Ordering::SeqCst);
-        let mut last = queue.last.lock().await;
+        let mut last = Exclusive::new(queue.last.lock().await);
         let follows_event = match waiter {
             EditsWaiter::Reaction(event) => (1..=last.applied).contains(&event.0),
             EditsWaiter::Operator | EditsWaiter::Automatic => false,
@@ -151,7 +152,7 @@ impl EditChecks {
     }
 
     /// Has the master called `master` publish its directories of one tree. Returns a warning about
-    /// the `expected` environments that it does not confirm, unless they are known to be stale.
+    /// the `expected` environments that it does not confirm, unless they are held or stale.
     async fn check(
         &self,
         local: &LocalTree,
@@ -169,7 +170,7 @@ impl EditChecks {
         expected.retain(|environment| {
             let record = consensus.tables().environment(local.tree, environment);
             record.is_some_and(|record| {
-                record.stale.iter().all(|stale| stale.kind != SourceKind::Roots)
+                !record.held && record.stale.iter().all(|stale| stale.kind != SourceKind::Roots)
             })
         });
         (!expected.is_empty()).then(|| Staleness {

@@ -514,6 +514,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_directory_that_keeps_changing_delays_no_job() {
+        let cluster = watch_base().await;
+        let clock = cluster.master.consensus.clock();
+        let dev = cluster.files.register_watcher(TREE, Environment::new("dev").unwrap());
+        dev.set_unsettled(true);
+
+        let began = clock.monotonic();
+        let warnings = cluster.files.wait_for_edits(EditsWaiter::Operator).await;
+
+        assert_eq!(warnings, []);
+        assert!(clock.monotonic() - began < 2 * SCAN_TIME);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_burst_of_reactions_shares_one_scan_until_a_later_event() {
         let cluster = watch_base().await;
         let event = cluster.master.consensus.revision();

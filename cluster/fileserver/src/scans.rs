@@ -25,6 +25,8 @@ struct Rounds {
     finished: u64,
     /// Whether the last finished round has published the directories, or recorded them as stale.
     has_succeeded: bool,
+    /// Whether the files keep changing, so that no round ends in time. They are stale then.
+    is_unsettled: bool,
     is_requested: bool,
     /// Whether one of the requests is an operator's.
     is_urgent: bool,
@@ -97,13 +99,19 @@ impl ScanRequests {
         });
     }
 
+    /// Records whether the files keep changing. Requests do not wait for such a watcher, which would
+    /// delay the jobs of all other environments too.
+    pub fn set_unsettled(&self, is_unsettled: bool) {
+        self.0.send_modify(|rounds| rounds.is_unsettled = is_unsettled);
+    }
+
     /// Waits until the next round is due: at once for an operator's request, after `rest` for any
     /// other request, and after `pause` without one.
     pub async fn wait_until_due(&self, rest: Duration, pause: Duration) {
-        let _ = tokio::time::timeout(rest, self.wait_until(|rounds| rounds.is_urgent)).await;
+        let _ = tokio::time::timeout(rest, self.wait_for(|rounds| rounds.is_urgent)).await;
 
         let remaining = pause.saturating_sub(rest);
-        let requested = self.wait_until(|rounds| rounds.is_requested);
+        let requested = self.wait_for(|rounds| rounds.is_requested);
         let _ = tokio::time::timeout(remaining, requested).await;
     }
 
@@ -116,11 +124,12 @@ impl ScanRequests {
             rounds.is_urgent |= is_urgent;
         });
 
-        self.wait_until(move |rounds| rounds.finished > begun_before).await;
-        self.0.borrow().has_succeeded
+        self.wait_for(move |rounds| rounds.finished > begun_before || rounds.is_unsettled).await;
+        let rounds = self.0.borrow();
+        rounds.finished > begun_before && rounds.has_succeeded
     }
 
-    async fn wait_until(&self, condition: impl FnMut(&Rounds) -> bool) {
+    async fn wait_for(&self, condition: impl FnMut(&Rounds) -> bool) {
         // The channel cannot close, because `self` has its sender.
         let mut changes = self.0.subscribe();
         let _ = changes.wait_for(condition).await;

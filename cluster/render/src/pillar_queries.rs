@@ -17,6 +17,7 @@ use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::secrets::DataKeys;
+use saltern_fileserver::EditsWaiter;
 use saltern_model::access::ReadScope;
 use saltern_sls::data::{lookup_path, to_json, unpack, unpack_to_json};
 use saltern_sls::{BASE, Tree};
@@ -94,6 +95,7 @@ impl Pillars {
             return Err(ApiError::new(ApiErrorCode::NotFound, message));
         }
 
+        self.master.files.wait_for_edits(EditsWaiter::Operator).await;
         let request = RenderRequest::of_admin(
             minion,
             &self.current_revisions().await.map_err(to_admin_error)?,

@@ -123,6 +123,7 @@ impl Pillars {
             asked: request_id,
             offset,
             controls_only,
+            skips_edits,
             ..
         } = request;
         let mut job = match job {
@@ -135,7 +136,7 @@ impl Pillars {
 
         // A job that pins revisions has waited already. Controls are read before any function.
         let is_pinned = job.as_ref().is_some_and(|job| job.revisions.is_some());
-        if !is_pinned && !controls_only && offset == 0 {
+        if !is_pinned && !controls_only && !skips_edits && offset == 0 {
             self.master.files.wait_for_edits(EditsWaiter::Automatic).await;
         }
 

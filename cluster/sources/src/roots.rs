@@ -224,12 +224,14 @@ impl RootsWatcher {
             tokio::time::sleep(if is_coarse { SETTLE_TIME_COARSE } else { SETTLE_TIME }).await;
             let next = self.scan(sources).await?;
             if next == scans {
+                self.requests.set_unsettled(false);
                 return Ok(scans);
             }
             has_settled = next.iter().zip(&scans).map(|(next, last)| next == last).collect();
             scans = next;
         }
 
+        self.requests.set_unsettled(true);
         for (scan, _) in scans.iter_mut().zip(has_settled).filter(|(_, is_stable)| !is_stable) {
             *scan = Err(invalid(
                 "cannot publish the directories because their files keep changing; exclude logs \

@@ -13,8 +13,9 @@ const OTHER_PATHS: [&str; 4] =
     ["pubsub/system/src/lock.rs", "pubsub/sls/", "pubsub/tunnel/", "pubsub/wire/src/testing/"];
 
 /// The files that may use tokio's locks, which do not notice a panic.
-const ASYNC_LOCK_FILES: [&str; 7] = [
+const ASYNC_LOCK_FILES: [&str; 8] = [
     // Requests take these locks through `Exclusive`.
+    "cluster/fileserver/src/edits.rs",
     "cluster/sources/src/follow.rs",
     // The data under this lock is valid after every step.
     "cluster/consensus/src/mesh/caller.rs",

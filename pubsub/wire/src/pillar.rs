@@ -60,6 +60,10 @@ pub struct PillarRequest {
     /// Whether to send only the sealed values among the arguments of `job`, opened, as a JSON list.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub arguments_only: bool,
+    /// Whether to render the current revisions at once, without waiting for the edits in watched
+    /// directories.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_edits: bool,
 }
 
 /// The key with which a minion seals a state run across a reboot (ADR 69). The minion never stores

@@ -6,10 +6,12 @@ use roaring::RoaringBitmap;
 use saltern_model::freeze::{NAMED_MAX, name_some};
 use saltern_model::rollback::hold_notice;
 use saltern_wire::catalog::{self, Flag};
+use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
 use saltern_wire::hold::RunSource;
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN};
+use saltern_wire::stale::Staleness;
 use saltern_wire::{MinionId, Ordinal, Value};
 
 impl Tables {
@@ -39,6 +41,7 @@ impl Tables {
 
         let Some(revisions) = &job.revisions else { return notices };
         notices.extend(selected_revision_notice(job));
+        notices.extend(stale_notices(job, revisions));
 
         let live = self.live();
         for row in live.index.environments.values().filter(|row| row.held) {
@@ -85,6 +88,22 @@ impl Tables {
         }
         notices
     }
+}
+
+/// Names the stale sources of the environments that `job` selects. A job that runs states gets no
+/// such notice, because its minions report the environments that they have really used.
+fn stale_notices(job: &Job, revisions: &Revisions) -> Vec<String> {
+    if catalog::has(&job.function, Flag::ReturnsStates) {
+        return Vec::new();
+    }
+
+    let is_selected = |stale: &&Staleness| {
+        let keyword = if stale.tree == TreeKind::Pillar { "pillarenv" } else { "saltenv" };
+        let selected = job.keywords.get(keyword).and_then(Value::as_str).unwrap_or("base");
+        stale.tree != TreeKind::Reactor
+            && stale.environments.iter().any(|name| name.as_str() == selected)
+    };
+    revisions.stale.iter().filter(is_selected).map(ToString::to_string).collect()
 }
 
 /// States which revisions a plan uses, if its argument `at` has selected one.

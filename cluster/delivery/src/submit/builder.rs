@@ -237,6 +237,10 @@ impl Jobs {
         targets.optimize();
 
         let mut revisions = choose_revisions(tables, &provenance.revisions, &call)?;
+        if !unchecked.is_empty() {
+            // The revisions carry the warning, also if only the target has needed the pillar.
+            revisions.get_or_insert_with(|| tables.revisions());
+        }
         if let Some(revisions) = &mut revisions {
             revisions.stale.extend(unchecked);
             match name_binary(tables, &call, &targets, revisions) {

@@ -148,6 +148,8 @@ impl KnownSecrets {
         // With the same id, the next return finds the result of a rendering that takes long.
         let request = PillarRequest {
             job: jid,
+            // The wait could use up the time, and the return would be stored without these masks.
+            skips_edits: true,
             asked: u64::from_be_bytes(std::array::from_fn(|at| digest.as_bytes()[at])),
             ..new_request(context, &keywords["pillarenv"], &keywords["saltenv"]).unwrap_or_default()
         };
