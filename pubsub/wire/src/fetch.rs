@@ -73,6 +73,10 @@ pub struct RevisionAges {
     pub founding_cluster: ClusterId,
     /// The generation of the cluster in which the revisions were chosen.
     pub generation: u64,
+    /// The last log entry before the revisions were chosen. An environment that they lack, and that
+    /// had a revision by then, had been removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen_after: Option<RevisionAge>,
     /// The age of the revision of each environment of the state tree.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<Environment, RevisionAge>,
@@ -86,9 +90,10 @@ pub struct RevisionAges {
 }
 
 impl RevisionAges {
-    /// Returns the age of the newest revision that was known when these were chosen.
+    /// Returns the greatest age that a revision can have had when these were chosen.
     pub fn newest(&self) -> Option<RevisionAge> {
-        self.files.values().chain(self.pillar.values()).chain(&self.undoes).copied().max()
+        let own = self.files.values().chain(self.pillar.values());
+        own.chain(&self.undoes).chain(&self.chosen_after).copied().max()
     }
 
     /// Returns the age of the revision of `environment` in `tree`, if it has one.

@@ -217,6 +217,7 @@ pub(crate) fn ages_of(index: &Index, revisions: &Revisions) -> Option<Box<Revisi
     Some(Box::new(RevisionAges {
         founding_cluster: list.founding_cluster(),
         generation: list.generation,
+        chosen_after: Some(RevisionAge::new(list.generation, index.applied)),
         files: ages_in(TreeKind::Files),
         pillar: ages_in(TreeKind::Pillar),
         undoes: None,

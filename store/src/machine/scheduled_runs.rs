@@ -69,7 +69,12 @@ fn open_jobs(index: &Index, row: Option<&ReporterRow>) -> impl Iterator<Item = J
 /// Returns whether a run at the `pinned` revisions renders like one at the current revisions,
 /// and is as new.
 fn is_current(index: &Index, pinned: &Revisions) -> bool {
-    let current = files::current_revisions(index);
+    // Other log entries may have come since the revisions were chosen.
+    let mut current = files::current_revisions(index);
+    if let (Some(ages), Some(pinned)) = (&mut current.ages, &pinned.ages) {
+        ages.chosen_after = pinned.chosen_after;
+    }
+
     pinned.files == current.files
         && pinned.pillar == current.pillar
         && pinned.nodegroups == current.nodegroups

@@ -59,9 +59,11 @@ impl Tables {
     /// hosts accept every later revision afterwards.
     pub fn mark_as_rollback(&self, revisions: &mut Revisions) {
         let undoes = revisions.ages.as_ref().and_then(|ages| ages.newest());
+        let chosen_after = revisions.ages.as_ref().and_then(|ages| ages.chosen_after);
         revisions.ages = ages_of(&self.live().index, revisions);
         if let Some(ages) = &mut revisions.ages {
             ages.undoes = undoes;
+            ages.chosen_after = chosen_after;
         }
     }
 

@@ -253,6 +253,7 @@ fn a_rolled_back_environment_is_newer_and_a_selected_revision_keeps_its_age() {
     push(&mut replica, [2]);
     let second = replica.tables.revisions().ages.unwrap();
     assert!(first.files[&base] < second.files[&base] && second.undoes.is_none());
+    assert_eq!(first.chosen_after, Some(first.files[&base]));
 
     let mut selected = replica.tables.revisions();
     selected.files.insert(base.clone(), commit(1));

@@ -73,6 +73,20 @@ async fn an_old_plan_is_refused_and_only_a_rollback_goes_back() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_plan_from_before_the_pillar_is_refused() -> anyhow::Result<()> {
+    let lab = StateLab::up(1, 1).await?;
+    push_version(&lab, 1)?;
+    let old = plan(&lab, "")?;
+
+    lab.write("first/top.sls", "base: {'*': [data]}")?;
+    lab.write("first/data.sls", "port: 80")?;
+    lab.shell.run("saltern files push $LAB/first --pillar && salt minion-1 state.apply app")?;
+
+    let parts = [REFUSAL, "of pillar/base"];
+    lab.shell.check_output(&format!("saltern apply {old}"), 1, &parts).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_minions_schedule_does_not_revert_its_host_after_a_restore() -> anyhow::Result<()> {
     let mut lab = StateLab::up(1, 1).await?;
     push_version(&lab, 1)?;

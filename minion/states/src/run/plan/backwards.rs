@@ -14,7 +14,7 @@ use crate::run::apply::Applying;
 use crate::run::prefetch::environment_of;
 use saltern_sls::compile::Low;
 use saltern_wire::ClusterId;
-use saltern_wire::fetch::{RevisionAge, Revisions};
+use saltern_wire::fetch::{RevisionAge, RevisionAges, Revisions};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::hold::RunSource;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,8 @@ const SLS_MAX: usize = 20_000;
 pub(super) struct SlsUse {
     /// The founding id of the cluster that the revisions come from.
     founding_cluster: ClusterId,
-    /// The revision of the SLS's environment, and of each environment that the pillar came from.
+    /// The revision of the SLS's environment, and of each environment that the pillar came from,
+    /// in this run or an earlier one.
     revisions: Vec<UsedRevision>,
 }
 
@@ -37,7 +38,8 @@ pub(super) struct SlsUse {
 struct UsedRevision {
     tree: TreeKind,
     environment: Environment,
-    commit: ObjectId,
+    /// The commit, or `None` if the run gets no pillar from an environment that the host has used.
+    commit: Option<ObjectId>,
     age: RevisionAge,
     /// The generation of the cluster in which the revision was chosen for the run.
     chosen_in: u64,
@@ -62,6 +64,7 @@ struct StepBack {
 /// A run's use of each of its SLS.
 struct RunUses {
     kind: RunKind,
+    ages: RevisionAges,
     /// The name and the use of each SLS, by its key in the record.
     by_key: BTreeMap<Digest, (String, SlsUse)>,
 }
@@ -73,7 +76,7 @@ impl SlsUse {
         let ages = revisions.ages.as_deref()?;
         let used = |tree: TreeKind, name: &str| {
             let environment = Environment::new(name).ok()?;
-            let commit = *revisions.for_tree(tree).get(&environment)?;
+            let commit = Some(*revisions.for_tree(tree).get(&environment)?);
             let age = ages.of(tree, &environment)?;
             Some(UsedRevision { tree, environment, commit, age, chosen_in: ages.generation })
         };
@@ -81,6 +84,36 @@ impl SlsUse {
         let mut all = vec![used(TreeKind::Files, environment)?];
         all.extend(pillar.iter().filter_map(|name| used(TreeKind::Pillar, name.as_str())));
         Some(Self { founding_cluster: ages.founding_cluster, revisions: all })
+    }
+
+    /// Returns `run` with an entry for each environment of this record from which it gets no
+    /// pillar. The entry is older than the recorded one, unless the revisions of the run, which
+    /// have these `ages`, have taken that pillar from the host since.
+    fn complete(&self, run: &Self, ages: &RevisionAges) -> Self {
+        let mut completed = run.clone();
+        if self.founding_cluster != run.founding_cluster {
+            return completed;
+        }
+
+        for recorded in &self.revisions {
+            if run.revisions.iter().any(|own| own.has_environment_of(recorded)) {
+                continue;
+            }
+
+            // A restore loses environments without removing them, and a rollback leaves them out.
+            let was_removed = ages.undoes.is_none()
+                && ages.generation <= recorded.chosen_in
+                && ages.chosen_after.is_none_or(|chosen_after| recorded.age <= chosen_after);
+            let age = match ages.of(recorded.tree, &recorded.environment) {
+                Some(age) => age.min(recorded.age),
+                None if was_removed => recorded.age,
+                None => RevisionAge::new(0, 0),
+            };
+            let chosen_in = ages.generation;
+            let unused = UsedRevision { commit: None, age, chosen_in, ..recorded.clone() };
+            completed.revisions.push(unused);
+        }
+        completed
     }
 
     /// Returns the revision in this record that is newer than the revision `own` of `run`, if any.
@@ -108,9 +141,8 @@ impl SlsUse {
         })
     }
 
-    /// Returns the record that replaces this one when `run` is applied. The same files at a lower
-    /// age do not lower the record, except in a rollback. Environments that `run` does not use keep
-    /// their entries.
+    /// Returns the record that replaces this one when the [completed](Self::complete) `run` is
+    /// applied. The same files at a lower age do not lower the record, except in a rollback.
     fn after(&self, run: &Self, kind: RunKind) -> Self {
         if self.founding_cluster != run.founding_cluster {
             return run.clone();
@@ -120,11 +152,7 @@ impl SlsUse {
             let newer = self.newer_than(run, own).filter(|_| !matches!(kind, RunKind::Rollback(_)));
             newer.filter(|newer| newer.commit == own.commit).unwrap_or(own)
         });
-        let is_unused = |recorded: &&UsedRevision| {
-            !run.revisions.iter().any(|own| own.has_environment_of(recorded))
-        };
-        let revisions = used.chain(self.revisions.iter().filter(is_unused)).cloned().collect();
-        Self { founding_cluster: run.founding_cluster, revisions }
+        Self { founding_cluster: run.founding_cluster, revisions: used.cloned().collect() }
     }
 }
 
@@ -150,14 +178,17 @@ impl StepBack {
         } else {
             "start the job or its orchestration again, or go back with `saltern plan --at`"
         };
-        format!(
-            "this run would take SLS '{sls}' back from revision {} of {}/{} to the older revision \
-             {}; {remedy}",
-            self.recorded.commit.short(),
-            self.older.tree,
-            self.older.environment,
-            self.older.commit.short()
-        )
+
+        let name = format!("{}/{}", self.older.tree, self.older.environment);
+        let from = match self.recorded.commit {
+            Some(commit) => format!("revision {} of {name}", commit.short()),
+            None => format!("a run without {name}"),
+        };
+        let to = match self.older.commit {
+            Some(commit) => format!("the older revision {}", commit.short()),
+            None => "older revisions that give it none of that pillar".to_owned(),
+        };
+        format!("this run would take SLS '{sls}' back from {from} to {to}; {remedy}")
     }
 }
 
@@ -168,7 +199,8 @@ impl Applying<'_> {
         let Some(uses) = self.sls_uses(low) else { return Ok(()) };
         let applied = AppliedRecord::load(&self.engine.data_dir);
         let reason = uses.by_key.iter().find_map(|(key, (sls, own))| {
-            let step = applied.sls_uses.get(key)?.step_back(own, uses.kind)?;
+            let last = applied.sls_uses.get(key)?;
+            let step = last.step_back(&last.complete(own, &uses.ages), uses.kind)?;
             Some(step.describe(sls, self.options.verb))
         });
 
@@ -187,14 +219,15 @@ impl Applying<'_> {
         if !self.mode.is_real() {
             return;
         }
-        let Some(RunUses { kind, by_key }) = self.sls_uses(low) else { return };
+        let Some(RunUses { kind, ages, by_key }) = self.sls_uses(low) else { return };
 
         AppliedRecord::update(&self.engine.data_dir, |applied| {
             if applied.sls_uses.len() > SLS_MAX {
                 applied.sls_uses.retain(|key, _| by_key.contains_key(key));
             }
             for (key, (_, own)) in by_key {
-                let merged = applied.sls_uses.get(&key).map(|last| last.after(&own, kind));
+                let last = applied.sls_uses.get(&key);
+                let merged = last.map(|last| last.after(&last.complete(&own, &ages), kind));
                 applied.sls_uses.insert(key, merged.unwrap_or(own));
             }
         });
@@ -215,7 +248,8 @@ impl Applying<'_> {
 
         let context = &self.engine.run_context;
         let revisions = context.remote.as_ref()?.revisions().ok()?;
-        let kind = if let Some(undoes) = revisions.ages.as_ref()?.undoes {
+        let ages = revisions.ages.as_deref()?.clone();
+        let kind = if let Some(undoes) = ages.undoes {
             RunKind::Rollback(undoes)
         } else if context.location.source == RunSource::Automatic {
             RunKind::Automatic
@@ -232,7 +266,7 @@ impl Applying<'_> {
                 by_key.insert(key, (sls, own));
             }
         }
-        Some(RunUses { kind, by_key })
+        Some(RunUses { kind, ages, by_key })
     }
 }
 
@@ -249,7 +283,7 @@ mod tests {
         let used = |tree: TreeKind, (commit, generation, version): Revision| UsedRevision {
             tree,
             environment: Environment::base(),
-            commit: ObjectId([commit; 20]),
+            commit: Some(ObjectId([commit; 20])),
             age: RevisionAge::new(generation, version),
             chosen_in,
         };
@@ -301,10 +335,6 @@ mod tests {
         let same_files = run(1, (2, 1, 5), PILLAR);
         assert_eq!(recorded.after(&same_files, Operator), recorded);
 
-        let mut without_pillar = recorded.clone();
-        without_pillar.revisions.pop();
-        assert_eq!(recorded.after(&without_pillar, Operator), recorded);
-
         let rollback = Rollback(RevisionAge::new(1, 20));
         for (own, kind) in [
             (same_files, rollback),
@@ -313,6 +343,63 @@ mod tests {
             (run(1, (2, 1, 30), PILLAR), Automatic),
         ] {
             assert_eq!(recorded.after(&own, kind), own, "{kind:?}");
+        }
+    }
+
+    /// Returns a run without pillar, completed for `recorded`. Its revisions were chosen after the
+    /// log entry `chosen`, when the pillar had the version `pillar` or did not exist.
+    fn without_pillar(
+        recorded: &SlsUse,
+        (generation, chosen): (u64, u64),
+        pillar: Option<u64>,
+        kind: RunKind,
+    ) -> SlsUse {
+        let mut own = run(generation, FILES, PILLAR);
+        own.revisions.pop();
+        let pillar = pillar.map(|version| (Environment::base(), RevisionAge::new(1, version)));
+        let ages = RevisionAges {
+            founding_cluster: own.founding_cluster,
+            generation,
+            chosen_after: Some(RevisionAge::new(generation, chosen)),
+            files: BTreeMap::new(),
+            pillar: pillar.into_iter().collect(),
+            undoes: if let Rollback(undoes) = kind { Some(undoes) } else { None },
+        };
+        recorded.complete(&own, &ages)
+    }
+
+    #[test]
+    fn a_run_from_before_the_host_got_its_pillar_is_refused() {
+        let recorded = run(1, FILES, (7, 1, 30));
+        let rollback = |version| Rollback(RevisionAge::new(1, version));
+
+        for (case, chosen, pillar, kind, is_refused) in [
+            ("before the environment", (1, 25), None, Operator, true),
+            ("before the host's part of it", (1, 25), Some(22), Operator, true),
+            ("after its removal", (1, 35), None, Automatic, false),
+            ("after the host has lost its part", (1, 35), Some(33), Automatic, false),
+            ("another pillarenv", (1, 35), Some(30), Automatic, false),
+            ("a rollback", (1, 35), None, rollback(35), false),
+            ("a rollback from before a fix", (1, 25), None, rollback(25), true),
+            ("a restored cluster", (2, 35), None, Automatic, true),
+            ("an operator of a restored cluster", (2, 35), None, Operator, false),
+        ] {
+            let step = recorded.step_back(&without_pillar(&recorded, chosen, pillar, kind), kind);
+            assert_eq!(step.is_some(), is_refused, "{case}");
+        }
+    }
+
+    #[test]
+    fn an_earlier_pillar_is_accepted_after_a_rollback_to_none_but_not_after_a_removal() {
+        let recorded = run(1, FILES, (7, 1, 30));
+        let earlier = run(1, FILES, (6, 1, 22));
+
+        for (kind, is_refused) in [(Rollback(RevisionAge::new(1, 35)), false), (Operator, true)] {
+            let after = recorded.after(&without_pillar(&recorded, (1, 35), None, kind), kind);
+
+            assert_eq!(after.step_back(&earlier, Automatic).is_some(), is_refused, "{kind:?}");
+            let restored = without_pillar(&after, (2, 40), None, Automatic);
+            assert_eq!(after.step_back(&restored, Automatic), None, "{kind:?}");
         }
     }
 
