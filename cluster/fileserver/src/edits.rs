@@ -6,7 +6,8 @@
 //!
 //! A caller shares any check that begins after its call, so a master has at most two checks in
 //! progress: one for operators, and one for minions and automations. A check never fails. It
-//! returns the directories that it could not confirm, and the job warns about them.
+//! returns the directories that it could not confirm, and the job warns about them. The master also
+//! logs them, because some callers have no place for a warning.
 
 use crate::local::LocalTree;
 use crate::peers;
@@ -31,6 +32,9 @@ const CHECK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The time for a master to apply a log entry that another master has applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The least time between two log messages of a queue about directories that were not confirmed.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The party that waits for edits, which decides how soon the watchers scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +72,8 @@ struct FinishedCheck {
     /// The index of the last log entry that was applied when the check began.
     applied: u64,
     unconfirmed: Vec<Staleness>,
+    /// The time before which no unconfirmed directories are logged, on the monotonic clock.
+    quiet_until: Duration,
 }
 
 /// The environments of each tree that one master watches.
@@ -112,8 +118,15 @@ impl EditChecks {
         }
         let results = futures::future::join_all(checks).await;
 
-        let unconfirmed = results.into_iter().flatten().collect();
-        *last = FinishedCheck { number, applied, unconfirmed };
+        let unconfirmed: Vec<Staleness> = results.into_iter().flatten().collect();
+        let now = consensus.clock().monotonic();
+        let mut quiet_until = last.quiet_until;
+        if !unconfirmed.is_empty() && now >= quiet_until {
+            quiet_until = now + LOG_INTERVAL;
+            unconfirmed.iter().for_each(log_unconfirmed);
+        }
+
+        *last = FinishedCheck { number, applied, unconfirmed, quiet_until };
         last.unconfirmed.clone()
     }
 
@@ -209,4 +222,14 @@ impl EditChecks {
         let is_applied = consensus.wait_until_applied(index, APPLY_TIMEOUT).await.is_ok();
         if is_applied { environments } else { BTreeSet::new() }
     }
+}
+
+/// Logs the directories that a check has not confirmed.
+fn log_unconfirmed(problem: &Staleness) {
+    tracing::warn!(
+        environments = %problem.names(),
+        source = %problem.source,
+        "cannot check watched directories for edits, so jobs and minions may get older files; \
+         check the watching master with `saltern doctor`"
+    );
 }

@@ -51,7 +51,11 @@ pub(super) async fn load(
     if !stored.record.is_compiled {
         let (low, json) = match compile(context, workflow, grant, &call, &stored.request).await? {
             Ok(compiled) => compiled,
-            Err(errors) => return Ok(Err(invalid(&errors, &values))),
+            Err(mut errors) => {
+                // A stale source may have caused the errors.
+                errors.extend(call.stale_warnings(&stored.request.revisions));
+                return Ok(Err(invalid(&errors, &values)));
+            }
         };
         let (key, sealed) = context.sealing.seal(context.tables(), &json, &*context.io.entropy)?;
         let parts = sealed.chunks(PART_BYTES).map(|part| SealedPart(part.to_vec())).collect();

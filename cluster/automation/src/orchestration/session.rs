@@ -477,8 +477,20 @@ impl Session {
     /// Adds the result of the first finished state that is not stored yet.
     fn report_next(&mut self, round: &Round<'_>, draft: &mut Draft) {
         let Some((position, finished)) = self.execution.finished(self.reported) else { return };
+
+        // As in a state run, the first result has the warnings about stale environments.
+        let mut stale = Vec::new();
+        if self.reported == 0 {
+            stale = self.arguments.stale_warnings(&self.revisions);
+        }
+
         let stored = &mut self.steps[position as usize];
         let entry = result_entry(round, finished, &stored.step, |entry| {
+            if !stale.is_empty() {
+                let mut warnings = entry["warnings"].as_array().cloned().unwrap_or_default();
+                warnings.extend(stale.into_iter().map(Value::String));
+                entry["warnings"] = warnings.into();
+            }
             self.values.mask_result(entry, position as usize);
         });
 

@@ -9,9 +9,10 @@ use saltern_render::orchestrations::{CompileRequest, Source};
 use saltern_store::Tables;
 use saltern_wire::config::list_items;
 use saltern_wire::fetch::Revisions;
-use saltern_wire::files::Environment;
+use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::runner::catalog::{Callee, Work, classify};
 use saltern_wire::runner::{Form, RunnerCall};
+use saltern_wire::stale::Staleness;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -93,6 +94,17 @@ impl OrchestrateCall {
     pub(super) fn into_start(self, tables: &Tables) -> OrchestrationStart {
         let Self { form, name, test, .. } = self;
         OrchestrationStart { form, name, test, revisions: tables.revisions() }
+    }
+
+    /// Returns a warning for each stale source of the environments that this call selects.
+    pub(crate) fn stale_warnings(&self, revisions: &Revisions) -> Vec<String> {
+        let pillarenv = self.pillarenv.clone().unwrap_or_else(Environment::base);
+        let stale = Staleness::of_used(&revisions.stale, |tree, name| match tree {
+            TreeKind::Files => *name == self.saltenv,
+            TreeKind::Pillar => *name == pillarenv,
+            TreeKind::Reactor | TreeKind::Binaries => false,
+        });
+        stale.iter().map(ToString::to_string).collect()
     }
 
     /// Returns the inputs for rendering the orchestration. `by_operator` says whether an operator

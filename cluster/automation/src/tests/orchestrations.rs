@@ -219,6 +219,36 @@ impl Scene {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_step_warns_about_a_stale_environment() {
+    use saltern_model::automation::runner::RunnerWork;
+    use saltern_wire::files::{Environment, TreeKind};
+
+    let scene = Scene::new(json!({ "main": { "a": ping("web-1", &[]), "b": ping("web-1", &[]) } }));
+    let call = call("state.orchestrate", &json!({ "mods": "main" }));
+    let mut work = plan_call(scene.world.replica.tables(), &call, None).unwrap();
+    let RunnerWork::Orchestrate(start) = &mut work else { panic!("the call is no orchestration") };
+    start.revisions.stale.push(saltern_wire::stale::Staleness {
+        tree: TreeKind::Files,
+        environments: vec![Environment::base()],
+        source: "the directories on master m1".into(),
+        since: saltern_wire::LogicalTime::ZERO,
+        reason: "they could not be checked".into(),
+    });
+    let jid = scene.world.jobs.new_jid();
+    let run = Command::Automation(AutomationCommand::Run(RunnerAction { jid, call, work }));
+    scene.world.replica.apply_as(Some(admin("ann")), run, None).applied.unwrap();
+
+    let _leader = scene.lead();
+    pass(1).await;
+    scene.answer("a", true.into()).await;
+    scene.answer("b", true.into()).await;
+
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+    assert!(scene.view(jid).steps[0].comment.contains("files/base has been stale"));
+    assert_eq!(scene.result(jid).to_string().matches("on master m1").count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_step_starts_once_although_the_leader_and_the_files_change() {
     let scene = Scene::new(json!({ "main": { "a": ping("web-*", &[]), "b": ping("web-1", &[]) } }));
     let jid = scene.start();

@@ -214,6 +214,11 @@ async fn a_job_sees_every_edit_before_it_or_warns() -> anyhow::Result<()> {
     let watcher = watcher.context("the watching master is not running")?;
     ensure!(watcher.freeze_and_wait(RESTART_TIMEOUT).await, "the watching master did not pause");
     runner.run_transcript("edits-unchecked.txt")?;
+
+    let asker = runner.test_cluster.cluster.fleet.masters[1].process.as_ref();
+    let log = asker.context("the second master is not running")?.read_log();
+    ensure!(log.contains("cannot check watched directories for edits"), "{log}");
+
     runner.test_cluster.kill_master(0)?;
     runner.run_transcript("edits-unchecked.txt")
 }
