@@ -18,6 +18,7 @@ use saltern_api_types::ApiErrorCode;
 use saltern_api_types::branch::{BRANCH_BYTES_MAX, PreviewEvent, PreviewReport, PreviewRequest};
 use saltern_api_types::preview::PreviewProgress;
 use saltern_consensus::admission::Client;
+use saltern_fileserver::EditsWaiter;
 use saltern_render::preview::Comparison;
 use saltern_sources::branch::BranchSlot;
 use saltern_wire::files::TreeKind;
@@ -93,10 +94,12 @@ pub async fn create(
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
     let stream_slot = api.reserve_stream_slot(&client)?;
+    let unchecked = api.jobs.wait_for_edits(EditsWaiter::Automatic).await;
     let minions = select(&api, &operator, target).await?;
 
     let grant = api.pusher(&operator).grant;
     let mut report = PreviewReport { environment: environment.clone(), ..PreviewReport::default() };
+    report.effect.notices.extend(unchecked.iter().map(ToString::to_string));
     let caller = operator.name.clone();
     let mut comparison =
         Comparison { environment, files: None, pillar: None, minions, caller, grant };

@@ -195,7 +195,7 @@ impl Jobs {
         // A job that applies a plan (an earlier, reviewed dry run) takes its arguments from the
         // plan, and runs only on the plan's minions.
         let planned = match provenance.revisions {
-            RevisionSource::Fixed(_) => None,
+            RevisionSource::Fixed(_) | RevisionSource::Latest => None,
             RevisionSource::Current | RevisionSource::Inherited(_) => {
                 follow_plan(tables, actor, &mut call, &mut targets)?
             }
@@ -397,6 +397,7 @@ fn choose_revisions(
 ) -> Result<Option<Revisions>, ApiError> {
     let mut revisions = match source {
         RevisionSource::Fixed(revisions) => return Ok(revisions.as_deref().cloned()),
+        RevisionSource::Latest => return Ok(Some(tables.revisions())),
         RevisionSource::Current | RevisionSource::Inherited(_)
             if !Revisions::are_needed_by(call) =>
         {

@@ -33,7 +33,7 @@ impl Jobs {
         call: &Invocation,
         target: &Target,
     ) -> Vec<Staleness> {
-        let takes_current = matches!(revisions, RevisionSource::Current);
+        let takes_current = matches!(revisions, RevisionSource::Current | RevisionSource::Latest);
         let reads_files = Revisions::are_needed_by(call) && call.function != APPLY_PLAN;
         if takes_current && (reads_files || self.needs_pillar(target)) {
             return self.wait_for_edits(origin.edits_waiter()).await;

@@ -124,6 +124,8 @@ pub(super) enum Permissions<'a> {
 pub(super) enum RevisionSource<'a> {
     /// The current revisions, if the call needs any.
     Current,
+    /// The current revisions, whatever the call is. No plan is looked up for it.
+    Latest,
     /// These revisions of an orchestration, if the call needs any.
     Inherited(&'a Revisions),
     /// Exactly these revisions. The call is complete, so no plan is looked up for it.
@@ -225,7 +227,11 @@ impl<'a> Provenance<'a> {
 
             // The job entitles the minion to nothing that it could not request anyway.
             JobOrigin::MinionSchedule { run, precedes_run } => Self {
-                revisions: RevisionSource::fixed(precedes_run.then(|| tables.revisions())),
+                revisions: if precedes_run {
+                    RevisionSource::Latest
+                } else {
+                    RevisionSource::Fixed(None)
+                },
                 scheduled: Some(run),
                 ..Self::untrusted(run_report::USER)
             },
