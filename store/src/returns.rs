@@ -81,7 +81,7 @@ pub struct ReturnSummary {
     pub kind: OutcomeKind,
     /// Whether the function reported success.
     pub success: bool,
-    /// Whether the minion has [left out](Outcome::is_left_out) a state run.
+    /// Whether the return [looks like](Outcome::looks_left_out) a state run that was left out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_left_out: bool,
     /// The size in bytes to which the return expands, if it is a packed state run.
@@ -375,7 +375,7 @@ pub(crate) fn decode_opaque_summary(
     Ok(ReturnSummary {
         kind: outcome.head.kind,
         success: outcome.head.success,
-        is_left_out: outcome.head.is_left_out(),
+        is_left_out: outcome.head.looks_left_out(),
         expanded: outcome.states.is_some().then(|| expanded_bytes(body) as u64),
         run_ms: run.is_some().then_some(outcome.head.duration_ms),
         run: run.map(Box::new),

@@ -6,7 +6,7 @@
 use crate::freeze::Freeze;
 use crate::job::{Outcome, OutcomeKind, Unexpanded};
 use crate::plan::{APPLIED_BY_KEY, ChangeCause, REFUSED_KEY};
-use crate::{LEFT_OUT, MinionId, Value};
+use crate::{LEFT_OUT, MinionId, Value, catalog};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -45,15 +45,27 @@ impl StateOutline<'_> {
 }
 
 impl Outcome {
-    /// Returns whether a hold or a disabled highstate has left the run out. Such a run has not
-    /// succeeded, but it is not a failure of the host either (ADR 85).
-    pub fn is_left_out(&self) -> bool {
+    /// Returns whether a hold or a disabled highstate has left this run of `function` out. Such a
+    /// run has not succeeded, but it is not a failure of the host either (ADR 85).
+    pub fn is_left_out(&self, function: &str) -> bool {
+        can_be_left_out(function) && self.looks_left_out()
+    }
+
+    /// Returns whether the outcome has the form of a run that was left out. Any command can imitate
+    /// that, so it counts only if the function [can be left out](can_be_left_out).
+    pub fn looks_left_out(&self) -> bool {
         let is_held = self.value.as_str().is_some_and(|note| note.starts_with(LEFT_OUT));
         self.kind == OutcomeKind::Finished
             && !self.success
             && self.retcode == RETCODE_LEFT_OUT
             && (is_held || is_disabled_highstate(&self.value))
     }
+}
+
+/// Returns whether a job of `function` can be left out. This depends on the name alone, so the
+/// state machine may use it, and it covers the functions with which only Salt runs states.
+pub fn can_be_left_out(function: &str) -> bool {
+    catalog::is_in_state_module(function)
 }
 
 /// Returns whether `value` is Salt's return for a disabled highstate.
@@ -116,7 +128,7 @@ pub fn was_not_attempted(outcome: &Outcome) -> bool {
     let first_state = value.as_object().and_then(|entries| entries.values().next());
 
     outcome.kind == OutcomeKind::Refused
-        || outcome.is_left_out()
+        || outcome.looks_left_out()
         || [LEFT_OUT, REFUSED_PREFIX, BUSY_PREFIX].iter().any(|prefix| message.starts_with(prefix))
         || first_state.is_some_and(was_applied)
 }

@@ -25,6 +25,7 @@ use crate::table::returns::{self, AssemblyRow, ReturnRow};
 use saltern_wire::job::{OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::opaque::Opaque;
+use saltern_wire::state_run::can_be_left_out;
 use saltern_wire::{JobId, Ordinal};
 
 /// The maximum number of parts of conflicting returns (those that differ from the first return)
@@ -306,10 +307,12 @@ fn record_complete_return(
     returns::put(&mut tx.overlay, jid, ordinal, &row);
     tx.part(|tx| health::record_return(tx, jid, ordinal, summary))?;
 
+    let progress =
+        if is_left_out(tx, jid, summary)? { Progress::LeftOut } else { progress_of(summary) };
     if had_refused {
-        job::replace_result(tx, jid, ordinal, progress_of(summary))?;
+        job::replace_result(tx, jid, ordinal, progress)?;
     } else {
-        job::put_result(tx, jid, ordinal, progress_of(summary))?;
+        job::put_result(tx, jid, ordinal, progress)?;
     }
 
     // Every targeted minion has an ordinal, and every ordinal has a minion id.
@@ -339,12 +342,21 @@ fn drop_assembly(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) -> Resu
     Ok(())
 }
 
-fn progress_of(summary: &Summarized) -> Progress {
-    let Ok(summary) = summary else { return Progress::Failed };
-    if summary.is_left_out {
-        return Progress::LeftOut;
+/// Returns whether the job `jid` runs states, and `summary` says that the run was left out.
+fn is_left_out(tx: &Transaction<'_>, jid: JobId, summary: &Summarized) -> Result<bool, StoreError> {
+    if !summary.as_ref().is_ok_and(|summary| summary.is_left_out) {
+        return Ok(false);
+    }
+    if tx.index.open.get(&jid).is_some_and(|open| open.state_call.is_some()) {
+        return Ok(true);
     }
 
+    let Some(row) = crate::table::job::get(&tx.overlay, jid)? else { return Ok(false) };
+    Ok(can_be_left_out(&crate::table::job::decode_job(jid, &row.job)?.function))
+}
+
+fn progress_of(summary: &Summarized) -> Progress {
+    let Ok(summary) = summary else { return Progress::Failed };
     match (summary.kind, summary.success) {
         (OutcomeKind::Finished | OutcomeKind::OutputDropped, true) => Progress::Returned,
         (OutcomeKind::Finished | OutcomeKind::OutputDropped, false) | (OutcomeKind::Refused, _) => {

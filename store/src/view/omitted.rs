@@ -7,7 +7,7 @@ use crate::error::StoreError;
 use crate::table::orchestration as table;
 use crate::tables::Tables;
 use saltern_wire::id::MASTER_ID;
-use saltern_wire::job::OutcomeKind;
+use saltern_wire::job::{OutcomeKind, Progress};
 use saltern_wire::value::check_depth;
 use saltern_wire::{
     JobId, OMITTED, Value, has_changed_state, has_no_failed_state, omitted_returns,
@@ -56,14 +56,14 @@ impl Tables {
         let runs_states = changes["out"] == "highstate";
         let mut omitted = changes[OMITTED]["returns"].as_u64().unwrap_or_default();
 
-        for (ordinal, minion, _) in self.progress(&jid)? {
+        for (ordinal, minion, progress) in self.progress(&jid)? {
             if omitted == 0 || changes["ret"].get(minion.as_str()).is_some() {
                 continue;
             }
             let Some(record) = self.return_of(&jid, ordinal)? else { continue };
 
             // A state lists a held minion in its comment, and not among the returns.
-            if record.outcome.is_left_out() && record.outcome.value.is_string() {
+            if progress == Progress::LeftOut && record.outcome.value.is_string() {
                 continue;
             }
             let value = record.outcome.value;

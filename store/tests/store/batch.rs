@@ -336,13 +336,34 @@ fn a_freed_slot_stays_taken_during_batch_wait() {
     }
 }
 
+/// Opens a batch of `function` that has one slot and stops at the first failure.
+fn open_with_failhard(replica: &mut TestReplica, function: &str) -> JobId {
+    let ping = job(replica.now, 1, &[1, 2, 3], BATCH_DURATION_MS_MAX);
+    let batched = Job { batched: true, function: function.into(), ..ping };
+    let policy = BatchPolicy { failhard: true, ..policy("1") };
+    replica.run(Command::Job(JobCommand::OpenBatch { job: sign(&batched), policy })).unwrap();
+    batched.jid
+}
+
+#[test]
+fn a_command_that_imitates_a_run_that_is_left_out_has_failed() {
+    let mut replica = replica_with_minions(&TestStorage::memory());
+    let jid = open_with_failhard(&mut replica, "cmd.run");
+    let imitated = Outcome { retcode: RETCODE_LEFT_OUT, ..outcome("Left out: x", false) };
+
+    replica.apply(record_return(1, return_parts(jid, &imitated)));
+
+    assert_eq!(minion_progress(&replica, jid)[..2], [Failed, Skipped]);
+    assert!(!imitated.is_left_out("cmd.run"));
+}
+
 #[test]
 fn a_minion_that_is_left_out_frees_its_slot_and_has_neither_returned_nor_failed() {
     let disabled = serde_json::json!({"name": HIGHSTATE_DISABLED, "result": "False"});
     let held = Outcome { retcode: RETCODE_LEFT_OUT, ..outcome("Left out: held", false) };
     for left_out in [Outcome { value: disabled, ..held.clone() }, held] {
         let mut replica = replica_with_minions(&TestStorage::memory());
-        let jid = open(&mut replica, BatchPolicy { failhard: true, ..policy("1") });
+        let jid = open_with_failhard(&mut replica, "state.apply");
 
         let entry = replica.apply(record_return(1, return_parts(jid, &left_out)));
 

@@ -42,6 +42,7 @@ struct JobFollower {
     replica: Arc<dyn Replica>,
     presence: Presence,
     jid: JobId,
+    function: String,
     opened: LogicalTime,
     master_list: Option<MasterList>,
     effects: broadcast::Receiver<Arc<AppliedEntry>>,
@@ -66,6 +67,7 @@ pub fn follow(
         replica,
         presence,
         jid,
+        function: String::new(),
         opened: LogicalTime::ZERO,
         master_list: None,
         effects,
@@ -98,7 +100,8 @@ impl JobFollower {
                 Some(QueuedItem::Recorded(ordinal)) => {
                     match self.replica.tables().unexpanded_return_of(&self.jid, ordinal) {
                         Ok(Some(Unexpanded { head, states })) => {
-                            let (minion, view) = return_view(head, self.master_list.as_ref());
+                            let (minion, view) =
+                                return_view(head, &self.function, self.master_list.as_ref());
                             let head = JobEvent::Return { minion, view };
                             return Some(StreamedJobEvent { head, states });
                         }
@@ -150,6 +153,7 @@ impl JobFollower {
         // Read the job before its returns. If the job is done, the later read then includes all of
         // them.
         let Some(stored) = tables.job(&self.jid)? else { return Ok(false) };
+        self.function.clone_from(&stored.job.function);
         self.opened = stored.opened;
         self.master_list = tables.decoded_master_list();
 
@@ -225,7 +229,8 @@ impl JobFollower {
 
         self.queue.push_back(match record {
             Some(record) => {
-                let (minion, view) = return_view(record.decode_opaque(), self.master_list.as_ref());
+                let (minion, view) =
+                    return_view(record.decode_opaque(), &self.function, self.master_list.as_ref());
                 QueuedItem::Event(JobEvent::Return { minion, view })
             }
             None => QueuedItem::Recorded(ordinal),

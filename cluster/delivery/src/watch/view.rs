@@ -78,7 +78,8 @@ pub fn job_view(
     // among the returns.
     let progress = tables.progress(&jid)?;
 
-    let (returns, next) = read_returns(tables, jid, selection, master_list.as_ref())?;
+    let (returns, next) =
+        read_returns(tables, jid, &stored.job.function, selection, master_list.as_ref())?;
 
     // A minion is missing if it has no return, either here or on another page. `Returns::After`
     // selects only one page of returns.
@@ -141,6 +142,7 @@ pub fn job_view(
 fn read_returns(
     tables: &Tables,
     jid: JobId,
+    function: &str,
     selection: &Returns,
     master_list: Option<&MasterList>,
 ) -> Result<(BTreeMap<MinionId, ReturnView>, Option<Ordinal>), ViewError> {
@@ -151,7 +153,7 @@ fn read_returns(
     // Read one return at a time, because each may be large.
     while let Some(record) = tables.returns_after(&jid, after, 1)?.pop() {
         after = Some(record.ordinal);
-        let (minion, mut view) = return_view(record, master_list);
+        let (minion, mut view) = return_view(record, function, master_list);
 
         // Measure the return as text, and truncate it if requested.
         let text = view.value.as_str().map_or_else(|| view.value.to_string().into(), Cow::Borrowed);
@@ -247,12 +249,13 @@ pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
     }
 }
 
-/// Converts a stored return into its minion and its API representation.
+/// Converts a stored return of `function` into its minion and its API representation.
 pub fn return_view(
     record: ReturnRecord,
+    function: &str,
     master_list: Option<&MasterList>,
 ) -> (MinionId, ReturnView) {
-    let is_left_out = record.outcome.is_left_out();
+    let is_left_out = record.outcome.is_left_out(function);
     let Outcome { kind, success, retcode, value, duration_ms } = record.outcome;
     let state = match kind {
         OutcomeKind::Finished if is_left_out => Progress::LeftOut,

@@ -26,7 +26,7 @@ use saltern_wire::plan::DEPLOY;
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::state_run::{
-    REFUSED_PREFIX, RETCODE_LEFT_OUT, StateOutline, StateStatus, freeze_refusal,
+    REFUSED_PREFIX, RETCODE_LEFT_OUT, StateOutline, StateStatus, can_be_left_out, freeze_refusal,
     is_disabled_highstate, outline,
 };
 use saltern_wire::{JobId, Map, MinionId, Value};
@@ -98,7 +98,11 @@ pub(crate) fn check_outcome(
     jid: JobId,
     returned: Outcome,
 ) -> Result<Outcome, CallError> {
-    if is_disabled_highstate(&returned.value) {
+    let read_job =
+        || context.tables().decoded_job(&jid).map_err(|error| unreadable_table_error(&error));
+    if is_disabled_highstate(&returned.value)
+        && read_job()?.is_none_or(|job| can_be_left_out(&job.function))
+    {
         return Ok(left_out(returned.value));
     }
 
@@ -107,7 +111,7 @@ pub(crate) fn check_outcome(
         return Ok(returned);
     }
 
-    let job = context.tables().decoded_job(&jid).map_err(|error| unreadable_table_error(&error))?;
+    let job = read_job()?;
     let has_changed = states.iter().any(|state| state.status == StateStatus::Changed);
     if has_changed || job.is_none_or(|job| job.function != DEPLOY) {
         return Ok(returned);

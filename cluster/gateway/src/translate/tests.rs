@@ -162,7 +162,7 @@ fn a_freeze_fails_every_run_and_a_hold_leaves_out_automatic_ones() {
     let is_left_out = |source, restrictions| {
         let outcome = stopped_run(&minion, source, restrictions)?;
         assert!(was_not_attempted(&outcome) && !outcome.success, "{outcome:?}");
-        Some(outcome.is_left_out())
+        Some(outcome.is_left_out("state.apply"))
     };
 
     assert_eq!(is_left_out(RunSource::Automatic, CallResponse::Freezes(Vec::new())), None);
