@@ -39,9 +39,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The party that waits for edits, which decides how soon the watchers scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EditsWaiter {
-    /// An operator. The watchers scan at once.
+    /// An operator. The watchers rest only for as long as their last scan took.
     Operator,
-    /// A minion or an automation. The watchers first rest from their last scan.
+    /// A minion or an automation. The watchers rest longer.
     Automatic,
     /// A reaction to the event of this log entry. Any check that began after the event will do, so
     /// a burst of reactions shares one.

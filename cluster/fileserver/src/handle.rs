@@ -476,7 +476,7 @@ mod tests {
         let requests = cluster.files.register_watcher(TREE, Environment::base());
         tokio::spawn(async move {
             loop {
-                requests.wait_until_due(REST, Duration::from_secs(3600)).await;
+                requests.wait_until_due(SCAN_TIME, REST, Duration::from_secs(3600)).await;
                 let is_requested = requests.begin_round();
                 tokio::time::sleep(SCAN_TIME).await;
                 requests.finish_round(true, u64::from(is_requested));
@@ -524,7 +524,7 @@ mod tests {
         let warnings = cluster.files.wait_for_edits(EditsWaiter::Operator).await;
 
         assert_eq!(warnings, []);
-        assert!(clock.monotonic() - began < 2 * SCAN_TIME);
+        assert!(clock.monotonic() - began < 3 * SCAN_TIME);
     }
 
     #[tokio::test(start_paused = true)]
@@ -541,6 +541,19 @@ mod tests {
         let later = cluster.master.consensus.revision();
         cluster.files.wait_for_edits(EditsWaiter::Reaction(later)).await;
         assert_eq!(cluster.files.requested_scans(TREE), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn operators_cannot_keep_a_watcher_scanning() {
+        let cluster = watch_base().await;
+        let clock = cluster.master.consensus.clock();
+
+        let began = clock.monotonic();
+        for _ in 0..10 {
+            cluster.files.wait_for_edits(EditsWaiter::Operator).await;
+        }
+
+        assert!(clock.monotonic() - began >= 19 * SCAN_TIME);
     }
 
     #[tokio::test(start_paused = true)]

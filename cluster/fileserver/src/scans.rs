@@ -105,12 +105,15 @@ impl ScanRequests {
         self.0.send_modify(|rounds| rounds.is_unsettled = is_unsettled);
     }
 
-    /// Waits until the next round is due: at once for an operator's request, after `rest` for any
-    /// other request, and after `pause` without one.
-    pub async fn wait_until_due(&self, rest: Duration, pause: Duration) {
-        let _ = tokio::time::timeout(rest, self.wait_for(|rounds| rounds.is_urgent)).await;
+    /// Waits until the next round is due: after `least` for an operator's request, after `rest` for
+    /// any other request, and after `pause` without one. It is never due before `least`.
+    pub async fn wait_until_due(&self, least: Duration, rest: Duration, pause: Duration) {
+        tokio::time::sleep(least).await;
 
-        let remaining = pause.saturating_sub(rest);
+        let urgent = self.wait_for(|rounds| rounds.is_urgent);
+        let _ = tokio::time::timeout(rest.saturating_sub(least), urgent).await;
+
+        let remaining = pause.saturating_sub(rest.max(least));
         let requested = self.wait_for(|rounds| rounds.is_requested);
         let _ = tokio::time::timeout(remaining, requested).await;
     }

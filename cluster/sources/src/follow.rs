@@ -162,10 +162,11 @@ impl Followers {
             let scans = if is_requested { watched.scan_count - scans_before } else { 0 };
             requests.finish_round(has_succeeded, scans);
 
+            let least = watched.least_rest();
             let rest = watched.rest();
             let pause = watched.pause();
             drop(watched);
-            requests.wait_until_due(rest, pause).await;
+            requests.wait_until_due(least, rest, pause).await;
         }
     }
 

@@ -52,6 +52,9 @@ const REST_MIN: Duration = Duration::from_millis(50);
 /// The longest such pause, which leaves a job enough of its time for the scan.
 const REST_MAX: Duration = Duration::from_secs(2);
 
+/// The shortest pause before a scan that an operator has requested.
+const URGENT_REST_MIN: Duration = Duration::from_millis(10);
+
 /// The time after which directories whose content was rejected are tried again, even if they have
 /// not changed.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -116,6 +119,11 @@ impl RootsWatcher {
     /// Returns the time to wait before the next scan, which grows with the duration of a scan.
     pub(crate) fn pause(&self) -> Duration {
         PAUSE_MIN.max(self.scan_took * PAUSE_PER_SCAN)
+    }
+
+    /// Returns the time to wait before any scan, which limits requests to half of a CPU core.
+    pub(crate) fn least_rest(&self) -> Duration {
+        self.scan_took.max(URGENT_REST_MIN)
     }
 
     /// Returns the time to wait before a scan that a minion or an automation has requested.

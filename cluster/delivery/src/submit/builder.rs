@@ -180,9 +180,8 @@ impl Jobs {
             sealed_call::refuse_masks(&mut call)?;
         }
 
-        // Edits in watched directories must be published before any revision or pillar is read.
-        let unchecked =
-            self.wait_for_edits_of_job(origin, &provenance.revisions, &call, &target).await;
+        // Edits in watched directories must be published before any pillar is matched.
+        let waited = self.wait_for_edits_of_target(origin, &provenance, &target).await;
 
         // Determine the targeted minions.
         let (mut targets, mut unmatched) = match &minions {
@@ -235,6 +234,15 @@ impl Jobs {
         // Every minion receives the whole bitmap. Run-length encoding shrinks consecutive ordinals
         // from 8 KB to a few bytes.
         targets.optimize();
+
+        // They must also be published before the revisions are read.
+        let unchecked = match waited {
+            Some(unchecked) => unchecked,
+            None if self.needs_edits(actor, &provenance.revisions, &call, &targets) => {
+                self.wait_for_edits(origin.edits_waiter()).await
+            }
+            None => Vec::new(),
+        };
 
         let mut revisions = choose_revisions(tables, &provenance.revisions, &call)?;
         if !unchecked.is_empty() {

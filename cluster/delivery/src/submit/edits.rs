@@ -1,8 +1,12 @@
 //! Decides which jobs wait for the edits in watched directories (ADR 125).
 
 use super::Jobs;
-use super::origin::{JobOrigin, RevisionSource};
+use super::origin::{JobOrigin, Provenance, RevisionSource};
+use super::plan::is_forbidden;
+use super::resolve::{Caller, pillar_scope};
+use roaring::RoaringBitmap;
 use saltern_fileserver::{EditsWaiter, Files};
+use saltern_model::access::Actor;
 use saltern_wire::LogIndex;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
@@ -24,21 +28,36 @@ impl Jobs {
         }
     }
 
-    /// Waits like [`Self::wait_for_edits`] if the job takes the current revisions, or if its target
-    /// needs the pillar.
-    pub(super) async fn wait_for_edits_of_job(
+    /// Waits like [`Self::wait_for_edits`] if `target` needs the current pillar, and the caller may
+    /// match it. Returns `None` if it has not waited.
+    pub(super) async fn wait_for_edits_of_target(
         &self,
         origin: JobOrigin<'_>,
+        provenance: &Provenance<'_>,
+        target: &Target,
+    ) -> Option<Vec<Staleness>> {
+        if !matches!(provenance.revisions, RevisionSource::Current) || !self.needs_pillar(target) {
+            return None;
+        }
+
+        let Caller { name, grant } = provenance.caller();
+        pillar_scope(&name, &grant).ok()?;
+        Some(self.wait_for_edits(origin.edits_waiter()).await)
+    }
+
+    /// Returns whether a job of `call` on `targets` reads the current revisions. A job that `actor`
+    /// may not run reads nothing, and must not cost the watching masters a scan.
+    pub(super) fn needs_edits(
+        &self,
+        actor: Option<&Actor>,
         revisions: &RevisionSource<'_>,
         call: &Invocation,
-        target: &Target,
-    ) -> Vec<Staleness> {
-        let takes_current = matches!(revisions, RevisionSource::Current | RevisionSource::Latest);
-        let reads_files = Revisions::are_needed_by(call) && call.function != APPLY_PLAN;
-        if takes_current && (reads_files || self.needs_pillar(target)) {
-            return self.wait_for_edits(origin.edits_waiter()).await;
-        }
-        Vec::new()
+        targets: &RoaringBitmap,
+    ) -> bool {
+        matches!(revisions, RevisionSource::Current | RevisionSource::Latest)
+            && Revisions::are_needed_by(call)
+            && call.function != APPLY_PLAN
+            && !is_forbidden(self.replica.tables(), actor, call, targets)
     }
 
     /// Returns whether `target` needs the pillar, as far as the budget for inline work can tell.
@@ -51,7 +70,7 @@ impl Jobs {
 
 impl JobOrigin<'_> {
     /// Returns the party that waits for edits on behalf of this origin.
-    fn edits_waiter(self) -> EditsWaiter {
+    pub(super) fn edits_waiter(self) -> EditsWaiter {
         if let Self::Rule { cause, .. } = self {
             EditsWaiter::Reaction(LogIndex(cause.event.revision))
         } else if self.actor().is_some() {

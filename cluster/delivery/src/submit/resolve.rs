@@ -147,6 +147,21 @@ impl Caller {
     }
 }
 
+/// Returns the minions whose pillar `caller` may match with `grant`.
+///
+/// Fails with `Forbidden` if the grant allows reading no pillar.
+pub(super) fn pillar_scope(caller: &str, grant: &Grant) -> Result<ReadScope, ApiError> {
+    let keywords = [("unmask".to_owned(), true.into())].into_iter().collect();
+    let read_pillar =
+        Invocation { function: "pillar.items".into(), keywords, ..Invocation::default() };
+    grant.call_scope(caller, &DescribedCall::look_up(&read_pillar)).map_err(|denied| {
+        ApiError::new(
+            ApiErrorCode::Forbidden,
+            format!("targeting by pillar requires permission to read the pillar: {denied}"),
+        )
+    })
+}
+
 impl ResolveRequest {
     fn new(tables: &Arc<Tables>, caller: Caller, target: &Target) -> Self {
         let Caller { name: caller, grant } = caller;
@@ -207,16 +222,7 @@ impl ResolveRequest {
     ///
     /// Fails with `Forbidden` if the caller may not read unmasked pillar at all.
     fn compile_for_pillar(&self) -> Result<(Matcher, ReadScope, Vec<MinionId>, Budget), ApiError> {
-        let keywords = [("unmask".to_owned(), true.into())].into_iter().collect();
-        let read_pillar =
-            Invocation { function: "pillar.items".into(), keywords, ..Invocation::default() };
-        let read_pillar = DescribedCall::look_up(&read_pillar);
-        let among = self.grant.call_scope(&self.caller, &read_pillar).map_err(|denied| {
-            ApiError::new(
-                ApiErrorCode::Forbidden,
-                format!("targeting by pillar requires permission to read the pillar: {denied}"),
-            )
-        })?;
+        let among = pillar_scope(&self.caller, &self.grant)?;
 
         let mut budget = Budget::full();
         let matcher = self

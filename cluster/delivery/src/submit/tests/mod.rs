@@ -241,6 +241,25 @@ impl Scene {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_job_that_will_be_refused_does_not_wait_for_edits() {
+    let call = Invocation::from_words("state.apply", &["app".to_owned()]).unwrap();
+    for (function, target, waits) in
+        [("state.*", "web-*", true), ("state.*", "web-1", false), ("test.*", "web-*", false)]
+    {
+        let scene = Scene::new(Grant {
+            functions: vec![function.into()],
+            targets: vec![target.into()],
+            ..Grant::from_role(Role::Operator)
+        });
+
+        let current = super::origin::RevisionSource::Current;
+        let needs = scene.jobs.needs_edits(Some(&scene.ann), &current, &call, &scene.ordinals);
+
+        assert_eq!(needs, waits, "{function} on {target}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_origin_gets_the_trust_revisions_and_cause_of_its_row() {
     let scene = Scene::new(Grant::admin());
     for origin in scene.origins() {
