@@ -8,7 +8,7 @@ use anyhow::Context;
 use saltern_jepsen::disk::move_path;
 use saltern_jepsen::real::SETTLE_TIMEOUT;
 
-/// A part of the message with which a minion refuses such a run.
+/// A part of the reason that a minion gives if a run would take it back from a recorded revision.
 const REFUSAL: &str = "back from revision";
 
 /// The command that runs a function on minion-1 through its masters.
