@@ -2,6 +2,7 @@
 
 use crate::fleet::{StockFleet, TIMEOUT};
 use anyhow::ensure;
+use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::Release;
 use saltern_wait::Wait;
 use saltern_wire::Value;
@@ -73,6 +74,24 @@ saltern automation push ../rules.yaml --yes
 #[tokio::test]
 async fn a_stock_minion_gets_the_files_and_the_pillar_of_its_job() -> anyhow::Result<()> {
     check(Release::V3008).await
+}
+
+#[tokio::test]
+async fn a_return_waits_for_a_slow_pillar_to_be_masked() -> anyhow::Result<()> {
+    let master_extra = "pillar_host_access: true\n".into();
+    let options = RealClusterOptions { masters: 1, master_extra, ..RealClusterOptions::default() };
+    let mut fleet = StockFleet::start_with(options).await?;
+    let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
+    fleet.shell.run("mkdir -p $LAB/pillar && echo \"base: {'*': [app]}\" >$LAB/pillar/top.sls")?;
+    set_secret(&fleet, "correct-horse")?;
+    let slow = "{% do salt['cmd.run']('sleep 6') %}";
+    push_pillar(&fleet, &format!("{slow}\n{SECRET_PILLAR}"))?;
+    std::fs::write(fleet.dir().join("leak"), "it is CORRECT-HORSE")?;
+
+    let read = fleet.call("web", "-t 60 file.read $LAB/leak")?;
+
+    ensure!(read == "it is (secret)", "{read}");
+    Ok(())
 }
 
 /// Checks state runs, file requests, the pillar and masking with a minion of `release`.

@@ -35,12 +35,36 @@ const BYTES_MAX: usize = 128 << 20;
 /// The estimated memory of a text besides its characters, in bytes.
 const TEXT_BYTES: usize = 64;
 
-/// The longest time for which a return waits for the pillar. A minion repeats a return after 5 s.
-const LEARN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The longest time for which a return waits for the pillar. The wait goes on if the minion closes
+/// the connection, but must end before the job counts as interrupted, which takes 45 s.
+const LEARN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The time after which a pillar is rendered again although its known inputs are unchanged. An
 /// external source may have changed or recovered.
 const LEARN_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The reason why a value cannot be masked, and so must not be stored.
+pub(crate) enum MaskError {
+    /// The cluster works, but the minion's pillar has not been rendered in time.
+    SlowPillar,
+    /// Any other reason.
+    Call(CallError),
+}
+
+impl From<CallError> for MaskError {
+    fn from(error: CallError) -> Self {
+        Self::Call(error)
+    }
+}
+
+impl From<MaskError> for CallError {
+    fn from(error: MaskError) -> Self {
+        match error {
+            MaskError::SlowPillar => Self::Unknown,
+            MaskError::Call(error) => error,
+        }
+    }
+}
 
 /// The texts to mask for each minion that has had secrets.
 pub(super) struct KnownSecrets(Mutex<Memory>);
@@ -93,13 +117,13 @@ impl KnownSecrets {
         }
     }
 
-    /// Masks the secrets of `minion` in `value`. Fails if the secrets cannot be read.
+    /// Masks the secrets of `minion` in `value`. Fails if not all of them are known in time.
     pub(super) async fn mask(
         &self,
         context: &Context,
         minion: &Minion,
         value: &mut Value,
-    ) -> Result<(), CallError> {
+    ) -> Result<(), MaskError> {
         let mut texts = context.pillar.secrets_ever_given(&minion.id)?;
         let jobs = pinning::running_jobs(context, minion)?;
 
@@ -116,19 +140,20 @@ impl KnownSecrets {
 
         texts.extend(hidden);
         texts.extend(self.of(minion.ordinal).texts);
-        mask_texts(texts, value).await
+        Ok(mask_texts(texts, value).await?)
     }
 
     /// Remembers the values to mask in the pillar of `job`, which the minion has started last.
     ///
-    /// A broken or slow pillar is left out. It must not hold up the returns that show the problem.
+    /// A broken pillar is left out. It must not hold up the returns that show the problem. Fails if
+    /// the pillar is slow, because the minion may have got it from another master.
     async fn learn_derived(
         &self,
         context: &Context,
         minion: &Minion,
         job: Option<RunningJob>,
         secrets: &[String],
-    ) -> Result<(), CallError> {
+    ) -> Result<(), MaskError> {
         let tables = context.tables();
         let Some(facts) = tables.facts(&minion.id).map_err(unreadable)? else { return Ok(()) };
         let jid = job.as_ref().map(|job| job.jid);
@@ -148,7 +173,7 @@ impl KnownSecrets {
         // With the same id, the next return finds the result of a rendering that takes long.
         let request = PillarRequest {
             job: jid,
-            // The wait could use up the time, and the return would be stored without these masks.
+            // The minion cannot have got an edit that is not published yet.
             skips_edits: true,
             asked: u64::from_be_bytes(std::array::from_fn(|at| digest.as_bytes()[at])),
             ..new_request(context, &keywords["pillarenv"], &keywords["saltenv"]).unwrap_or_default()
@@ -156,7 +181,12 @@ impl KnownSecrets {
         match fetch(context, minion, request, LEARN_TIMEOUT).await {
             Ok(pillar) => self.remember(minion.ordinal, &pillar),
             Err(CallError::Invalid(_)) => {}
-            Err(_) => return Ok(()),
+            Err(CallError::Unknown | CallError::Busy { .. })
+                if context.consensus.quorum().fresh =>
+            {
+                return Err(MaskError::SlowPillar);
+            }
+            Err(error) => return Err(error.into()),
         }
         self.update(minion.ordinal, |known| known.learned_from = Some(digest));
         Ok(())

@@ -10,7 +10,7 @@ mod masking;
 use crate::context::{Context, Minion, parse, unreadable};
 use crate::pinning;
 use masking::KnownSecrets;
-pub(crate) use masking::mask_texts;
+pub(crate) use masking::{MaskError, mask_texts};
 use saltern_salt_protocol::{Packed, packed};
 use saltern_sls::data::{self, ValueKind};
 use saltern_sls::pillar::with_overrides;
@@ -95,13 +95,13 @@ impl PillarService {
 
     /// Masks the secrets of `minion` in `value`, which the minion has sent.
     ///
-    /// Fails with a temporary error if the secrets cannot be read. `value` must then be dropped.
+    /// Fails if the secrets cannot be read, or if the pillar is slow. `value` must then be dropped.
     pub(crate) async fn mask(
         &self,
         context: &Context,
         minion: &Minion,
         value: &mut Value,
-    ) -> Result<(), CallError> {
+    ) -> Result<(), MaskError> {
         self.secrets.mask(context, minion, value).await
     }
 

@@ -94,7 +94,7 @@ impl Reports {
 impl Sender<'_> {
     /// Replaces the minion's secrets in `value` with the mask.
     async fn mask(&self, value: &mut Value) -> Result<(), CallError> {
-        self.pillar.mask(self.context, self.minion, value).await
+        Ok(self.pillar.mask(self.context, self.minion, value).await?)
     }
 
     /// Returns whether `value` contains one of the minion's secrets.

@@ -3,10 +3,11 @@
 //!
 //! **Invariants.** An outcome depends only on the return's value, `retcode` and `success`. A return
 //! that is repeated, or recovered through another master, is therefore a duplicate and no conflict.
+//! The exception is a return whose value a master has withheld, because it could not mask it.
 
 use super::{Sender, hash, invalid, is_trimmed, unexpected_response};
 use crate::context::{Context, Minion, unreadable};
-use crate::pillar::mask_texts;
+use crate::pillar::{MaskError, mask_texts};
 use saltern_model::sealed_call::mask_reported_call;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict, ScheduledRun};
@@ -61,6 +62,9 @@ pub(super) struct Return {
     #[serde(rename = "_stamp")]
     stamp: Option<String>,
     nonce: Value,
+    /// Whether the gateway has dropped all that may contain a secret.
+    #[serde(skip)]
+    is_withheld: bool,
 }
 
 /// Masks the sensitive arguments in `jobs`, a minion's description of one running job or of all.
@@ -122,7 +126,12 @@ pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(),
         return Ok(());
     }
 
-    sender.mask(&mut sent.value).await?;
+    // A minion soon gives up on a return, so one that cannot be masked is stored without its value.
+    match sender.pillar.mask(sender.context, sender.minion, &mut sent.value).await {
+        Ok(()) => {}
+        Err(MaskError::SlowPillar) => sent.withhold(),
+        Err(MaskError::Call(error)) => return Err(error),
+    }
     if JOB_LISTS.contains(&sent.fun.as_str()) {
         mask_pillar_arguments(&mut sent.value);
         mask_listed_jobs(&mut sent.value);
@@ -191,7 +200,9 @@ async fn send_parts(
 /// Returns the job for a run of the schedule `name`. Opens it unless another master has done so.
 async fn open_run(sender: &Sender<'_>, name: &str, sent: &Return) -> Result<JobId, CallError> {
     let mut shown = json!([sent.fun_args, sent.metadata]);
-    sender.mask(&mut shown).await?;
+    if !sent.is_withheld {
+        sender.mask(&mut shown).await?;
+    }
 
     // Salt sends the keyword arguments of a schedule as a last mapping, without its usual marker.
     let mut arguments = shown[0].as_array().cloned().unwrap_or_default();
@@ -227,6 +238,14 @@ impl Return {
         format!("9{:019}", u64::from_be_bytes(hash(&identity)) >> 1).parse().map_err(invalid)
     }
 
+    /// Drops all that may contain a secret.
+    fn withhold(&mut self) {
+        self.value = Value::Null;
+        self.fun_args = Value::Null;
+        self.metadata = Value::Null;
+        self.is_withheld = true;
+    }
+
     /// Converts the return into an outcome that has succeeded exactly if its exit code is 0.
     fn into_outcome(self) -> Outcome {
         let reported = if self.retcode.is_null() { Some(0) } else { self.retcode.as_i64() };
@@ -246,7 +265,15 @@ impl Return {
             ));
         }
 
-        let has_failed = is_lost || self.success == Some(false);
+        if self.is_withheld {
+            value = Value::String(format!(
+                "the function finished with retcode {reported}, but its result was not stored, \
+                 because the master could not render the minion's pillar in time to mask its \
+                 secrets; check the pillar and its external sources with `saltern pillar show`"
+            ));
+        }
+
+        let has_failed = is_lost || self.is_withheld || self.success == Some(false);
         let retcode = if reported == 0 && has_failed { 1 } else { reported };
 
         // Salt does not report how long a function has run.
@@ -303,6 +330,19 @@ mod tests {
         check(json!({"return": {"stdout": "VALUE_TRIMMED"}, "retcode": 0}), 1);
         check(json!({"return": {"a_|-b": {"result": true, "comment": "VALUE_TRIMMED"}}}), 0);
         check(json!({"return": {"a_|-b": {"result": "VALUE_TRIMMED"}}}), 1);
+    }
+
+    #[test]
+    fn a_return_that_cannot_be_masked_keeps_only_its_exit_code() {
+        let mut slow = sent(json!({"return": "hunter2", "fun_args": ["hunter2"], "retcode": 0}));
+
+        slow.withhold();
+
+        assert!(slow.fun_args.is_null());
+        let outcome = slow.into_outcome();
+        let text = outcome.value.to_string();
+        assert!(text.contains("finished with retcode 0") && !text.contains("hunter2"), "{text}");
+        assert!(!outcome.success);
     }
 
     #[test]
