@@ -107,7 +107,7 @@ QUICK = Stage(
         "real states::pillar::a_minion_gets_exactly_*",
         "real states::runs::kept::*",
         "real states::preview::any_branch_*",
-        "real states::holds::*",
+        "real states::rollout_freeze::*",
         "real states::health::*",
         # Automations and statistics.
         "real cli::events::events_and_webhooks_*",
@@ -187,7 +187,7 @@ STAGES = (
     ),
     Stage(
         "long-simulations",
-        "simulations with a thousand faults each",
+        "simulations with a thousand faults each, and 200 seeds of revisions",
         ("sim long::*",),
         setup="--tests",
         is_optimised=True,

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use saltern_states::{PendingReboot, RunLocation, StateSettings};
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::Revisions;
-use saltern_wire::hold::RunSource;
+use saltern_wire::freeze::RunSource;
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ScheduledRun};
 use saltern_wire::live::{OutputPage, OutputRequest};
@@ -91,7 +91,7 @@ pub struct JobSpec {
     /// Whether the start of the agent has caused this run, through a schedule's `run_on_start`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_startup: bool,
-    /// The source of the job, which decides whether a rollout's hold stops its state runs.
+    /// The source of the job, which decides whether a freeze stops its state runs.
     #[serde(default, skip_serializing_if = "RunSource::is_operator")]
     pub source: RunSource,
 }

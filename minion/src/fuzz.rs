@@ -217,7 +217,7 @@ fn fuzz_dir_files() {
         pid: 7,
         runs_after: None,
         is_startup: false,
-        source: saltern_wire::hold::RunSource::Operator,
+        source: saltern_wire::freeze::RunSource::Operator,
         pillar_version: None,
         revisions: None,
         host: None,

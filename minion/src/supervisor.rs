@@ -38,7 +38,7 @@ use saltern_states::masters::SocketMasters;
 use saltern_states::upgrade::Programs;
 use saltern_states::{KnownSecrets, PendingReboot, RunLocation};
 use saltern_wire::cast;
-use saltern_wire::hold::RunSource;
+use saltern_wire::freeze::RunSource;
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::limits::JOB_BYTES_MAX;
@@ -257,11 +257,11 @@ fn read_start_marker(dir: &MinionDataDir, jid: JobId) -> Option<JobSpec> {
 }
 
 /// Returns the source of the running job whose command has started this process, as a schedule
-/// does with `cmd.run 'salt-call state.apply'`. Outside a job, the source is an operator.
+/// does with `cmd.run 'salt-call state.apply'`. Outside a job, the source is `Local`.
 pub(crate) fn source_of_enclosing_job(dir: &MinionDataDir) -> RunSource {
     let jid = std::env::var(JOB_VARIABLE).ok().and_then(|jid| jid.parse::<JobId>().ok());
     let spec = jid.and_then(|jid| read_start_marker(dir, jid));
-    spec.map(|spec| spec.source).unwrap_or_default()
+    spec.map_or(RunSource::Local, |spec| spec.source)
 }
 
 /// Takes the lock of job `jid`, creating the lock file if necessary. Returns `None` if another

@@ -19,7 +19,7 @@ use saltern_model::automation::step::Action;
 use saltern_model::automation::{AutomationId, Definition, Step};
 use saltern_model::batch::{BatchPolicy, JobStatus};
 pub use saltern_model::environment::FilesCommand;
-use saltern_model::freeze::FreezeChange;
+use saltern_model::freeze::{FreezeChange, FreezeScope};
 pub use saltern_model::refusal::{CommandError, RefusalKind};
 use saltern_model::rollout::record::Wave;
 use saltern_model::rollout::{RolloutControl, RolloutSpec};
@@ -268,6 +268,16 @@ pub enum MinionCommand {
         minion: Ordinal,
         /// The complete record.
         answers: Opaque<saltern_wire::template_answers::TemplateAnswers>,
+    },
+    /// Replaces a host's last good revisions. Does nothing if another version than `replaces` is
+    /// stored, so a repeated or delayed command is harmless.
+    LastGood {
+        /// The minion that reported the record.
+        minion: Ordinal,
+        /// The complete record.
+        record: saltern_wire::last_good::LastGood,
+        /// The version of the stored record, or 0 if there is none.
+        replaces: u64,
     },
 }
 
@@ -589,7 +599,7 @@ pub enum AutomationCommand {
         /// The waves, in order.
         waves: Vec<Wave>,
     },
-    /// Approves, pauses, resumes, kills or dismisses a rollout. The operator must be allowed to
+    /// Approves, pauses, resumes, kills or unfreezes a rollout. The operator must be allowed to
     /// apply its plan to all of its minions.
     ControlRollout {
         /// The id of the rollout.
@@ -599,7 +609,7 @@ pub enum AutomationCommand {
     },
 }
 
-/// A command that freezes or unfreezes minions.
+/// A command that freezes or unfreezes minions, or unfreezes the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FreezeCommand {
     /// The ordinals (dense numbers) of the minions.
@@ -620,12 +630,18 @@ pub enum FreezeAction {
         reason: String,
         /// The duration in milliseconds, or `None` for a freeze that lasts until it is lifted.
         duration_ms: Option<u64>,
+        /// Whether the freeze blocks only automatic runs.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        automatic: bool,
     },
     /// Lifts the operator's own freezes from the minions. Refused if that would change nothing.
     Unfreeze {
         /// Whether to lift other operators' freezes, too.
         force: bool,
     },
+    /// Lifts the freeze that a restore or a recovery has put on the cluster. The command's minions
+    /// and target are ignored.
+    UnfreezeCluster,
 }
 
 /// A command that sends an event.
@@ -889,6 +905,9 @@ pub enum Reply {
     Revoked(Box<RevokedToken>),
     /// Minions were frozen or unfrozen.
     Freezes(Box<FreezeReceipt>),
+    /// An environment was frozen or rolled back while this work could start hosts with it. The work
+    /// is paused if its kind allows that. Without such work, the reply is `Done`.
+    OpenWork(Vec<saltern_model::open_work::OpenWork>),
 }
 
 /// The state in which a [`FreezeCommand`] has left its minions. It is stored for retries, so it
@@ -899,14 +918,15 @@ pub struct FreezeReceipt {
     pub(crate) time: LogicalTime,
     /// The freezes that cover any of the minions, oldest first.
     pub(crate) freezes: Vec<CoveringFreeze>,
-    /// The minions that no freeze covers.
+    /// The minions that no operator's freeze covers.
     #[serde(with = "saltern_wire::job::bitmap")]
     pub(crate) unfrozen: RoaringBitmap,
     /// The open jobs, of any function, that one of the `unfrozen` minions has not accepted.
     pub(crate) waiting_jobs: Vec<JobId>,
 }
 
-/// A freeze, with those minions of a [`FreezeCommand`] that it covers.
+/// A freeze, with those minions of a [`FreezeCommand`] that it covers. The freeze of the cluster
+/// lists none.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct CoveringFreeze {
     pub(crate) freeze: Freeze,
@@ -1040,6 +1060,8 @@ pub enum Effect {
         environment: Environment,
         /// The environment's new git commit, or `None` if the environment was removed.
         commit: Option<ObjectId>,
+        /// Whether `commit` was only staged, so that the current revision has not changed.
+        is_staged: bool,
     },
     /// A freeze began, was lifted from minions, or expired.
     Freeze {
@@ -1047,9 +1069,11 @@ pub enum Effect {
         change: FreezeChange,
         /// The freeze that changed.
         freeze: Box<Freeze>,
+        /// The part of the cluster that the freeze covers.
+        scope: FreezeScope,
         /// The ordinals (dense numbers) of the minions that the change affects.
         minions: RoaringBitmap,
-        /// The name of the operator, or `None` if the freeze expired.
+        /// The name of the operator, or `None` for an expiry or a restore.
         by: Option<String>,
     },
     /// An event was sent. The state machine stores it with the other events of the log entry.

@@ -17,7 +17,7 @@ use crate::table::chain::Chain;
 use crate::table::environment::{self, Environments};
 use crate::table::event::EventBounds;
 use crate::table::freeze::{self, Freezes};
-use crate::table::hold::{self, Holds};
+use crate::table::last_good::HostsByRevision;
 use crate::table::login::Logins;
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Horizons, TimerKind};
@@ -207,6 +207,8 @@ pub(crate) struct Index {
     pub(crate) names: BTreeMap<Ordinal, MinionId>,
     /// The ids of the accepted minions, by their spelling in lower case.
     pub(crate) accepted_spellings: BTreeMap<String, MinionId>,
+    /// The hosts that have a last good run at each revision.
+    pub(crate) hosts_by_revision: HostsByRevision,
     /// The ordinals of the minions whose keys are accepted.
     pub(crate) accepted: RoaringBitmap,
     /// The open jobs. Add and remove jobs only with [`Index::put_open`] and [`Index::remove_open`],
@@ -235,10 +237,8 @@ pub(crate) struct Index {
     pub(crate) events: EventBounds,
     /// The environments of files and pillar.
     pub(crate) environments: Environments,
-    /// The freezes of minions.
+    /// The freezes of minions, of environments and of the cluster.
     pub(crate) freezes: Freezes,
-    /// The holds that rollouts have on minions.
-    pub(crate) holds: Holds,
     /// The bytes that count against the quota of each minion, token and webhook.
     pub(crate) accounts: Accounts,
     /// The bad rows that are missing from the other fields.
@@ -283,6 +283,7 @@ impl Index {
             newest_job: meta::newest_job(kv)?,
             keys: BTreeMap::new(),
             accepted_spellings: BTreeMap::new(),
+            hosts_by_revision: HostsByRevision::default(),
             pending: FairLimit::default(),
             names: minion::all(usable)?.into_iter().collect(),
             accepted: RoaringBitmap::new(),
@@ -301,7 +302,6 @@ impl Index {
             events: EventBounds::load(kv)?,
             environments: environment::all(usable)?,
             freezes: freeze::all(usable)?,
-            holds: hold::all(usable)?,
             accounts: Accounts::load(usable)?,
             left_out: Arc::default(),
         };
@@ -317,6 +317,7 @@ impl Index {
             }
         }
 
+        index.hosts_by_revision = HostsByRevision::load(kv, index.names.keys().copied())?;
         index.load_job_timers(kv)?;
         index.left_out = Arc::new(usable.take_left_out());
         Ok(index)

@@ -19,6 +19,9 @@ pub const TRIAL_EVENTS_MAX: usize = 1_000;
 /// The progress of an automation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AutomationStatus {
+    /// Whether the automation waits for `saltern unfreeze --restore`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_frozen: bool,
     /// The number of matching events that the automation has not handled yet.
     pub lag_events: u64,
     /// Whether too many events follow the cursor to read them all. `lag_events` is then a lower

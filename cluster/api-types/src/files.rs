@@ -1,6 +1,9 @@
 //! The API types for pushing and reading the state tree and the pillar tree.
 
 use saltern_model::environment::{FileRevision, HiddenFile};
+use saltern_model::freeze::FreezeView;
+use saltern_model::open_work::OpenWorkList;
+use saltern_model::rollback::{RollbackRule, files_command};
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use saltern_wire::stale::StaleSource;
 use schemars::JsonSchema;
@@ -15,6 +18,15 @@ pub struct EnvironmentView {
     pub name: Environment,
     /// The revision that new jobs use.
     pub current: FileRevision,
+    /// Whether a new revision is only staged, until it is promoted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protected: bool,
+    /// The newest staged revision, if it is newer than the current one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staged: Option<FileRevision>,
+    /// The time since the first revision after the current one was staged, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staged_for_ms: Option<u64>,
     /// The names of the reachable masters that have the current revision on disk.
     pub masters: Vec<String>,
     /// The sources whose changes are not being published.
@@ -23,9 +35,9 @@ pub struct EnvironmentView {
     /// Up to 20 files that are not served because another source has the same path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden: Vec<HiddenFile>,
-    /// Whether the environment was rolled back, and ignores its sources until it is resumed.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub held: bool,
+    /// The freeze that keeps the environment from following its sources, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<saltern_wire::freeze::Freeze>,
 }
 
 /// A file or directory in a revision of an environment.
@@ -95,6 +107,36 @@ pub struct RemoveSources {
     pub source: Option<SourceKind>,
 }
 
+/// A request to protect an environment, or to end its protection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProtectRequest {
+    /// The tree that the environment belongs to: files or pillar.
+    pub tree: TreeKind,
+    /// The environment to change.
+    pub environment: Environment,
+    /// Whether new revisions are only staged from now on. False also promotes the newest staged
+    /// revision.
+    pub protected: bool,
+    /// The number (`version`) of the newest revision. If it is given, the request fails when
+    /// another revision has been published since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest: Option<u64>,
+}
+
+/// A request to make a staged revision of a protected environment current.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PromoteRequest {
+    /// The tree that the environment belongs to: files or pillar.
+    pub tree: TreeKind,
+    /// The environment to change.
+    pub environment: Environment,
+    /// The number (`version`) of the staged revision. Defaults to the newest one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+}
+
 /// A request to make an earlier revision of an environment current again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -104,22 +146,70 @@ pub struct RollbackRequest {
     /// The environment to roll back.
     pub environment: Environment,
     /// The number (`version`) of the revision to restore, or a prefix of its commit id. Defaults to
-    /// the previous revision with other files.
+    /// the newest earlier revision that is last good on a host, or else to the previous revision
+    /// with other files. It is required if that revision with hosts is not the previous one, and
+    /// has no more hosts than the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
     /// The number (`version`) of the current revision. If it is given, the request fails when the
     /// environment has changed since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
+    /// Whether to restore a revision of the pillar even if it has encrypted values that the current
+    /// revision lacks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_old_secrets: bool,
 }
 
-/// A request to let an environment follow its sources again after a rollback.
+/// What a rollback of an environment would do now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RollbackPreview {
+    /// The revision that the rollback would restore.
+    pub restored: FileRevision,
+    /// The rule that has chosen that revision.
+    pub rule: RollbackRule,
+    /// The work that could start hosts with another revision of the environment.
+    pub open_work: OpenWorkList,
+}
+
+/// The result of rolling an environment back.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RollbackResult {
+    /// The environment and its restored revision.
+    #[serde(flatten)]
+    pub published: PushResult,
+    /// The work that had another revision of the environment. All but waiting jobs are paused.
+    pub open_work: OpenWorkList,
+}
+
+/// The result of freezing an environment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FreezeFilesResult {
+    /// The freeze of the environment. The list is empty if it has been lifted since.
+    pub freezes: Vec<FreezeView>,
+    /// The work that had a revision of the environment. All but waiting jobs are paused.
+    pub open_work: OpenWorkList,
+}
+
+/// A request to freeze an environment against new revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ResumeRequest {
+pub struct FreezeFilesRequest {
     /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
-    /// The environment to resume.
+    /// The environment to freeze.
+    pub environment: Environment,
+    /// The reason, as one line of at most 256 bytes.
+    pub reason: String,
+}
+
+/// A request to let a frozen environment follow its sources again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UnfreezeFilesRequest {
+    /// The tree that the environment belongs to: files, pillar or reactor.
+    pub tree: TreeKind,
+    /// The environment to unfreeze.
     pub environment: Environment,
 }
 
@@ -130,8 +220,11 @@ pub struct PushResult {
     pub tree: TreeKind,
     /// The affected environment.
     pub environment: Environment,
-    /// The environment's current revision. Null if the environment was removed.
+    /// The resulting revision. Null if the environment was removed.
     pub commit: Option<ObjectId>,
+    /// Whether that revision is only staged, because the environment is protected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_staged: bool,
     /// Whether the environment changed.
     pub changed: bool,
     /// Warnings about files that were skipped, are hidden by another source, or fail to render.
@@ -142,6 +235,13 @@ impl std::fmt::Display for PushResult {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "{}/{} is ", self.tree, self.environment)?;
         match self.commit {
+            Some(commit) if self.is_staged => write!(
+                out,
+                "protected, so revision {} is {} staged; roll it out, or run `{}`",
+                commit.short(),
+                if self.changed { "only" } else { "still" },
+                files_command("promote", self.tree, &self.environment)
+            ),
             Some(commit) if self.changed => write!(out, "now at revision {}", commit.short()),
             Some(commit) => write!(out, "unchanged at revision {}", commit.short()),
             None => write!(out, "removed"),

@@ -16,6 +16,9 @@ pub struct FreezeRequest {
     /// lifted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
+    /// Whether to stop only automatic runs, and not those that operators start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub automatic: bool,
 }
 
 /// A request to lift freezes from minions.

@@ -25,6 +25,7 @@
 //! Minions
 //!   host, statistics    the health of hosts, and their graphs, summaries and forecasts
 //!   freeze              freezing and unfreezing minions
+//!   obstacle            everything that keeps minions from running states
 //!   moves               moving minions to another master
 //!   gateway             managing the gateway, which serves stock minions
 //!   gateway_ports       the status of one master's ports for stock minions
@@ -32,6 +33,7 @@
 //!
 //! Files and pillar
 //!   files               pushing and reading the state tree and the pillar tree
+//!   revisions           the revisions that hosts are on
 //!   pillar              setting secrets, and showing and checking pillar
 //!   branch, preview     bringing a branch to a master, and what it would change
 //!
@@ -85,12 +87,14 @@ pub mod live;
 pub mod login;
 pub mod member;
 pub mod moves;
+pub mod obstacle;
 pub mod orchestration;
 pub mod pillar;
 pub mod preview;
 pub mod query;
 pub mod reactor;
 mod region;
+pub mod revisions;
 pub mod sse;
 pub mod statistics;
 mod token;
@@ -625,12 +629,9 @@ pub struct MinionView {
     /// minion's jobs are on hold until an operator accepts the key again or deletes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloned: Option<LogicalTime>,
-    /// The freezes that stop state runs on the minion, oldest first.
+    /// The freezes that stop all or only automatic state runs on the minion, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub freezes: Vec<saltern_wire::freeze::Freeze>,
-    /// The hold with which a rollout stops automatic state runs on the minion, if there is one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hold: Option<saltern_wire::hold::Hold>,
     /// The time at which the minion last exceeded the rate limit for events. Present only if that
     /// was within the last ten minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -652,6 +653,9 @@ pub struct MinionView {
     /// The reason why the minion's kernel rejects the configured `tcp_congestion`, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub congestion_refusal: Option<String>,
+    /// The host's last good runs, oldest first. Present only in `/v1/minions/{id}`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_good: Option<Vec<revisions::GoodRunView>>,
     /// The minion's grains. Present only in `/v1/minions/{id}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grains: Option<Map>,

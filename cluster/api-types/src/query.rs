@@ -152,6 +152,43 @@ impl HostQuery {
     }
 }
 
+/// Filters and paging for the last good revisions of hosts.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct HostRevisionsQuery {
+    /// Only hosts that match this target expression. The default is all hosts.
+    pub target: Option<String>,
+    /// The type of `target`. The default is a compound expression.
+    pub kind: Option<TargetKind>,
+    /// The delimiter of a grain or pillar target. The default is a colon.
+    pub delimiter: Option<String>,
+    /// The SLS to consider, separated by commas. The default is all that a host has recorded.
+    pub sls: Option<String>,
+    /// Only hosts that do not have this revision: `current`, its number, or a prefix of its id.
+    pub lacking: Option<String>,
+    /// The tree that the revision in `lacking` belongs to: files or pillar.
+    pub tree: TreeKind,
+    /// The environment that the revision in `lacking` belongs to.
+    pub environment: Environment,
+    /// Where the page starts. Pass the `next` value of the previous response.
+    pub after: Option<MinionId>,
+}
+
+impl HostRevisionsQuery {
+    /// Returns the query for the hosts that `target` selects.
+    pub fn of(target: Target) -> Self {
+        let Target { kind, expression, delimiter } = target;
+        Self { target: Some(expression), kind: Some(kind), delimiter, ..Self::default() }
+    }
+
+    /// Returns the target that selects the hosts.
+    pub fn target(&self) -> Target {
+        let Some(expression) = &self.target else { return Target::glob("*") };
+        let target = Target::new(self.kind.unwrap_or(TargetKind::Compound), expression);
+        Target { delimiter: self.delimiter.clone(), ..target }
+    }
+}
+
 /// Selects the period and the graphs of one host.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct HostGraphQuery {
@@ -252,7 +289,7 @@ pub struct OperationQuery {
 /// The filter of the list of rollouts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RolloutListQuery {
-    /// List only the rollouts that are in progress or still hold minions.
+    /// List only the rollouts that are in progress or keep minions frozen.
     #[serde(default)]
     pub active: bool,
 }
@@ -312,6 +349,20 @@ pub struct FileListQuery {
     pub path: String,
     /// The last path of the previous page. A page with fewer than 1,000 entries is the last page.
     pub after: String,
+}
+
+/// Selects the environment and the revision of a rollback.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RollbackQuery {
+    /// The tree that the environment belongs to: files, pillar or reactor.
+    #[serde(default)]
+    pub tree: TreeKind,
+    /// The name of the environment.
+    #[serde(default)]
+    pub environment: Environment,
+    /// The number of the revision to restore, or a prefix of its commit id. It has the same default
+    /// as in a rollback.
+    pub to: Option<String>,
 }
 
 /// Selects the two revisions to compare, and a page of their differences.

@@ -147,7 +147,8 @@ impl AutomationView {
     /// for too long.
     pub fn is_behind(&self) -> bool {
         let waits_for_window = is_rule(&self.automation.definition.kind) && self.is_window_closed();
-        self.automation.paused.is_none() && self.lag_ms() >= BEHIND_MS && !waits_for_window
+        let is_stopped = self.automation.paused.is_some() || self.status.is_frozen;
+        !is_stopped && self.lag_ms() >= BEHIND_MS && !waits_for_window
     }
 
     /// Returns whether the automation has, or is, a maintenance window that is closed.
@@ -159,6 +160,9 @@ impl AutomationView {
     pub fn state_text(&self) -> String {
         if let Some(pause) = &self.automation.paused {
             return pause_text(&pause.reason);
+        }
+        if self.status.is_frozen {
+            return "frozen by a restore or recovery".to_owned();
         }
 
         if let Some(window) = self.as_window() {
@@ -240,7 +244,6 @@ pub fn pause_text(reason: &PauseReason) -> String {
     match reason {
         PauseReason::Operator(name) => format!("paused by {name}"),
         PauseReason::Loop => "paused because of a loop".to_owned(),
-        PauseReason::Restored => "paused by a restore or recovery".to_owned(),
     }
 }
 
@@ -252,7 +255,7 @@ pub fn skip_text(reason: SkipReason) -> &'static str {
         SkipReason::MaxAge => "older than `max_age`",
         SkipReason::OwnCause => "caused by the rule itself",
         SkipReason::ChainTooLong => "chain of rules too long",
-        SkipReason::Gap => "events deleted before they were read",
+        SkipReason::Gap => "events deleted or lost before they were read",
         SkipReason::Missed => "missed",
         SkipReason::MaxRunning => "`maxrunning` reached",
         SkipReason::WindowClosed => "window closed",

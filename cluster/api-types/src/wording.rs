@@ -103,6 +103,7 @@ impl AutomationView {
     /// disabled, or has ended, and `pending` until the leader has computed the time.
     pub fn next_run_text(&self) -> String {
         let is_active = self.automation.paused.is_none()
+            && !self.status.is_frozen
             && self.schedule().is_some_and(|schedule| schedule.enabled);
         let status = self.status.schedule.as_ref().filter(|status| is_active && !status.has_ended);
         let Some(status) = status else { return "none".to_owned() };
@@ -208,8 +209,8 @@ pub fn run_outcome_text(record: &ReactionRecord) -> String {
     if occurrences.busy_minions > 0 {
         parts.push(format!("left out {}", plural(occurrences.busy_minions, "busy minion")));
     }
-    if occurrences.held_minions > 0 {
-        parts.push(format!("a rollout held {}", plural(occurrences.held_minions, "minion")));
+    if occurrences.frozen_minions > 0 {
+        parts.push(format!("{} frozen", plural(occurrences.frozen_minions, "minion")));
     }
     parts.join("; ")
 }

@@ -240,8 +240,8 @@ impl Automations {
     /// Starts a rollout on behalf of `actor`. Returns its id and the index of its log entry.
     ///
     /// Fails with `Invalid` for a malformed request, `NotFound` for an unknown plan, window or
-    /// revision, `Forbidden` if a permission is missing, and `Conflict` if another rollout holds
-    /// one of the minions. After `Unknown`, call again on any master with the same request `id`.
+    /// revision, `Forbidden` if a permission is missing, and `Conflict` if another rollout has
+    /// frozen a minion. After `Unknown`, call again on any master with the same request `id`.
     pub async fn start_rollout(
         &self,
         actor: Actor,

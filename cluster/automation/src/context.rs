@@ -19,11 +19,13 @@ use saltern_sls::compile::Low;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::fetch::Revisions;
+use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::io::{Entropy, Io};
 use saltern_wire::reaction::RenderedFile;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::sensitive::{self, SensitiveError};
 use saltern_wire::{Map, Value};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The services that automations need from their master.
@@ -237,6 +239,17 @@ pub trait Renderer: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether the pillar has sources besides its files. By default, it has none.
+    fn has_external_pillar(&self) -> bool {
+        false
+    }
+
+    /// Returns whether one of the `earlier` revisions of the pillar may have an encrypted value
+    /// that the current one lacks. By default, no file exists.
+    async fn has_retired_ciphertext(&self, _earlier: BTreeSet<(Environment, ObjectId)>) -> bool {
+        false
+    }
+
     /// Renders an orchestration to its ordered states. By default, no file exists.
     ///
     /// Fails if rendering is not possible at the moment. A broken file is an error in the result.
@@ -286,6 +299,14 @@ impl Renderer for Reactions {
 
     async fn file_for_other_hosts(&self, definition: &Definition) -> Option<String> {
         Reactions::file_for_other_hosts(self, definition).await
+    }
+
+    fn has_external_pillar(&self) -> bool {
+        Reactions::has_external_pillar(self)
+    }
+
+    async fn has_retired_ciphertext(&self, earlier: BTreeSet<(Environment, ObjectId)>) -> bool {
+        Reactions::has_retired_ciphertext(self, earlier).await
     }
 
     async fn compile_orchestration(

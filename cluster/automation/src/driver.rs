@@ -314,10 +314,11 @@ async fn next_entry(entries: &mut Option<Entries>) {
     std::future::pending().await
 }
 
-/// Returns the row `id`, unless it is paused or is a rule whose window is closed.
+/// Returns the row `id`, unless it is paused, frozen, or a rule whose window is closed.
 fn active_row(context: &Context, id: &AutomationId) -> Option<Automation> {
     let row = context.tables().automation(id)?;
-    (row.paused.is_none() && !is_waiting_rule(context, &row)).then_some(row)
+    let is_stopped = row.paused.is_some() || context.tables().is_automation_frozen(&row.definition);
+    (!is_stopped && !is_waiting_rule(context, &row)).then_some(row)
 }
 
 /// The task that drives one row.

@@ -71,7 +71,9 @@ fn describe_skip(reason: SkipReason, event: &Event) -> String {
         SkipReason::MaxAge => "the event was older than `max_age`".into(),
         SkipReason::OwnCause => "the rule caused the event itself, and is not `recursive`".into(),
         SkipReason::ChainTooLong => format!("the event ends a chain of {CHAIN_MAX} reactions"),
-        SkipReason::Gap => "the event was deleted before the rule had read it".into(),
+        SkipReason::Gap => {
+            "the event was deleted before the rule had read it, or lost in a restore".into()
+        }
         SkipReason::OverQuota => {
             "the sender behind the event had used up its quota; see `saltern doctor`".into()
         }
@@ -100,15 +102,23 @@ fn why_not(tables: &Tables, row: &Automation, event: &Event) -> Option<(Verdict,
 
     let (verdict, reason) = match mismatch {
         Some(mismatch) if mismatch.0 == Verdict::NoMatch => return Some(mismatch),
-        _ if event.cursor() <= row.began => {
-            (Verdict::DefinedLater, "the rule was defined after the event")
-        }
+        _ if event.cursor() <= row.began => (
+            Verdict::DefinedLater,
+            if row.counts.skipped.contains_key(&SkipReason::Gap) {
+                "the rule was defined, or the cluster was restored, after the event"
+            } else {
+                "the rule was defined after the event"
+            },
+        ),
         Some(mismatch) => return Some(mismatch),
         None if event.cursor() <= row.cursor => (
             Verdict::Passed,
             "the rule had another definition at the time, or skipped the event after a restore",
         ),
         None if row.paused.is_some() => (Verdict::Paused, "the rule is paused before this event"),
+        None if tables.is_automation_frozen(&row.definition) => {
+            (Verdict::Pending, "the rule waits for `saltern unfreeze --restore`")
+        }
         None if closed_window(tables, row).is_some() => {
             (Verdict::Pending, "the rule waits for its maintenance window to open")
         }

@@ -29,6 +29,7 @@ mod pillar_values;
 mod reaction;
 mod retry;
 pub mod returners;
+mod rollback;
 mod rollouts;
 pub mod runners;
 mod schedule_warnings;

@@ -4,6 +4,7 @@
 //! that the plan changes, and that are connected and not frozen.
 
 use crate::context::Context;
+use crate::rollback;
 use roaring::RoaringBitmap;
 use saltern_api_types::changes::JobChanges;
 use saltern_api_types::{ApiError, ApiErrorCode};
@@ -11,17 +12,12 @@ use saltern_consensus::handle::ProposeRequest;
 use saltern_delivery::watch::{ViewError, changes};
 use saltern_model::access::{Actor, ReadScope};
 use saltern_model::automation::reaction::ActionOutcome;
-use saltern_model::environment::FileRevision;
 use saltern_model::freeze::name_some;
-use saltern_model::rollback::History;
 use saltern_model::rollout::record::{RolloutExcerpt, Wave, removed_notice};
-use saltern_model::rollout::view::RollbackTarget;
-use saltern_model::rollout::{PREVIOUS, RolloutPreview, RolloutRequest, RolloutSpec};
+use saltern_model::rollout::{RolloutPreview, RolloutRequest, RolloutSpec};
 use saltern_model::sealed_call::{seal_job_call, seal_url};
-use saltern_store::Tables;
 use saltern_store::command::{Applied, AutomationCommand, Command, CommandError, Reply};
-use saltern_wire::files::{Environment, TreeKind};
-use saltern_wire::{JobId, LogIndex, MinionId, Ordinal, RequestId, Value, cast, sensitive};
+use saltern_wire::{JobId, LogIndex, MinionId, Ordinal, RequestId, cast, sensitive};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -38,11 +34,16 @@ pub(crate) async fn preview(
     actor: Actor,
     request: RolloutRequest,
 ) -> Result<RolloutPreview, ApiError> {
-    let Draft { spec, waves, notices } = draft(context, &actor, request).await?;
+    let Draft { spec, waves, mut notices } = draft(context, &actor, request).await?;
     let tables = context.tables();
     tables.check_rollout(&actor, &spec)?;
+    let promotion = tables.promotion_of(&actor, &spec);
+    notices.extend(promotion.map(|promotion| promotion.forecast_text()));
 
     let concurrency = cast::saturating::<u32>(spec.unfinished_max());
+    let steps = spec.back_to.iter();
+    let back_to =
+        steps.map(|step| step.to_target(tables.sorted_names(&step.minions), None)).collect();
     let unplanned = waves.iter().fold(spec.minions, |rest, wave| rest - &wave.minions);
     let unplanned = unplanned & tables.accepted_ordinals();
     Ok(RolloutPreview {
@@ -51,7 +52,7 @@ pub(crate) async fn preview(
         concurrency,
         waves: waves.iter().map(|wave| tables.sorted_names(&wave.minions)).collect(),
         unplanned: tables.sorted_names(&unplanned),
-        back_to: spec.back_to,
+        back_to,
         notices,
     })
 }
@@ -106,7 +107,7 @@ async fn draft(
         )));
     }
 
-    // Checks and the rollback use the plan's pillar too. Newer grains must not select from it.
+    // The checks use the plan's pillar too. Newer grains must not select from it.
     revisions.chosen.get_or_insert(plan.job.opened);
 
     // A minion that returns later must not become part of a plan that has been reviewed without it.
@@ -154,8 +155,9 @@ async fn draft(
         keywords: call.keywords,
         revisions,
         by_admin: plan.job.by_admin,
-        back_to: None,
+        back_to: Vec::new(),
         minions: plan.expected.clone(),
+        already_good: RoaringBitmap::new(),
         excerpt: RolloutExcerpt::default(),
     }
     .with_excerpt();
@@ -163,14 +165,11 @@ async fn draft(
     let mut notices = report.notices.clone();
     let removed = &spec.minions - tables.accepted_ordinals();
     notices.extend(removed_notice(&tables.sorted_names(&removed)));
-    if let Some(name) = spec.request.back_to.clone() {
-        let (environment, revision) = select_revision(tables, &spec, &name)?;
-        if name == PREVIOUS {
-            refuse_stopped_revision(tables, &spec, &environment, &revision)?;
-        }
-        notices.extend(pillar_notice(tables, &spec, &revision));
-        let FileRevision { commit, subject, .. } = revision;
-        spec.back_to = Some(RollbackTarget { environment, commit, subject });
+    if !spec.request.no_rollback {
+        let rollback = rollback::draft(context, actor, &spec, ordered.clone()).await?;
+        spec.back_to = rollback.steps;
+        spec.already_good = rollback.already_good;
+        notices.extend(rollback.notices);
     }
 
     let planned = tables.sorted_names(&ordered.into_iter().collect());
@@ -238,80 +237,6 @@ fn order(
         (is_unavailable, without_changes.contains(id), id.clone())
     });
     planned.into_iter().map(|(ordinal, _)| ordinal.0).collect()
-}
-
-/// Returns the plan's environment of the state tree, and the revision of it that `name` selects.
-fn select_revision(
-    tables: &Tables,
-    spec: &RolloutSpec,
-    name: &str,
-) -> Result<(Environment, FileRevision), ApiError> {
-    let named = spec.named(&["saltenv"]);
-    let environment = named.get("saltenv").and_then(Value::as_str).unwrap_or("base");
-    let environment = Environment::new(environment).map_err(|error| invalid(error.to_string()))?;
-    let planned = spec.revisions.files.get(&environment).copied();
-
-    let tree = TreeKind::Files;
-    let record = tables.environment(tree, &environment);
-    let mut usable: Vec<FileRevision> =
-        record.iter().flat_map(|record| record.revisions()).cloned().collect();
-    if name == PREVIOUS {
-        // Revisions that were pushed after the plan had been made do not count.
-        let newer = usable.iter().take_while(|revision| Some(revision.commit) != planned).count();
-        usable.drain(..newer);
-    }
-
-    let history = History { tree, environment: &environment, revisions: &usable };
-    let found = history.rollback_target(Some(name).filter(|name| *name != PREVIOUS));
-    let found = found.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
-    if Some(found.commit) == planned {
-        return Err(invalid(format!(
-            "the revision {name} has the same files as the plan, so going back to it would change \
-             nothing; choose an earlier one from `saltern files log`"
-        )));
-    }
-
-    let found = found.clone();
-    Ok((environment, found))
-}
-
-/// Fails if the last rollout of `revision` to any minion of `spec` has stopped. When a fix follows
-/// a broken change, the previous revision is that change, and a rollback would bring it back.
-fn refuse_stopped_revision(
-    tables: &Tables,
-    spec: &RolloutSpec,
-    environment: &Environment,
-    revision: &FileRevision,
-) -> Result<(), ApiError> {
-    let newest_first = tables.rollouts(&ReadScope::default())?;
-    let mut records = newest_first.iter().filter_map(|summary| tables.rollout_record(summary.id));
-    let last = records.find(|earlier| {
-        earlier.spec.revisions.files.get(environment) == Some(&revision.commit)
-            && !earlier.spec.minions.is_disjoint(&spec.minions)
-    });
-
-    let Some(stopped) = last.filter(|earlier| earlier.stop.is_some()) else { return Ok(()) };
-    Err(invalid(format!(
-        "the previous revision is {}, whose rollout {} did not succeed, so it may be broken; give \
-         --back-to a revision from `saltern files log` that is known to work",
-        revision.commit.short(),
-        stopped.spec.id
-    )))
-}
-
-/// Returns a notice if the plan's pillar is newer than `target`, the revision to go back to. The
-/// change may then be in the pillar, which a rollback keeps.
-fn pillar_notice(tables: &Tables, spec: &RolloutSpec, target: &FileRevision) -> Option<String> {
-    let (environment, _) = spec.revisions.pillar.iter().find(|(environment, commit)| {
-        tables.environment(TreeKind::Pillar, environment).is_some_and(|record| {
-            let used = record.revisions().find(|revision| revision.commit == **commit);
-            !record.earlier.is_empty() && used.is_some_and(|used| used.version > target.version)
-        })
-    })?;
-    Some(format!(
-        "pillar/{environment} has changed since revision {}, and a rollback does not undo that",
-        target.commit.short()
-    ))
 }
 
 fn no_minions(request: &RolloutRequest) -> ApiError {

@@ -65,8 +65,11 @@ pub(crate) fn backlog_starts(
     let mut starts = BTreeMap::new();
 
     // A rule that has stood still for long must not use up the pages of the active ones.
-    let stands_still =
-        |row: &Automation| row.paused.is_some() || closed_window(tables, row).is_some();
+    let stands_still = |row: &Automation| {
+        row.paused.is_some()
+            || tables.is_automation_frozen(&row.definition)
+            || closed_window(tables, row).is_some()
+    };
     for is_still in [false, true] {
         let mut dispatcher = Dispatcher::default();
         for row in rows.iter().filter(|row| stands_still(row) == is_still) {
@@ -145,6 +148,7 @@ pub(crate) fn progress(
         backlog.count > 0 && row.paused.is_none() && tables.free_job_slots(&row.definition.id) == 0;
     let now = context.replica.now();
     AutomationStatus {
+        is_frozen: tables.is_automation_frozen(&row.definition),
         lag_events: backlog.count,
         is_lag_partial: backlog.is_partial,
         lag_ms: backlog.first.map_or(0, |time| cast::millis(now.since(time))),
@@ -180,6 +184,7 @@ fn returner_status(
     let now = context.replica.now();
     let failing_since = totals.failing_since.filter(|_| row.paused.is_none());
     AutomationStatus {
+        is_frozen: tables.is_automation_frozen(&row.definition),
         lag_events: backlog.count,
         is_lag_partial: backlog.is_partial,
         lag_ms: backlog.first.map_or(0, |time| cast::millis(now.since(time))),

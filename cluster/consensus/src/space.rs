@@ -160,6 +160,8 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         Command::Files(FilesCommand::Advance { .. }) => SpaceLevel::Low,
         Command::Files(
             FilesCommand::Remove { .. }
+            | FilesCommand::Protect { .. }
+            | FilesCommand::Promote { .. }
             | FilesCommand::SetStale { .. }
             | FilesCommand::Forget { .. },
         ) => SpaceLevel::Full,
@@ -179,7 +181,7 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         | Command::Freeze(_)
         | Command::Saved(_)
         | Command::Clock(_)
-        | Command::Files(FilesCommand::Resume { .. })
+        | Command::Files(FilesCommand::Freeze { .. } | FilesCommand::Unfreeze { .. })
         | Command::Audit(_)
         | Command::Secret(_) => SpaceLevel::Full,
     }

@@ -138,7 +138,7 @@ impl EditChecks {
         is_urgent: bool,
         within_ms: u64,
     ) -> FilesReply {
-        // A watcher that is behind would skip an environment that has just been resumed.
+        // A watcher that is behind would skip an environment that has just been unfrozen.
         let consensus = &local.consensus;
         let mut environments = BTreeSet::new();
         if consensus.wait_until_applied(after, APPLY_TIMEOUT).await.is_ok() {
@@ -165,7 +165,7 @@ impl EditChecks {
     }
 
     /// Has the master called `master` publish its directories of one tree. Returns a warning about
-    /// the `expected` environments that it does not confirm, unless they are held or stale.
+    /// the `expected` environments that it does not confirm, unless they are frozen or stale.
     async fn check(
         &self,
         local: &LocalTree,
@@ -183,7 +183,8 @@ impl EditChecks {
         expected.retain(|environment| {
             let record = consensus.tables().environment(local.tree, environment);
             record.is_some_and(|record| {
-                !record.held && record.stale.iter().all(|stale| stale.kind != SourceKind::Roots)
+                record.freeze.is_none()
+                    && record.stale.iter().all(|stale| stale.kind != SourceKind::Roots)
             })
         });
         (!expected.is_empty()).then(|| Staleness {

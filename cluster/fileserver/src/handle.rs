@@ -6,6 +6,7 @@ use crate::packs::Packs;
 use crate::scans::ScanRequests;
 use crate::survey::Survey;
 use crate::{advance, fetch, upkeep};
+use saltern_api_types::files::{PromoteRequest, ProtectRequest};
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest};
@@ -165,21 +166,67 @@ impl Files {
         .await
     }
 
-    /// Ends the hold that a rollback has put on an environment. Returns the index of the log entry.
+    /// Freezes an environment against new revisions. Returns the index of the log entry.
     ///
-    /// Fails if `actor` may not roll the environment back, if it is not held, or if the command
+    /// Fails if `actor` may not roll the environment back, if it does not exist, if `reason` is
+    /// invalid, or if the command cannot be committed.
+    pub async fn freeze(
+        &self,
+        actor: Actor,
+        tree: TreeKind,
+        environment: Environment,
+        reason: String,
+        request: RequestId,
+    ) -> Result<LogIndex, ApiError> {
+        let command = FilesCommand::Freeze { tree, environment, reason };
+        self.propose(Some(actor), command, Some(request)).await
+    }
+
+    /// Lifts the freeze of an environment. Returns the index of the log entry.
+    ///
+    /// Fails if `actor` may not roll the environment back, if it is not frozen, or if the command
     /// cannot be committed.
-    pub async fn resume(
+    pub async fn unfreeze(
         &self,
         actor: Actor,
         tree: TreeKind,
         environment: Environment,
         request: RequestId,
     ) -> Result<LogIndex, ApiError> {
-        self.propose(Some(actor), FilesCommand::Resume { tree, environment }, Some(request)).await
+        self.propose(Some(actor), FilesCommand::Unfreeze { tree, environment }, Some(request)).await
     }
 
-    /// Removes an environment whose current revision has the version `previous`. Returns the index
+    /// Protects an environment, or ends its protection. Returns the index of the log entry.
+    ///
+    /// Fails if `actor` is no admin, if the environment does not exist or has changed, or if the
+    /// command cannot be committed.
+    pub async fn protect(
+        &self,
+        actor: Actor,
+        request: ProtectRequest,
+        id: RequestId,
+    ) -> Result<LogIndex, ApiError> {
+        let ProtectRequest { tree, environment, protected, newest } = request;
+        let command = FilesCommand::Protect { tree, environment, protected, newest };
+        self.propose(Some(actor), command, Some(id)).await
+    }
+
+    /// Makes a staged revision current. Returns the index of the log entry.
+    ///
+    /// Fails if `actor` may not promote it, if there is no such revision, if the environment takes
+    /// no new revisions, or if the command cannot be committed.
+    pub async fn promote(
+        &self,
+        actor: Actor,
+        request: PromoteRequest,
+        id: RequestId,
+    ) -> Result<LogIndex, ApiError> {
+        let PromoteRequest { tree, environment, version } = request;
+        let command = FilesCommand::Promote { tree, environment, version };
+        self.propose(Some(actor), command, Some(id)).await
+    }
+
+    /// Removes an environment whose newest revision has the version `previous`. Returns the index
     /// of the log entry.
     ///
     /// Fails if the environment is no longer at that version or the command cannot be committed.

@@ -66,7 +66,6 @@ impl ExpectedRevisions {
     /// Fails on I/O errors, or if a repository cannot be listed. A damaged revision in a copy is
     /// skipped.
     pub fn gather(self, data_dir: &Path, copies: &[PathBuf]) -> Result<Losses, RepositoryError> {
-        let mut lost = self.usable.clone();
         for tree in TreeKind::ALL {
             let path = Repositories::path(data_dir, tree);
             let own = GitRepository::open(&path);
@@ -96,8 +95,16 @@ impl ExpectedRevisions {
                     }
                 }
             }
+        }
 
-            let held = own.held()?;
+        self.find_in(&Repositories::on_disk(data_dir))
+    }
+
+    /// Returns the revisions that `repositories` lack. Fails if one of them cannot be listed.
+    pub fn find_in(self, repositories: &Repositories) -> Result<Losses, RepositoryError> {
+        let mut lost = self.usable.clone();
+        for tree in TreeKind::ALL {
+            let held = repositories.of(tree).held()?;
             lost.retain(|(lost_tree, commit)| *lost_tree != tree || !held.contains(commit));
         }
 
@@ -174,13 +181,13 @@ impl fmt::Display for Losses {
             )?;
         }
 
-        // An environment falls back to its newest revision that is not lost.
+        // An environment falls back to its newest revision that is neither lost nor staged.
         for record in &self.wanted.environments {
             let EnvironmentRecord { tree, name, current, .. } = record;
             let loss_text =
                 format!("{tree}/{name} lost its current revision {}", current.commit.short());
-            match record.revisions().find(|revision| !self.lost.contains(&(*tree, revision.commit)))
-            {
+            let mut candidates = record.revisions().filter(|revision| !revision.is_staged);
+            match candidates.find(|revision| !self.lost.contains(&(*tree, revision.commit))) {
                 Some(intact) if intact == current => {}
                 Some(intact) => {
                     writeln!(

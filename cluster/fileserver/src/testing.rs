@@ -94,7 +94,7 @@ impl TestCluster {
         Advance {
             tree,
             environment,
-            previous: record.map(|record| record.current.version),
+            previous: record.map(|record| record.newest().version),
             commit,
             sources: vec![source],
             subject: "test".into(),

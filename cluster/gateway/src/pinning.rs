@@ -3,7 +3,7 @@
 //! A job names the revisions that it runs against, but Salt's requests do not name their job. The
 //! gateway therefore infers the job from those that the minion has been sent and has not returned.
 //! That is exact while the minion runs one job at a time. A request that belongs to no job gets the
-//! current revisions.
+//! current revisions, but no files while the freeze of a restore stands.
 
 use crate::context::{Context, Minion, unreadable};
 use saltern_wire::fetch::Revisions;
@@ -33,8 +33,15 @@ pub(crate) struct RunningJob {
 }
 
 impl RunningJob {
-    fn is_state_run(&self) -> bool {
+    /// Returns whether the job calls a function that runs or renders states.
+    pub(crate) fn is_state_run(&self) -> bool {
         self.call.function.starts_with("state.") && self.call.function != "state.running"
+    }
+
+    /// Returns whether Salt may set up its state compiler for the job. A sync does so to find the
+    /// environments in the top file.
+    pub(crate) fn reads_top_file(&self) -> bool {
+        self.is_state_run() || self.call.function.starts_with("saltutil.sync_")
     }
 
     /// Returns whether the job waits on the minion until the earlier state runs have ended.

@@ -186,8 +186,7 @@ fn check_freshness(
 ) -> Result<(), String> {
     let id = &sender.minion.id;
     let cmd = request.cmd.as_str();
-    let reads_files = files::COMMANDS.contains(&cmd) && cmd != "_file_recv";
-    if reads_files || matches!(cmd, "_pillar" | "_master_tops" | "_mine_get" | "pub_ret") {
+    if reads_files(cmd) || matches!(cmd, "_pillar" | "_master_tops" | "_mine_get" | "pub_ret") {
         return Ok(());
     }
 
@@ -203,6 +202,11 @@ fn check_freshness(
         return Err(format!("a request of {id} was repeated"));
     }
     Ok(())
+}
+
+/// Returns whether the request `cmd` reads the state tree or the master's options.
+fn reads_files(cmd: &str) -> bool {
+    files::COMMANDS.contains(&cmd) && cmd != "_file_recv"
 }
 
 /// Returns the reply to an authenticated request of `len` bytes, or `None` if this master cannot
@@ -225,8 +229,10 @@ async fn answer_minion(
             let cause = format!("{:.40}: {cause}", request.cmd);
             services.refuse(Reason::GatewayMalformed, minion.id.as_str(), &cause);
 
-            // A template would take `False` for an empty mine, so make the minion raise an error.
-            if request.cmd == "_mine_get" {
+            // Salt would take `False` for an empty mine, an empty tree or the default options, so
+            // make the minion raise an error. Without a reply, it would keep its run lock for
+            // minutes and repeat the request.
+            if request.cmd == "_mine_get" || reads_files(&request.cmd) {
                 return Some(bad_load());
             }
             Packed::Boolean(false)

@@ -11,6 +11,7 @@ use saltern_config::Config;
 use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::recover;
 use saltern_consensus::pki::{Authority, Credentials, PkiError, certificate_from_pem};
+use saltern_store::Tables;
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::pillar::SealedSecret;
 use saltern_wire::crypto::Identity;
@@ -18,8 +19,61 @@ use saltern_wire::feature_level::LEVEL_NOT_BOOTSTRAPPED;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role};
 use saltern_wire::{ClusterId, LogicalTime, MasterId, RequestId};
+use std::fmt;
 use std::sync::Arc;
 use zeroize::Zeroizing;
+
+/// The maximum number of ended jobs that a report lists. A fleet can have thousands of open jobs.
+const JOBS_LISTED_MAX: usize = 100;
+
+/// The work that was open in the replicated state, and that forcing a new cluster ends. Its
+/// `Display` output is a part of the report for the operator, and also names the cluster's freeze.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EndedWork {
+    /// The kind and the id of each orchestration and rollout, and the id and the function of the
+    /// oldest jobs.
+    listed: Vec<String>,
+    /// The number of jobs that are not listed.
+    further_jobs: usize,
+}
+
+impl EndedWork {
+    /// Returns the work that is open in `tables`.
+    pub fn of(tables: &Tables) -> Self {
+        let mut listed = Vec::new();
+        for row in tables.workflows() {
+            let workflow = row.definition.workflow();
+            listed.extend(workflow.map(|open| format!("{} {}", open.kind.noun(), open.jid)));
+        }
+
+        // A job that cannot be read must not keep the cluster from being restored.
+        let jobs = tables.open_jobs();
+        for jid in jobs.iter().take(JOBS_LISTED_MAX) {
+            listed.push(match tables.decoded_job(jid).ok().flatten() {
+                Some(job) => format!("job {jid} ({})", job.function.escape_debug()),
+                None => format!("job {jid}"),
+            });
+        }
+        Self { listed, further_jobs: jobs.len().saturating_sub(JOBS_LISTED_MAX) }
+    }
+}
+
+impl fmt::Display for EndedWork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for work in &self.listed {
+            writeln!(f, "ended           {work}")?;
+        }
+        if self.further_jobs > 0 {
+            let count = self.further_jobs;
+            writeln!(f, "ended           further jobs: {count}; see `saltern job list`")?;
+        }
+        writeln!(
+            f,
+            "frozen          rules, schedules, returners, peer calls and automatic state runs, \
+             until you run `saltern unfreeze --restore`"
+        )
+    }
+}
 
 /// The inputs for forcing a new single-master cluster that continues existing replicated state.
 pub struct NewCluster {

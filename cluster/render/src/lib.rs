@@ -10,7 +10,8 @@
 //! | subject | modules |
 //! |---|---|
 //! | one minion's pillar | `pillar_rendering`, `pillar_passes`, `pillar_host`, `pillar_cache` |
-//! | its readers | `pillar_serving`, `pillar_queries`, `pillar_targets` |
+//! | its readers | `pillar_serving`, `pillar_rollback`, `pillar_queries`, `pillar_targets` |
+//! | what it says against state runs | `pillar_restrictions` |
 //! | its limits | `pillar_permit`, `large_pillars` |
 //! | data from outside the tree | `ext_pillar`, `vault`, `decrypt`, `bridge`, `programs` |
 //! | automations | [`reactions`], [`orchestrations`] |
@@ -42,6 +43,8 @@ mod pillar_passes;
 mod pillar_permit;
 mod pillar_queries;
 mod pillar_rendering;
+mod pillar_restrictions;
+mod pillar_rollback;
 mod pillar_sandbox;
 mod pillar_serving;
 mod pillar_targets;
@@ -56,6 +59,9 @@ mod worker;
 
 pub use handle::Pillars;
 pub use master::RENDER_THREAD;
+pub use pillar_rendering::has_reported_grains;
+pub use pillar_restrictions::PillarRestrictions;
+pub use pillar_rollback::has_retired_ciphertext;
 pub use runners::ReadingRunners;
 pub use worker::run_worker_if_asked;
 

@@ -92,7 +92,7 @@ impl RenderRequest {
 
 /// Returns whether a minion has reported its `grains`. The labels grain does not count, because
 /// operators set it.
-pub(crate) fn has_reported_grains(grains: &Map) -> bool {
+pub fn has_reported_grains(grains: &Map) -> bool {
     grains.keys().any(|name| name != LABELS_GRAIN)
 }
 

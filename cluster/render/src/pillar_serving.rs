@@ -5,6 +5,7 @@
 //!
 //! An older revision is never rendered with grains that the minion reported after its job was
 //! opened, unless these grains make no difference. Labels and secrets are always the current ones.
+//! A rollback also gets the current values of secrets that were encrypted in the older files.
 //!
 //! A grain that a template prints is a foreign value, so it cannot add keys or includes to the
 //! pillar (ADR 51).
@@ -13,16 +14,17 @@ use crate::error::RenderError;
 use crate::handle::Pillars;
 use crate::pillar_cache::EncodedPillar;
 use crate::pillar_rendering::RenderRequest;
+use crate::pillar_rollback::{is_rollback, may_have_secrets, replace_retired_secrets};
 use saltern_consensus::pki::secrets::{ClusterKeys, DataKeys};
 use saltern_fileserver::EditsWaiter;
 use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::PILLAR_PART_BYTES_MAX;
-use saltern_wire::pillar::{LABELS_GRAIN, PillarPart, PillarRequest, RebootKey};
+use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarPart, PillarRequest, RebootKey};
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
 use saltern_wire::sensitive::{self, SensitiveError};
 use saltern_wire::session::CallError;
-use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value};
+use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value, decode, encode};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -145,7 +147,14 @@ impl Pillars {
             return Ok(controls_part(b"{}", offset));
         }
 
-        let rendering = self.render_for_job(job.as_ref(), render_request, request_id);
+        let rendering = async {
+            let job = job.as_ref();
+            let rendered = self.render_for_job(job, render_request.clone(), request_id).await?;
+            if !job.is_some_and(is_rollback) {
+                return Ok(rendered);
+            }
+            self.with_current_secrets(rendered, render_request, request_id, controls_only).await
+        };
         let Ok(rendered) = tokio::time::timeout(PENDING_AFTER, rendering).await else {
             return Ok(PillarPart::PENDING);
         };
@@ -317,13 +326,47 @@ impl Pillars {
             (Err(temporary @ RenderError::Later(_)), _)
             | (_, Err(temporary @ RenderError::Later(_))) => Err(temporary),
             (Ok(_) | Err(RenderError::Broken { .. }), Ok(_) | Err(RenderError::Broken { .. })) => {
-                let jid = job.jid;
-                Err(RenderError::public_error(format!(
-                    "cannot render the pillar for job {jid}: both the pillar files and this \
-                     minion's grains have changed since the job was submitted; run the job again"
-                )))
+                Err(former_grains_unknown(job))
             }
         }
+    }
+
+    /// Returns `rendered`, which is the pillar of a rollback for `request`, without the secrets
+    /// that have been replaced since. If it may have any, the controls are the current ones.
+    ///
+    /// Fails if such a secret has no successor, or if the current pillar does not render.
+    async fn with_current_secrets(
+        &self,
+        rendered: Arc<EncodedPillar>,
+        request: RenderRequest,
+        request_id: u64,
+        controls_only: bool,
+    ) -> Result<Arc<EncodedPillar>, RenderError> {
+        let mut earlier = decode_pillar(&rendered)?;
+        if !may_have_secrets(&earlier) {
+            return Ok(rendered);
+        }
+
+        // Another master may just have committed the revocation.
+        self.catch_up().await?;
+        let revisions = self.current_revisions().await?;
+        if revisions == request.revisions {
+            return Ok(rendered);
+        }
+
+        let at_current = RenderRequest { revisions, options: None, ..request };
+        let current = self.get_or_render(at_current, request_id).await?;
+        if controls_only {
+            return Ok(current);
+        }
+
+        replace_retired_secrets(&mut earlier, decode_pillar(&current)?)?;
+        let encoded = encode(&earlier);
+        Ok(Arc::new(EncodedPillar {
+            digest: blake3::hash(&encoded),
+            encoded: encoded.into(),
+            controls: current.controls.clone(),
+        }))
     }
 
     /// Returns the time at which the pillar revisions of `job` were chosen. Unless they carry
@@ -371,6 +414,23 @@ impl Pillars {
         let confirmed = self.master.files.consensus().confirm(CATCH_UP_TIMEOUT).await;
         confirmed.map(drop).map_err(|error| RenderError::Later(error.to_string()))
     }
+}
+
+/// Returns the error for a pillar of `job` that depends on grains which are no longer known.
+fn former_grains_unknown(job: &Job) -> RenderError {
+    let cause = if is_rollback(job) {
+        "the earlier pillar depends on grains, and this minion's grains of that time are no longer \
+         known; make that pillar current with `saltern files rollback --pillar`, and then plan and \
+         apply the states"
+    } else {
+        "both the pillar files and this minion's grains have changed since the job was submitted; \
+         run the job again"
+    };
+    RenderError::public_error(format!("cannot render the pillar for job {}: {cause}", job.jid))
+}
+
+fn decode_pillar(rendered: &EncodedPillar) -> Result<Pillar, RenderError> {
+    decode(&rendered.encoded).map_err(|error| RenderError::public_error(error.to_string()))
 }
 
 /// Returns the part of `encoded` that starts at `offset`. `digest` is the hash of all of `encoded`.

@@ -71,7 +71,7 @@ pub async fn receive(
     sources.confirm().await?;
     let advance = Advance {
         tree: TREE,
-        previous: sources.current(TREE, &environment).map(|current| current.version),
+        previous: sources.newest(TREE, &environment).map(|current| current.version),
         environment,
         commit,
         sources: vec![source_of(architecture, commit)],
@@ -103,7 +103,7 @@ pub async fn remove(
     request: RequestId,
 ) -> Result<(), ApiError> {
     let name = id.environment().clone();
-    let Some(current) = sources.current(TREE, &name) else {
+    let Some(current) = sources.newest(TREE, &name) else {
         let refusal = FilesRefusal::BinaryNotFound { name };
         let target = id.to_string();
         return sources.files.refuse(actor, "binary.remove", &target, refusal, request).await;

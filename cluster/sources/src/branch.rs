@@ -135,7 +135,8 @@ impl BranchSlot {
 
     /// Returns the current revision of the environment `name`, once this master has its files.
     async fn held(&self, tree: TreeKind, name: &Environment) -> Result<FileRevision, ApiError> {
-        let current = self.sources.current(tree, name).ok_or_else(|| no_environment(tree, name))?;
+        let record = self.sources.consensus().tables().environment(tree, name);
+        let current = record.ok_or_else(|| no_environment(tree, name))?.current;
         self.sources.files.require(tree, current.commit).await?;
         Ok(current)
     }
@@ -260,7 +261,10 @@ mod tests {
             by: String::new(),
             subject: String::new(),
             forced: false,
+            is_staged: false,
             restores: None,
+            promoted: None,
+            replaced: None,
             sources: remotes(branch, 1),
         };
 

@@ -5,8 +5,9 @@
 
 use crate::publish::{Pusher, Sources, invalid, no_environment};
 use saltern_api_types::files::{FileChange, FileView};
+use saltern_api_types::revisions::{ChangedFiles, NAMES_SHOWN_MAX};
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_model::environment::FileRevision;
+use saltern_model::environment::{FileRevision, REVISIONS_KEPT, current_of};
 use saltern_model::rollback::History;
 use saltern_repository::layer::{self, Checked};
 use saltern_repository::{Repository, RepositoryError, View};
@@ -60,6 +61,37 @@ impl Browser<'_> {
             .revisions()
             .cloned()
             .collect())
+    }
+
+    /// Returns the revisions like [`Self::log`], each with the first files that it has changed.
+    ///
+    /// Those are `None` if the operator may not read the tree, if the revision before is gone, or
+    /// if this master cannot read one of the two now. The log must work in all these cases.
+    pub async fn log_with_changes(
+        &self,
+    ) -> Result<Vec<(FileRevision, Option<ChangedFiles>)>, ApiError> {
+        let log = self.log()?;
+
+        // Beyond the newest revisions the list has gaps, because it has only those still in use.
+        let recent = log.iter().take(REVISIONS_KEPT);
+        let mut commits: Vec<_> = recent.map(|revision| Some(revision.commit)).collect();
+        if log.len() < REVISIONS_KEPT {
+            commits.push(None);
+        }
+
+        let mut changes = Vec::new();
+        if self.reader.can_read_tree(self.tree) {
+            let compare = move |repository: &Arc<dyn Repository>| {
+                let pairs = commits.iter().zip(commits.iter().skip(1));
+                let changes =
+                    pairs.map(|(newer, older)| changed_files(repository, *older, (*newer)?));
+                Ok(changes.collect::<Vec<_>>())
+            };
+            changes = self.read(&[], compare).await.unwrap_or_default();
+        }
+
+        let changes = changes.into_iter().chain(std::iter::repeat(None));
+        Ok(log.into_iter().zip(changes).collect())
     }
 
     /// Returns one page of the files and directories at or below `path`, starting after the path
@@ -178,18 +210,21 @@ impl Browser<'_> {
     }
 
     /// Returns the revision whose number is `digits` or whose id begins with them, or the current
-    /// one for `None`, together with its predecessor if there is one. Fails with `NotFound` unless
-    /// exactly one revision matches.
+    /// one for `None`, together with the newest earlier revision that is not staged. Fails with
+    /// `NotFound` unless exactly one revision matches.
     fn find_revision(
         &self,
         digits: Option<&str>,
     ) -> Result<(ObjectId, Option<ObjectId>), ApiError> {
         let log = self.log()?;
         let history = History { tree: self.tree, environment: &self.environment, revisions: &log };
-        let found = digits.map_or(Ok(&log[0]), |digits| history.find(digits));
-        let found =
-            found.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
-        let before = log.iter().find(|revision| revision.version < found.version);
+        let found = match digits {
+            Some(digits) => history
+                .find(digits)
+                .map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?,
+            None => current_of(&log).ok_or_else(|| no_environment(self.tree, &self.environment))?,
+        };
+        let before = log.iter().find(|older| older.version < found.version && !older.is_staged);
         Ok((found.commit, before.map(|before| before.commit)))
     }
 
@@ -326,6 +361,22 @@ fn diff_page(
     }
 
     Ok(page)
+}
+
+/// Returns the first files that differ between the revisions `from` and `to`, or `None` if one of
+/// them cannot be read. Without `from`, every file counts as added.
+fn changed_files(
+    repository: &Arc<dyn Repository>,
+    from: Option<ObjectId>,
+    to: ObjectId,
+) -> Option<ChangedFiles> {
+    let open = |commit: ObjectId| View::open(Arc::clone(repository), commit);
+    let older = from.map(open).transpose().ok()?;
+    let mut paths = open(to).ok()?.changed_paths(older.as_ref(), NAMES_SHOWN_MAX + 1).ok()?;
+
+    let has_more = paths.len() > NAMES_SHOWN_MAX;
+    paths.truncate(NAMES_SHOWN_MAX);
+    Some(ChangedFiles { paths, has_more })
 }
 
 /// Returns the content of `file` for a line diff, or `None` if it is too large or not text. An

@@ -287,10 +287,11 @@ impl Followers {
     /// configuration no longer lists. These are directories that this master published, and git
     /// remotes if it has none configured. Records them as stale, if this master would update them.
     async fn record_orphans(&self, record: &EnvironmentRecord) -> Vec<ApiError> {
-        let EnvironmentRecord { tree, name: environment, current, .. } = record;
+        let EnvironmentRecord { tree, name: environment, .. } = record;
+        let newest = record.newest();
         let config = &self.sources.config;
         let is_watcher =
-            current.sources.iter().any(|source| source.master.as_ref() == Some(&self.master));
+            newest.sources.iter().any(|source| source.master.as_ref() == Some(&self.master));
         let kinds = [
             (SourceKind::Roots, is_watcher && !config.roots(*tree).contains_key(environment)),
             (SourceKind::Remote, config.remotes(*tree).is_empty()),
@@ -304,7 +305,7 @@ impl Followers {
 
             let removal = removal_command(*tree, environment, kind);
             let mut failures = Vec::new();
-            for source in current.sources.iter().filter(|source| source.kind == kind) {
+            for source in newest.sources.iter().filter(|source| source.kind == kind) {
                 let name = source.name.clone();
                 let error = invalid(format!(
                     "{name} is still served but no longer updated, because it is not in this \

@@ -56,11 +56,11 @@ impl Sources {
         let is_settled = !expected.is_empty() && expected.iter().all(has_previous);
 
         // Publishing checks the overlay, which is enough for an environment with one source.
-        let current = self.current(change.tree, &change.environment);
-        let all_current = current.as_ref().map_or(&[][..], |current| &current.sources);
+        let newest = self.newest(change.tree, &change.environment);
+        let all_newest = newest.as_ref().map_or(&[][..], |newest| &newest.sources);
         let is_alone =
-            updates.len() == 1 && all_current.iter().all(|source| source.kind == change.kind);
-        let revision = current.as_ref().map(|current| current.commit);
+            updates.len() == 1 && all_newest.iter().all(|source| source.kind == change.kind);
+        let revision = newest.as_ref().map(|newest| newest.commit);
 
         let mut failures = Vec::new();
         let mut is_incomplete = false;

@@ -1,4 +1,4 @@
-//! Publishes the new files of a source as the current revision of an environment. Every kind of
+//! Publishes the new files of a source as the newest revision of an environment. Every kind of
 //! file source goes through this module, which also checks permissions and limits concurrent work.
 
 use crate::accounts::Accounts;
@@ -154,7 +154,8 @@ impl Sources {
 
         let record = source.and_then(|_| tables.environment(tree, &environment));
         let commit = record.and_then(|record| commit_after(&record, index));
-        Ok(PushResult { tree, environment, commit, changed: true, warnings })
+        let is_staged = commit.is_some_and(|commit| self.is_staged(tree, &environment, commit));
+        Ok(PushResult { tree, environment, commit, is_staged, changed: true, warnings })
     }
 
     /// Commits one log entry for the removal `request`, even if there is nothing to remove. Returns
@@ -171,18 +172,18 @@ impl Sources {
             self.files.refuse(actor.clone(), "files.remove", &target, refusal, request_id)
         };
 
-        let Some(current) = self.current(tree, &environment) else {
+        let Some(newest) = self.newest(tree, &environment) else {
             refuse(FilesRefusal::EnvironmentNotFound { tree, environment }).await?;
             return Ok(Vec::new());
         };
         let Some(kind) = source else {
             let actor = Some(actor.clone());
-            self.files.remove(actor, tree, environment, current.version, Some(request_id)).await?;
+            self.files.remove(actor, tree, environment, newest.version, Some(request_id)).await?;
             return Ok(Vec::new());
         };
 
         let (expected, remaining): (Vec<_>, Vec<_>) =
-            current.sources.iter().cloned().partition(|source| source.kind == kind);
+            newest.sources.iter().cloned().partition(|source| source.kind == kind);
         if expected.is_empty() {
             refuse(FilesRefusal::SourceNotFound { tree, environment, source_kind: kind }).await?;
             return Ok(Vec::new());
@@ -202,10 +203,10 @@ impl Sources {
             actor: Some(actor.clone()),
             notes: Vec::new(),
         };
-        Ok(self.try_publish(&change, Some(current), remaining, Some(request_id)).await?.warnings)
+        Ok(self.try_publish(&change, Some(newest), remaining, Some(request_id)).await?.warnings)
     }
 
-    /// Applies `change` to the environment's file sources and makes the result the current
+    /// Applies `change` to the environment's file sources and makes the result the newest
     /// revision. Retries if a source of another kind changed the environment meanwhile.
     ///
     /// The caller must have held the guard from [`Files::block_collection`] since before it wrote
@@ -217,9 +218,9 @@ impl Sources {
         let mut attempt = 1;
         loop {
             self.confirm().await?;
-            let current = self.current(change.tree, &change.environment);
-            let sources = change.applied_to(current.as_ref())?;
-            match self.try_publish(&change, current, sources, None).await {
+            let newest = self.newest(change.tree, &change.environment);
+            let sources = change.applied_to(newest.as_ref())?;
+            match self.try_publish(&change, newest, sources, None).await {
                 Err(failure)
                     if failure.code == ApiErrorCode::Conflict && attempt < ATTEMPTS_MAX =>
                 {
@@ -231,47 +232,49 @@ impl Sources {
     }
 
     /// Makes one attempt to build a revision from `sources`, check it, and commit it as the
-    /// successor of `current`. `sources` is the environment's complete list of sources after
+    /// successor of `newest`. `sources` is the environment's complete list of sources after
     /// `change`.
     async fn try_publish(
         &self,
         change: &SourceChange,
-        current: Option<FileRevision>,
+        newest: Option<FileRevision>,
         sources: Vec<Source>,
         request_id: Option<RequestId>,
     ) -> Result<PushResult, ApiError> {
         let tree = change.tree;
         let environment = change.environment.clone();
         let actor = change.actor.clone();
-        let previous = current.as_ref().map(|current| current.version);
-        if current.as_ref().is_some_and(|current| current.sources != sources) {
-            self.require_not_held(tree, &environment, actor.as_ref())?;
+        let previous = newest.as_ref().map(|newest| newest.version);
+        if newest.as_ref().is_some_and(|newest| newest.sources != sources) {
+            self.require_not_frozen(tree, &environment, actor.as_ref())?;
         }
 
         // An environment without any sources is removed.
         if sources.is_empty() {
             if let Some(previous) = previous {
+                self.require_unprotected(tree, &environment)?;
                 self.files.remove(actor, tree, environment, previous, request_id).await?;
             }
             return Ok(PushResult { changed: previous.is_some(), ..change.unchanged_outcome() });
         }
 
-        // Find the current revision on this master, to compare the new one with it.
-        let mut held_current = None;
-        if let Some(current) = current {
-            match self.files.require(tree, current.commit).await {
+        // Find the newest revision on this master, to compare the new one with it.
+        let mut held_newest = None;
+        if let Some(newest) = newest {
+            match self.files.require(tree, newest.commit).await {
                 // Nothing has changed, and the revision needs no further copies.
                 Ok(())
-                    if current.sources == sources
-                        && self.is_on_majority(tree, current.commit).await =>
+                    if newest.sources == sources
+                        && self.is_on_majority(tree, newest.commit).await =>
                 {
                     return Ok(PushResult {
-                        commit: Some(current.commit),
+                        commit: Some(newest.commit),
+                        is_staged: newest.is_staged,
                         ..change.unchanged_outcome()
                     });
                 }
-                Ok(()) => held_current = Some(current.commit),
-                // The change brings the files of every source, so the current revision is not
+                Ok(()) => held_newest = Some(newest.commit),
+                // The change brings the files of every source, so the newest revision is not
                 // needed.
                 Err(_) if sources == change.sources => {}
                 // No master has the revision, but it can be rebuilt if every source's files are
@@ -292,7 +295,7 @@ impl Sources {
         }
 
         // Build the revision and check its files.
-        let (commit, warnings, hidden) = self.build(change, sources.clone(), held_current).await?;
+        let (commit, warnings, hidden) = self.build(change, sources.clone(), held_newest).await?;
         let mut pushed =
             PushResult { commit: Some(commit), changed: true, ..change.unchanged_outcome() };
         pushed.warnings.extend(warnings);
@@ -304,7 +307,7 @@ impl Sources {
                 .extend(self.pillars.check(&environment, commit, actor.role == Role::Admin).await);
         }
 
-        // Replicate the revision to a majority and make it current.
+        // Replicate the revision to a majority and publish it.
         let subject = change.subject.clone();
         let forced = change.forced;
         self.files
@@ -324,26 +327,27 @@ impl Sources {
                 request_id,
             )
             .await?;
+        pushed.is_staged = self.is_staged(tree, &change.environment, commit);
         tracing::info!(source = change.kind.as_str(), "{pushed}");
         Ok(pushed)
     }
 
     /// Builds a revision from `sources` for `change`, and checks the files in which it differs from
-    /// the commit `current`. Returns its id, the warnings, and the files that one source hides.
+    /// the commit `newest`. Returns its id, the warnings, and the files that one source hides.
     ///
     /// Fails with `Invalid` if a check fails.
     pub(crate) async fn build(
         &self,
         change: &SourceChange,
         sources: Vec<Source>,
-        current: Option<ObjectId>,
+        newest: Option<ObjectId>,
     ) -> Result<(ObjectId, Vec<String>, Vec<HiddenFile>), ApiError> {
         let tree = change.tree;
         let actor = change.actor.as_ref();
         let candidate = Candidate {
             sources,
             changed: Some(change.kind),
-            current,
+            current: newest,
             unchecked: self.config.sls_check_ignore.clone(),
             is_confidential: tree.is_confidential() && actor.is_none(),
             pillars: self.pillars.clone(),
@@ -449,9 +453,7 @@ impl Sources {
         reader: &Pusher,
         tree: TreeKind,
     ) -> Result<(), ApiError> {
-        if reader.grant.can_push_to_tree(tree)
-            || (tree == TreeKind::Files && reader.grant.read_scope().is_unrestricted())
-        {
+        if reader.can_read_tree(tree) {
             return Ok(());
         }
 
@@ -517,31 +519,49 @@ impl Sources {
         Ok(())
     }
 
-    /// Returns the current revision of `environment`, or `None` if the environment does not exist.
-    pub(crate) fn current(
+    /// Returns the revision of `environment` on which the next change is based, which may be
+    /// staged. Returns `None` if the environment does not exist.
+    pub(crate) fn newest(&self, tree: TreeKind, environment: &Environment) -> Option<FileRevision> {
+        let record = self.consensus().tables().environment(tree, environment);
+        record.map(|record| record.newest().clone())
+    }
+
+    /// Returns whether a staged revision of `environment` that can be promoted has this `commit`.
+    fn is_staged(&self, tree: TreeKind, environment: &Environment, commit: ObjectId) -> bool {
+        let record = self.consensus().tables().environment(tree, environment);
+        record.is_some_and(|record| record.staged.iter().any(|staged| staged.commit == commit))
+    }
+
+    /// Fails with `Invalid` if the environment is protected. The state machine would refuse its
+    /// removal too, but with an audit entry for each attempt of a watcher.
+    fn require_unprotected(
         &self,
         tree: TreeKind,
         environment: &Environment,
-    ) -> Option<FileRevision> {
-        self.consensus().tables().environment(tree, environment).map(|record| record.current)
+    ) -> Result<(), ApiError> {
+        let record = self.consensus().tables().environment(tree, environment);
+        if record.is_some_and(|record| record.protected) {
+            let environment = environment.clone();
+            return Err(invalid(FilesRefusal::Protected { tree, environment }));
+        }
+        Ok(())
     }
 
-    /// Returns the sources of `kind` in the current revision of `environment`.
+    /// Returns the sources of `kind` in the newest revision of `environment`.
     pub(crate) fn sources_of_kind(
         &self,
         tree: TreeKind,
         environment: &Environment,
         kind: SourceKind,
     ) -> Vec<Source> {
-        let sources =
-            self.current(tree, environment).into_iter().flat_map(|current| current.sources);
+        let sources = self.newest(tree, environment).into_iter().flat_map(|newest| newest.sources);
         sources.filter(|source| source.kind == kind).collect()
     }
 
-    /// Returns whether every reachable master reports that it does not hold the current revision of
+    /// Returns whether every reachable master reports that it does not hold the newest revision of
     /// `environment`.
     pub(crate) async fn is_lost(&self, tree: TreeKind, environment: &Environment) -> bool {
-        let Some(current) = self.current(tree, environment) else { return false };
+        let Some(newest) = self.newest(tree, environment) else { return false };
         if self.files.stats(tree).missing == 0 {
             return false;
         }
@@ -550,7 +570,7 @@ impl Sources {
         self.consensus()
             .reachable()
             .iter()
-            .all(|master| survey.holds(*master, tree, current.commit) == Some(false))
+            .all(|master| survey.holds(*master, tree, newest.commit) == Some(false))
     }
 
     /// Runs `work` on the repository of `tree`, on a thread that may block, and converts its error
@@ -567,14 +587,14 @@ impl Sources {
 impl SourceChange {
     /// Returns all file sources of the environment after this change, highest precedence first.
     ///
-    /// Fails with `Conflict` if the current sources of this kind are neither the expected ones nor
+    /// Fails with `Conflict` if the newest sources of this kind are neither the expected ones nor
     /// already the new ones.
-    fn applied_to(&self, current: Option<&FileRevision>) -> Result<Vec<Source>, ApiError> {
-        let all = current.into_iter().flat_map(|current| &current.sources).cloned();
+    fn applied_to(&self, newest: Option<&FileRevision>) -> Result<Vec<Source>, ApiError> {
+        let all = newest.into_iter().flat_map(|newest| &newest.sources).cloned();
         let (replaced, mut sources): (Vec<_>, Vec<_>) =
             all.partition(|source| source.kind == self.kind);
         if replaced != self.expected && replaced != self.sources {
-            return Err(concurrent_change_error(self.tree, &self.environment, current));
+            return Err(concurrent_change_error(self.tree, &self.environment, newest));
         }
 
         sources.extend(self.sources.iter().cloned());
@@ -589,6 +609,7 @@ impl SourceChange {
             tree: self.tree,
             environment: self.environment.clone(),
             commit: None,
+            is_staged: false,
             changed: false,
             warnings,
         }
@@ -614,12 +635,10 @@ fn busy() -> ApiError {
 pub(crate) fn concurrent_change_error(
     tree: TreeKind,
     environment: &Environment,
-    current: Option<&FileRevision>,
+    newest: Option<&FileRevision>,
 ) -> ApiError {
-    let by = current
-        .map(|current| {
-            format!(" ({} changed it to revision {})", current.by, current.commit.short())
-        })
+    let by = newest
+        .map(|newest| format!(" ({} changed it to revision {})", newest.by, newest.commit.short()))
         .unwrap_or_default();
     let message = format!(
         "environment {tree}/{environment} was changed at the same time{by}, so your change was \
@@ -629,11 +648,19 @@ pub(crate) fn concurrent_change_error(
 }
 
 /// Returns the commit that the environment had after the log entry `index`, or `None` if that entry
-/// removed it. Returns the current commit if later revisions may have displaced that one.
+/// removed it. Returns the newest commit if later revisions may have displaced that one.
 fn commit_after(record: &EnvironmentRecord, index: LogIndex) -> Option<ObjectId> {
     match record.revisions().find(|revision| revision.version == index.0) {
         Some(revision) => Some(revision.commit),
-        None => (record.revisions().count() >= REVISIONS_KEPT).then_some(record.current.commit),
+        None => (record.revisions().count() >= REVISIONS_KEPT).then_some(record.newest().commit),
+    }
+}
+
+impl Pusher {
+    /// Returns whether this operator may read the paths and the content of the files in `tree`.
+    pub(crate) fn can_read_tree(&self, tree: TreeKind) -> bool {
+        self.grant.can_push_to_tree(tree)
+            || (tree == TreeKind::Files && self.grant.read_scope().is_unrestricted())
     }
 }
 

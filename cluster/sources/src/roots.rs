@@ -133,11 +133,11 @@ impl RootsWatcher {
 
     /// Scans the directories and publishes them, unless the current revision already has their
     /// content. Returns the errors of the directories that are not up to date, and records these
-    /// directories as stale. Does nothing while a rollback holds the environment.
+    /// directories as stale. Does nothing while the environment is frozen.
     ///
     /// Fails if another master watches the environment, or if the cluster cannot commit the change.
     pub(crate) async fn update(&mut self, sources: &Sources) -> Result<Vec<ApiError>, ApiError> {
-        if sources.is_held(self.tree, &self.environment) {
+        if sources.is_frozen(self.tree, &self.environment) {
             return Ok(Vec::new());
         }
 

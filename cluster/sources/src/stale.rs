@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 impl Sources {
     /// Makes `failures` the stale sources of `kind` in an environment, unless they already are.
-    /// Does nothing if the environment does not exist or is held.
+    /// Does nothing if the environment does not exist or is frozen.
     ///
     /// Fails if the change cannot be committed.
     pub(crate) async fn record_stale(
@@ -24,7 +24,7 @@ impl Sources {
         failures: &[SourceFailure],
     ) -> Result<(), ApiError> {
         let record = self.consensus().tables().environment(tree, environment);
-        let Some(record) = record.filter(|record| !record.held) else { return Ok(()) };
+        let Some(record) = record.filter(|record| record.freeze.is_none()) else { return Ok(()) };
 
         // Shorten the texts as the state machine does, or they would never compare equal.
         let mut reasons = BTreeMap::new();
@@ -49,8 +49,8 @@ impl Sources {
     /// Records that a change of the sources of `kind`, which the configuration lists under `key`,
     /// was not published because of the cluster's `error`, such as a full disk.
     ///
-    /// Does nothing if another attempt may have published the change, or if a rollback holds the
-    /// environment, which runs report separately.
+    /// Does nothing if another attempt may have published the change, or if the environment is
+    /// frozen, which runs report separately.
     pub(crate) async fn record_unpublished(
         &self,
         tree: TreeKind,
@@ -61,7 +61,7 @@ impl Sources {
     ) {
         let record = self.consensus().tables().environment(tree, environment);
         if matches!(error.code, ApiErrorCode::Conflict | ApiErrorCode::Unknown)
-            || record.is_none_or(|record| record.held)
+            || record.is_none_or(|record| record.freeze.is_some())
             || !self.consensus().quorum().fresh
         {
             return;

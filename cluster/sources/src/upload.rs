@@ -154,9 +154,9 @@ async fn authorize_upload(
 ) -> Result<bool, ApiError> {
     sources.require_push_permission(pusher, tree, environment, false).await?;
     sources.confirm().await?;
-    let current = sources.current(tree, environment);
-    let forced = current.is_some_and(|current| {
-        current.sources.iter().all(|source| source.kind != SourceKind::Directory)
+    let newest = sources.newest(tree, environment);
+    let forced = newest.is_some_and(|newest| {
+        newest.sources.iter().all(|source| source.kind != SourceKind::Directory)
     });
     sources.require_push_permission(pusher, tree, environment, forced).await?;
     Ok(forced)

@@ -127,7 +127,7 @@ pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         concurrency: 1,
         waves: vec![vec![minion("web-1")]],
         unplanned: vec![minion("web-2")],
-        back_to: None,
+        back_to: Vec::new(),
         notices: vec![text.to_owned()],
     };
 

@@ -5,17 +5,20 @@ use crate::components::{Tone, badge, live_section, table, timestamp};
 use crate::html::Path;
 use crate::layout::{Freshness, Page, Tab, all_events};
 use crate::session::Viewer;
+use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
-use saltern_api::http::{HttpError, Query};
-use saltern_api::routes::Api;
+use saltern_api::http::{HttpError, Operator, Query};
 use saltern_api::routes::extract::Fresh;
+use saltern_api::routes::{Api, revisions};
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::query::EnvironmentQuery;
+use saltern_api_types::revisions::RevisionSummary;
 use saltern_fileserver::Survey;
 use saltern_model::binary::BinaryRecord;
 use saltern_model::environment::{EnvironmentRecord, FileRevision};
-use saltern_model::rollback::hold_notice;
+use saltern_model::staging::StagedRevision;
 use saltern_wire::files::{Environment, ObjectId, Source, TreeKind};
 use saltern_wire::master::MasterRecord;
 use saltern_wire::text::plural;
@@ -46,6 +49,7 @@ struct Replicas {
 pub async fn show(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
+    operator: Extension<Operator>,
     Query(parameters): Query<Parameters>,
     _: Fresh,
 ) -> Result<Response, HttpError> {
@@ -78,7 +82,13 @@ pub async fn show(
                 );
                 return Err(HttpError::new(ApiErrorCode::NotFound, message));
             };
-            (title, environment_details(environment, &replicas))
+
+            let query =
+                Query(EnvironmentQuery { tree: environment.tree, environment: name.clone() });
+            let state = State(Arc::clone(&api));
+            let summaries = revisions::summaries(state, operator, query, Fresh::already_checked());
+            let summaries = summaries.await?.0.value;
+            (title, environment_details(environment, &summaries, &replicas))
         }
     };
 
@@ -104,11 +114,12 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
     }
 
     let rows = html! {
-        @for EnvironmentRecord { tree, name, current, stale, .. } in environments {
+        @for EnvironmentRecord { tree, name, current, stale, protected, .. } in environments {
             @let path = Path::new("/ui/files").query("tree", tree).query("environment", name);
             tr {
                 th scope="row" {
                     a href=(path) { (tree) "/" (name) }
+                    @if *protected { " " (badge(Tone::Good, "protected")) }
                     @if !stale.is_empty() { " " (badge(Tone::Warn, "stale")) }
                 }
                 td { (commit_id(current.commit)) }
@@ -120,7 +131,8 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
     let columns =
         ["Environment", "Revision", "Masters", "~Description", "~Published by", "~Published"];
     html! {
-        @for environment in environments { (hold_warning(environment)) }
+        @for environment in environments { (freeze_warning(environment)) }
+        @for environment in environments { (staged_note(environment)) }
         (table(&plural(environments.len(), "environment"), &columns, rows))
     }
 }
@@ -150,18 +162,34 @@ fn binaries_table(mut records: Vec<EnvironmentRecord>, replicas: &Replicas) -> M
 }
 
 /// Renders the sources and the usable revisions of one environment.
-fn environment_details(environment: &EnvironmentRecord, replicas: &Replicas) -> Markup {
+fn environment_details(
+    environment: &EnvironmentRecord,
+    summaries: &[RevisionSummary],
+    replicas: &Replicas,
+) -> Markup {
     let source_columns = ["Source", "Kind", "Commit", "~Watched by"];
-    let revision_columns = ["Revision", "Masters", "~Description", "~Published by", "~Published"];
+    let revision_columns = [
+        "Revision",
+        "Hosts",
+        "Masters",
+        "~Description",
+        "~Published by",
+        "~Published",
+        "~Changed files",
+    ];
 
     html! {
+        @if environment.protected {
+            p { (badge(Tone::Good, "protected")) " A push only stages a revision." }
+        }
+        (staged_note(environment))
         @for stale in &environment.stale {
             p {
                 (badge(Tone::Warn, "stale")) " since " (timestamp(stale.since)) ": "
                 code { (stale.source) } ": " (stale.reason)
             }
         }
-        (hold_warning(environment))
+        (freeze_warning(environment))
         (table("Sources in order of priority: a file comes from the first source that has \
                 it", &source_columns, html! {
             @for source in &environment.current.sources { (source_row(source)) }
@@ -173,24 +201,40 @@ fn environment_details(environment: &EnvironmentRecord, replicas: &Replicas) -> 
                 }
             }))
         }
-        (table("Revisions that jobs can use, starting with the current one", &revision_columns, html! {
-            @for revision in environment.revisions() {
+        (table("Revisions that jobs can use, newest first", &revision_columns, html! {
+            @for summary in summaries {
+                @let revision = &summary.revision;
                 tr {
-                    th scope="row" { (commit_id(revision.commit)) }
+                    th scope="row" {
+                        (commit_id(revision.commit))
+                        @if revision.is_staged { " " (badge(Tone::Busy, "staged")) }
+                        @if environment.protected && *revision == environment.current {
+                            " " (badge(Tone::Good, "current"))
+                        }
+                    }
+                    td { (summary.hosts) }
                     (revision_cells(environment.tree, revision, replicas))
+                    td class="wide" { (summary.changed_text()) }
                 }
             }
         }))
     }
 }
 
-/// Renders a warning if a rollback holds the environment.
-fn hold_warning(record: &EnvironmentRecord) -> Markup {
+/// Renders a warning if the environment is frozen.
+fn freeze_warning(record: &EnvironmentRecord) -> Markup {
     html! {
-        @if record.held {
-            p class="alert warn" { (hold_notice(record.tree, &record.name, &record.current)) }
+        @if let Some(notice) = record.freeze_notice() {
+            p class="alert warn" { (notice) }
         }
     }
+}
+
+/// Renders a note if a staged revision of the environment waits for its promotion.
+fn staged_note(record: &EnvironmentRecord) -> Markup {
+    let Some(newest) = record.staged.first() else { return html! {} };
+    let staged = StagedRevision::of(record.tree, &record.name, newest);
+    html! { p class="alert warn" { (staged.waiting_text()) } }
 }
 
 fn source_row(source: &Source) -> Markup {
@@ -252,18 +296,23 @@ mod tests {
             by: "ada".into(),
             subject: format!("build {version}"),
             forced: false,
+            is_staged: false,
             restores: None,
+            promoted: None,
+            replaced: None,
             sources: vec![saltern_model::binary::source_of(Architecture::Aarch64, commit)],
         };
 
         EnvironmentRecord {
             tree: TreeKind::Binaries,
             name: BinaryId::of(&[version][..]).unwrap().environment().clone(),
+            protected: false,
+            staged: Vec::new(),
             current,
             earlier: Vec::new(),
             stale: Vec::new(),
             hidden: Vec::new(),
-            held: false,
+            freeze: None,
         }
     }
 

@@ -1,10 +1,11 @@
-//! The page that lists the freezes and the holds of rollouts, with the forms that freeze and
-//! unfreeze minions.
+//! The page that lists the freezes and the other obstacles to state runs, with the forms that
+//! freeze and unfreeze minions, and the confirmations that lift the other freezes.
 
 use crate::components::{
     form_key_field, hidden_field, labelled, live_section, select_field, table, timestamp,
     timestamp_with_age,
 };
+use crate::forms::{change_fields, new_request_id};
 use crate::html::Path;
 use crate::layout::{Freshness, Page, Tab, all_events};
 use crate::session::{PostedForm, Viewer, redirect};
@@ -14,13 +15,16 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
+use saltern_api::routes::files::MayPush;
 use saltern_api::routes::freeze::MayFreeze;
-use saltern_api::routes::{Api, freeze};
+use saltern_api::routes::{Api, files, freeze, obstacles};
 use saltern_api_types::ApiErrorCode;
+use saltern_api_types::files::UnfreezeFilesRequest;
 use saltern_api_types::freeze::{FreezeRequest, UnfreezeRequest};
+use saltern_api_types::obstacle::{NO_OBSTACLE_FOUND, ObstacleQuery, ObstacleReport};
 use saltern_model::access::Role;
-use saltern_model::freeze::{FreezeView, REASON_BYTES_MAX, name_some};
-use saltern_model::hold::HoldView;
+use saltern_model::freeze::{FreezeScope, FreezeView, REASON_BYTES_MAX};
+use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::io::draw;
 use saltern_wire::target::Target;
 use saltern_wire::text::plural;
@@ -38,15 +42,29 @@ const DURATIONS: [(&str, &str); 6] = [
     ("604800000", "7 days"),
 ];
 
+/// The path that confirms and lifts the freeze of an environment.
+const LIFT_ENVIRONMENT: &str = "/ui/freezes/environment/lift";
+
+/// The path that confirms and lifts the freeze of a restore.
+const LIFT_RESTORE: &str = "/ui/freezes/restore/lift";
+
 /// The query parameters of the page.
 #[derive(Debug, Default, Deserialize)]
 pub struct Parameters {
-    /// The glob of minion ids with which the forms are filled in.
+    /// The glob of minion ids to which the lists are limited, and which fills in the forms.
     #[serde(default)]
     target: String,
 }
 
-/// Serves `GET /ui/freezes`. Fails if the API cannot list the freezes.
+/// The environment to unfreeze, both in a link and in the confirmed form.
+#[derive(Debug, Deserialize)]
+pub struct EnvironmentParameters {
+    tree: TreeKind,
+    environment: Environment,
+}
+
+/// Serves `GET /ui/freezes`. Fails if the target matches no minion, or if the API cannot list the
+/// obstacles.
 pub async fn show(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
@@ -54,17 +72,23 @@ pub async fn show(
     Query(parameters): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let tables = api.consensus.tables();
-    let holds = tables.holds(operator.readable_ordinals(tables).as_ref());
-    let answer = freeze::list(State(Arc::clone(&api)), operator, fresh).await?;
-    let (freshness, freezes) = Freshness::split(answer);
+    let target = Some(parameters.target.clone()).filter(|target| !target.is_empty());
+    let query = Query(ObstacleQuery { target, ..ObstacleQuery::default() });
+    let answer = obstacles::list(State(Arc::clone(&api)), operator, query, fresh).await?;
+    let (freshness, report) = Freshness::split(answer);
     let now = freshness.now(&api);
 
     // Each form carries a request id, so submitting it twice acts only once.
     let request_id = || RequestId::from_bytes(draw(&*api.io.entropy));
     let body = html! {
-        (live_section("freezes", freezes_table(&freezes, now)))
-        (live_section("holds", holds_table(&holds, now)))
+        @if !parameters.target.is_empty() {
+            p class="hint" {
+                "Only for " code { (parameters.target) } ". "
+                a href="/ui/freezes" { "Show all minions" }
+            }
+        }
+        (live_section("freezes", freezes_table(&viewer, &report.freezes, now)))
+        (live_section("obstacles", obstacles_section(&report)))
         @if viewer.has_role(Role::Operator) {
             (freeze_form(&viewer, &parameters.target, request_id()))
             (unfreeze_form(&viewer, &parameters.target, request_id()))
@@ -101,8 +125,9 @@ pub async fn change(
             let duration = Some(form.field("duration")).filter(|text| !text.is_empty());
             let duration_ms = duration.map(str::parse).transpose();
             let duration_ms = duration_ms.map_err(|_| invalid("duration"))?;
-            let request =
-                FreezeRequest { target, reason: form.field("reason").into(), duration_ms };
+            let reason = form.field("reason").into();
+            let automatic = form.field("blocks") == "automatic";
+            let request = FreezeRequest { target, reason, duration_ms, automatic };
             Freshness::split(freeze::freeze(state, caller, request_id, JsonBody(request)).await?).0
         }
         "unfreeze" => {
@@ -113,21 +138,157 @@ pub async fn change(
         _ => return Err(invalid("operation")),
     };
 
-    // With `revision`, the next page waits until its master has applied this change.
-    Ok(redirect(&Path::new("/ui/freezes").query("revision", freshness.revision)))
+    Ok(redirect_to_list(&freshness))
 }
 
-fn freezes_table(freezes: &[FreezeView], now: LogicalTime) -> Markup {
+/// Serves `GET /ui/freezes/environment/lift`, which asks for confirmation.
+pub async fn confirm_environment(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    Query(parameters): Query<EnvironmentParameters>,
+) -> Response {
+    let EnvironmentParameters { tree, environment } = parameters;
+    let name = format!("{tree}/{environment}");
+    let consequences = format!(
+        "{name} will follow its Git remotes and watched directories again, so a bad change returns \
+         unless it is fixed there."
+    );
+    let fields = html! {
+        (hidden_field("tree", tree))
+        (hidden_field("environment", environment))
+    };
+    confirmation(&api, &viewer, &name, &consequences, LIFT_ENVIRONMENT, fields)
+}
+
+/// Serves `POST /ui/freezes/environment/lift` by lifting the freeze and redirecting to the list.
+///
+/// Fails if the form is invalid, or if the API rejects the change.
+pub async fn lift_environment(
+    state: State<Arc<Api>>,
+    operator: Extension<Operator>,
+    caller: MayPush,
+    Extension(form): Extension<PostedForm>,
+) -> Result<Response, HttpError> {
+    let request_id = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
+    let EnvironmentParameters { tree, environment } = form.parse::<EnvironmentParameters>()?;
+
+    let request = JsonBody(UnfreezeFilesRequest { tree, environment });
+    let answer = files::unfreeze(state, operator, caller, request_id, request).await?;
+    Ok(redirect_to_list(&Freshness::split(answer).0))
+}
+
+/// Serves `GET /ui/freezes/restore/lift`, which asks for confirmation.
+pub async fn confirm_restore(State(api): State<Arc<Api>>, viewer: Viewer) -> Response {
+    let consequences = "Schedules, rules, returners, peer calls and automatic state runs will act \
+                        again, with the files and the pillar that the cluster has now. Check first \
+                        that these are up to date. Rules and returners handle the events since the \
+                        restore, and paused automations stay paused.";
+    confirmation(&api, &viewer, "the restored cluster", consequences, LIFT_RESTORE, html! {})
+}
+
+/// Serves `POST /ui/freezes/restore/lift` by lifting the freeze and redirecting to the list. The
+/// router admits only admins.
+///
+/// Fails if the form is invalid, or if no restore has frozen the cluster.
+pub async fn lift_restore(
+    state: State<Arc<Api>>,
+    operator: Extension<Operator>,
+    Extension(form): Extension<PostedForm>,
+) -> Result<Response, HttpError> {
+    let request_id = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
+    let answer = freeze::unfreeze_cluster(state, operator, request_id).await?;
+    Ok(redirect_to_list(&Freshness::split(answer).0))
+}
+
+/// Responds with the page that asks whether to unfreeze `name`. Its form posts `fields` to `path`.
+fn confirmation(
+    api: &Arc<Api>,
+    viewer: &Viewer,
+    name: &str,
+    consequences: &str,
+    path: &'static str,
+    fields: Markup,
+) -> Response {
+    let body = html! {
+        p { (consequences) }
+        form method="post" action=(Path::new(path)) {
+            (change_fields(viewer, new_request_id(api)))
+            (fields)
+            p class="actions" {
+                button id="do" class="danger" { "Unfreeze" }
+                " "
+                a class="button quiet" href="/ui/freezes" { "Cancel" }
+            }
+        }
+    };
+
+    let title = format!("Unfreeze {name}?");
+    let page = Page { title: &title, tab: Tab::Freezes, freshness: None, stream: None, body };
+    page.respond(api, viewer)
+}
+
+fn redirect_to_list(freshness: &Freshness) -> Response {
+    // With `revision`, the next page waits until its master has applied this change.
+    redirect(&Path::new("/ui/freezes").query("revision", freshness.revision))
+}
+
+/// Returns the path of the page that lifts a freeze of `scope`. Returns `None` for minions, which
+/// have a form of their own, and if the role of `viewer` is too low.
+fn lift_path(viewer: &Viewer, scope: &FreezeScope) -> Option<Path> {
+    match scope {
+        FreezeScope::Minions => None,
+        FreezeScope::Environment { tree, name } => {
+            let role = if tree.is_confidential() { Role::Admin } else { Role::Operator };
+            let path = Path::new(LIFT_ENVIRONMENT).query("tree", tree).query("environment", name);
+            viewer.has_role(role).then_some(path)
+        }
+        FreezeScope::Cluster => viewer.has_role(Role::Admin).then(|| Path::new(LIFT_RESTORE)),
+    }
+}
+
+/// Renders the obstacles other than freezes, and the checks that were not made.
+fn obstacles_section(report: &ObstacleReport) -> Markup {
+    let rows = html! {
+        @for obstacle in &report.obstacles {
+            tr {
+                th scope="row" { (obstacle.minions_text()) }
+                td { (obstacle.source) }
+                td { (obstacle.blocks) }
+                td { (obstacle.remedy) }
+            }
+        }
+    };
+
+    let caption = plural(report.obstacles.len(), "other obstacle");
+    let columns = ["Minions", "Source", "Blocks", "Remedy"];
+    html! {
+        @if report.obstacles.is_empty() {
+            p class="empty" { (NO_OBSTACLE_FOUND) }
+        } @else {
+            (table(&caption, &columns, rows))
+        }
+        @for unchecked in &report.unchecked { p class="hint" { (unchecked.to_string()) } }
+    }
+}
+
+fn freezes_table(viewer: &Viewer, freezes: &[FreezeView], now: LogicalTime) -> Markup {
     if freezes.is_empty() {
-        return html! { p class="empty" { "No minion is frozen." } };
+        return html! { p class="empty" { "Nothing is frozen." } };
     }
 
     let rows = html! {
         @for view in freezes {
             tr {
-                th scope="row" { (view.minions_text()) }
-                td { (view.freeze.by) }
-                td { (view.freeze.reason) }
+                th scope="row" { (view.scope_text()) }
+                td { (view.freeze.blocks.as_str()) }
+                td {
+                    @if let Some(id) = view.freeze.owner.rollout() {
+                        a href=(Path::new("/ui/rollouts").segment(id)) { (view.freeze.owner) }
+                    } @else {
+                        (view.freeze.owner)
+                    }
+                }
+                td { (view.freeze.reason_text()) }
                 td class="wide" { (timestamp_with_age(view.freeze.since, now)) }
                 td {
                     @if let Some(until) = view.freeze.until {
@@ -135,40 +296,20 @@ fn freezes_table(freezes: &[FreezeView], now: LogicalTime) -> Markup {
                     } @else {
                         (view.freeze.until_text())
                     }
+                    @if let Some(path) = lift_path(viewer, &view.scope) {
+                        " " a class="button quiet" href=(path) { "Unfreeze…" }
+                    }
                 }
             }
         }
     };
-    let columns = ["Minions", "Frozen by", "Reason", "~Since", "Until"];
+    let columns = ["Scope", "Blocks", "Frozen by", "Reason", "~Since", "Until"];
     table(&plural(freezes.len(), "freeze"), &columns, rows)
-}
-
-/// Renders the minions that rollouts hold, or nothing if there are none.
-fn holds_table(holds: &[HoldView], now: LogicalTime) -> Markup {
-    let rows = html! {
-        @for view in holds {
-            @let hold = &view.hold;
-            tr {
-                th scope="row" { (name_some(&view.minions)) }
-                td { a href=(Path::new("/ui/rollouts").segment(hold.rollout)) { (hold.rollout) } }
-                td { (hold.by) }
-                td class="wide" { (timestamp_with_age(hold.since, now)) }
-            }
-        }
-    };
-
-    let columns = ["Minions", "Rollout", "Started by", "~Since"];
-    html! {
-        @if !holds.is_empty() {
-            h2 { "Held by rollouts" }
-            p { "A held minion leaves out automatic state runs. An operator's runs still work." }
-            (table(&plural(holds.len(), "hold"), &columns, rows))
-        }
-    }
 }
 
 fn freeze_form(viewer: &Viewer, target: &str, request_id: RequestId) -> Markup {
     let reason = html! { input name="reason" id="reason" required maxlength=(REASON_BYTES_MAX); };
+    let kinds = [("all", "all state runs"), ("automatic", "only automatic runs")];
     html! {
         h2 { "Freeze minions" }
         p { "A frozen minion applies no states. Dry runs and other functions still work." }
@@ -179,6 +320,7 @@ fn freeze_form(viewer: &Viewer, target: &str, request_id: RequestId) -> Markup {
             (target_field("freeze-target", target))
             (labelled("reason", "Reason", reason))
             (select_field("duration", "Duration", &DURATIONS, ""))
+            (select_field("blocks", "Blocks", &kinds, "all"))
             button { "Freeze" }
         }
     }

@@ -26,6 +26,7 @@ use saltern_api_types::statistics::{HostSummary, Sparklines};
 use saltern_api_types::{Coverage, MinionView, Presence};
 use saltern_model::access::Role;
 use saltern_wire::LogicalTime;
+use saltern_wire::freeze::Blocks;
 use saltern_wire::text::plural;
 use serde::de::IntoDeserializer;
 use serde::{Deserialize, Deserializer};
@@ -395,7 +396,9 @@ fn problem_badges(minion: &MinionView, summary: Option<&HostSummary>) -> Markup 
         @if !minion.kind.is_native() { (badge(Tone::Plain, minion.kind)) " " }
         @if minion.cloned.is_some() { (badge(Tone::Warn, "cloned")) " " }
         @if minion.storage_error.is_some() { (badge(Tone::Warn, "storage error")) " " }
-        @if minion.hold.is_some() { (badge(Tone::Warn, "held")) " " }
+        @if minion.freezes.iter().any(|freeze| freeze.blocks == Blocks::AutomaticRuns) {
+            (badge(Tone::Warn, "automatic runs frozen")) " "
+        }
         @if let Some(problems) = minion.problems.text() { (badge(Tone::Warn, problems)) " " }
         @if let Some(worst) = checks.first() { (check_badge(worst)) }
     }

@@ -178,6 +178,10 @@ fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/rollouts/{jid}/change", get(rollouts::confirm).merge(post(rollouts::change)))
         .route("/ui/freezes/change", post(freezes::change))
         .route(
+            "/ui/freezes/environment/lift",
+            get(freezes::confirm_environment).merge(post(freezes::lift_environment)),
+        )
+        .route(
             "/ui/machines/change",
             get(machines::change::confirm).merge(post(machines::change::start)),
         )
@@ -193,6 +197,10 @@ fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route(
             "/ui/tokens/{id}/revoke",
             get(tokens::confirm_revocation).merge(post(tokens::revoke)),
+        )
+        .route(
+            "/ui/freezes/restore/lift",
+            get(freezes::confirm_restore).merge(post(freezes::lift_restore)),
         )
         .route("/ui/secrets", get(secrets::list))
         .route("/ui/keys/decide", get(keys::confirm).merge(post(keys::decide)))

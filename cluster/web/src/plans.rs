@@ -43,6 +43,8 @@ pub struct PlanForm {
     at: String,
     /// The checkbox that also lists leftovers.
     leftovers: String,
+    /// The checkbox that leaves out staged revisions.
+    current: String,
 }
 
 /// The fields of the form that applies a plan.
@@ -66,7 +68,10 @@ impl PlanForm {
             invalid("the list of states has an unclosed quote; close it as you would in a shell")
         })?;
         let leftovers = parse_checkbox("leftovers", &self.leftovers)?;
-        Ok(SubmitJobRequest::plan(self.target.parse()?, words, leftovers, non_empty(&self.at)))
+        let at = non_empty(&self.at);
+        let uses_staged = !parse_checkbox("current", &self.current)? && at.is_none();
+        let request = SubmitJobRequest::plan(self.target.parse()?, words, leftovers, at);
+        Ok(request.with_staged(uses_staged, &[]))
     }
 }
 
@@ -178,7 +183,8 @@ pub(super) fn form_body(viewer: &Viewer, form: &PlanForm, request_id: RequestId)
                 "Separate SLS names and options with spaces, as in "
                 code { "nginx saltenv=dev" } "."
             }
-            (text_field("at", "Revision of the state tree", &form.at, "the current one"))
+            (text_field("at", "Revision of the state tree", &form.at, "the newest one"))
+            (checkbox("current", "Leave out staged revisions", &form.current))
             (checkbox("leftovers", "Also list what the states no longer mention", &form.leftovers))
             p class="actions" { button id="do" { "Make a plan" } }
         }

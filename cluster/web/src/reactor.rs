@@ -387,7 +387,7 @@ fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> 
         ),
         DefinitionKind::Returner(_) => (
             "Events wait while the returner is paused, until they expire.",
-            "The returner will write the events that have waited, unless a restore paused it.",
+            "The returner will write the events that have waited.",
         ),
         DefinitionKind::Peers(_) => {
             ("Every peer call is refused during the pause.", "Minions can make peer calls again.")
@@ -398,7 +398,7 @@ fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> 
         | DefinitionKind::Runner(_)
         | DefinitionKind::Workflow(_) => (
             "Events wait while the rule is paused. Its jobs continue.",
-            "The rule will react to the events that have waited, unless a restore paused it.",
+            "The rule will react to the events that have waited.",
         ),
     };
     let (operation, label, effect) = match view.automation.paused {

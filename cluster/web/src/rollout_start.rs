@@ -49,6 +49,7 @@ pub struct RolloutForm {
     approve: String,
     window: String,
     back_to: String,
+    no_rollback: String,
 }
 
 impl RolloutForm {
@@ -70,12 +71,13 @@ impl RolloutForm {
             approve: parse_checkbox("approve", &self.approve)?,
             window: non_empty(&self.window).map(|name| AutomationId(name.to_owned())),
             back_to: non_empty(&self.back_to).map(str::to_owned),
+            no_rollback: parse_checkbox("no_rollback", &self.no_rollback)?,
         };
         request.check().map_err(invalid)?;
         Ok(request)
     }
 
-    fn fields(&self) -> [Field<'_>; 10] {
+    fn fields(&self) -> [Field<'_>; 11] {
         [
             ("waves", &self.waves),
             ("budget", &self.budget),
@@ -87,6 +89,7 @@ impl RolloutForm {
             ("approve", &self.approve),
             ("window", &self.window),
             ("back_to", &self.back_to),
+            ("no_rollback", &self.no_rollback),
         ]
     }
 }
@@ -222,7 +225,8 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
             (text_field("timeout", "A minion fails when offline for", &form.timeout, &timeout))
             (text_field("check", "URL to request after each wave", &form.check, "none"))
             (text_field("window", "Maintenance window", &form.window, "none"))
-            (text_field("back_to", "Revision to roll back to, or previous", &form.back_to, "none"))
+            (text_field("back_to", "States to roll back to", &form.back_to, "the last good ones"))
+            (checkbox("no_rollback", "Do not roll back after a failure", &form.no_rollback))
             (checkbox("approve", "Wait for approval before each later wave", &form.approve))
             p class="actions" {
                 button id="preview" name="step" value="preview" { "Preview waves" }
@@ -275,6 +279,7 @@ pub(super) fn preview_body(
         }
         (table(&plural(preview.waves.len(), "wave"), &["Wave", "Size", "Minions"], rows))
         p { (preview.stop_text()) }
+        @for step in &preview.back_to { p { "Rollback: " (step.to_string()) } }
         form method="post" action=(plan_path(plan, "rollout")) {
             (change_fields(viewer, request_id))
             (hidden_fields(&form.fields()))

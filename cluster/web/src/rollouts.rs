@@ -45,7 +45,7 @@ fn controls(wave: u32) -> [(RolloutControl, &'static str); 5] {
         (RolloutControl::Pause, "Pause"),
         (RolloutControl::Resume, "Resume"),
         (RolloutControl::Kill, "Kill"),
-        (RolloutControl::Dismiss, "Dismiss"),
+        (RolloutControl::Unfreeze, "Unfreeze"),
     ]
 }
 
@@ -124,7 +124,7 @@ pub async fn confirm(
 
     // The form carries the request id, so submitting it twice acts only once.
     let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
-    let is_dangerous = matches!(control, RolloutControl::Kill | RolloutControl::Dismiss);
+    let is_dangerous = matches!(control, RolloutControl::Kill | RolloutControl::Unfreeze);
     let body = html! {
         dl class="facts" {
             (fact("Rollout", summary.id.to_string()))
@@ -180,7 +180,7 @@ pub async fn change(
 fn parse_control(name: &str, wave: u32) -> Result<(RolloutControl, &'static str), HttpError> {
     controls(wave).into_iter().find(|(control, _)| control.as_str() == name).ok_or_else(|| {
         let message = format!(
-            "invalid rollout operation {name:?}; expected approve, pause, resume, kill or dismiss"
+            "invalid rollout operation {name:?}; expected approve, pause, resume, kill or unfreeze"
         );
         HttpError::new(ApiErrorCode::Invalid, message)
     })
@@ -241,7 +241,7 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
         @if summary.stop.is_some() {
             p class="alert bad" { "This rollout " (summary.status_text()) "." }
         }
-        @if let Some(hold) = summary.hold_text() { p class="alert warn" { (hold) } }
+        @if let Some(text) = summary.freeze_text() { p class="alert warn" { (text) } }
         @for notice in &view.notices { p class="alert warn" { (notice) } }
 
         dl class="facts" {
@@ -267,8 +267,13 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
             (fact("Approval", if view.approve { "before each later wave" } else { "none" }))
             @if let Some(site) = &view.check_site { (fact("URL check", code(site))) }
             @if let Some(window) = &view.window { (fact("Maintenance window", code(window))) }
-            @if let Some(target) = &view.back_to { (fact("Rolls back to", target.to_string())) }
-            @if let Some(jid) = view.rollback_jid { (fact("Rollback job", job_link(jid))) }
+            @if view.back_to.is_empty() { (fact("Rollback", "none")) }
+            @for step in &view.back_to {
+                (fact("Rollback", html! {
+                    (step.to_string())
+                    @if let Some(jid) = step.jid { ", in job " (job_link(jid)) }
+                }))
+            }
         }
         @if viewer.has_role(Role::Operator) { (control_links(summary)) }
     }
@@ -278,7 +283,7 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
 fn control_links(summary: &RolloutSummary) -> Markup {
     let needed = summary.needed_control();
     let is_offered = |control| match control {
-        RolloutControl::Approve { .. } | RolloutControl::Resume | RolloutControl::Dismiss => {
+        RolloutControl::Approve { .. } | RolloutControl::Resume | RolloutControl::Unfreeze => {
             needed == Some(control)
         }
         RolloutControl::Pause => {
@@ -378,7 +383,7 @@ fn minion_row(entry: &RolloutMinion, has_stopped: bool) -> Markup {
     }
 }
 
-/// Renders the status of a rollout, and whether it still holds minions after its end.
+/// Renders the status of a rollout, and whether it keeps minions frozen after its end.
 pub(super) fn status_badge(rollout: &RolloutSummary) -> Markup {
     let tone = match rollout.status {
         RolloutStatus::Running => Tone::Busy,
@@ -399,8 +404,8 @@ pub(super) fn status_badge(rollout: &RolloutSummary) -> Markup {
         @if rollout.status == RolloutStatus::Succeeded && rollout.skipped > 0 {
             " " (badge(Tone::Warn, format!("skipped {}", plural(rollout.skipped, "minion"))))
         }
-        @if rollout.needs_dismissal() {
-            " " (badge(Tone::Warn, format!("holds {}", plural(rollout.held, "minion"))))
+        @if rollout.needs_unfreezing() {
+            " " (badge(Tone::Warn, format!("{} frozen", plural(rollout.frozen, "minion"))))
         }
     }
 }

@@ -67,6 +67,7 @@ pub(super) fn check_form(viewer: &Viewer, request_id: RequestId) -> Markup {
         form class="row" method="post" action="/ui/plan" {
             (change_fields(viewer, request_id))
             (hidden_field("kind", "compound"))
+            (hidden_field("current", "true"))
             (required_field("target", "Target", "*", "web-* and G@os:Debian"))
             (checkbox("leftovers", "Also find leftovers", ""))
             button id="check" { "Check now" }

@@ -180,12 +180,12 @@ pub(super) fn minion_view(text: &str) -> MinionView {
         version: Some(text.to_owned()),
         round_trip_us: Some(900),
         last_job: Some(job_id()),
+        last_good: None,
         grains: Some(grains),
         coverage: PARTIAL_COVERAGE,
         conditions: Vec::new(),
         cloned: None,
         freezes: Vec::new(),
-        hold: None,
         storage_error: None,
         fanout_error: None,
         transport: None,
@@ -392,7 +392,7 @@ fn rollout_view(text: &str) -> RolloutView {
     });
 
     let counts =
-        ["wave", "wave_count", "minions", "changed", "failed", "skipped", "budget", "held"];
+        ["wave", "wave_count", "minions", "changed", "failed", "skipped", "budget", "frozen"];
     for field in
         counts.into_iter().chain(["concurrency", "healthy_for_ms", "soak_ms", "timeout_ms"])
     {

@@ -29,7 +29,7 @@ const CELL_CHARS_MAX: usize = 40;
 /// The current and the recent work of the cluster, newest first.
 #[derive(Default)]
 pub(super) struct Work {
-    /// The rollouts that are in progress or still hold minions.
+    /// The rollouts that are in progress or keep minions frozen.
     pub(super) rollouts: Vec<RolloutSummary>,
     /// The newest orchestrations that have not ended.
     pub(super) orchestrations: Vec<OrchestrationSummary>,
@@ -84,9 +84,9 @@ impl Work {
             let path = workflow_path(WorkflowKind::Rollout, rollout.id);
             let link = html! { "Rollout " a href=(path) { (rollout.id) } };
             let id = rollout.id.to_string();
-            if rollout.needs_dismissal() {
-                let held = plural(rollout.held, "host");
-                warnings.push((id, html! { (link) " has ended, and still holds " (held) "." }));
+            if rollout.needs_unfreezing() {
+                let hosts = plural(rollout.frozen, "host");
+                warnings.push((id, html! { (link) " has ended, and keeps " (hosts) " frozen." }));
             } else if rollout.status == RolloutStatus::AwaitingApproval {
                 warnings.push((id, html! { (link) " is waiting for approval." }));
             }

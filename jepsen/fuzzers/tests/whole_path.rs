@@ -77,7 +77,11 @@ fn fuzz_api() {
 #[test]
 fn recorded_cases_have_no_finding() {
     let paths: Vec<PathBuf> = match std::env::var_os("SALTERN_FUZZ_REPLAY") {
-        Some(path) => vec![path.into()],
+        Some(path) => {
+            // `RUST_LOG` then shows the master's log.
+            tracing_subscriber::fmt::init();
+            vec![path.into()]
+        }
         None => {
             let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases"));
             files.unwrap().map(|file| file.unwrap().path()).collect()

@@ -41,7 +41,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 ///
 /// The plan `reactor` always ends with three faults that are aimed at reactions in progress. The
 /// bugs that those expose need no random faults.
-pub const HUNTS: [Hunt; 36] = [
+pub const HUNTS: [Hunt; 40] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
     hunt(Planted::FollowerAcksDroppedAppend, Nemesis::Power, 12),
@@ -75,6 +75,10 @@ pub const HUNTS: [Hunt; 36] = [
     hunt(Planted::UnfinishedHostsNotCounted, Nemesis::Rollouts, 4),
     hunt(Planted::LateFailureIgnored, Nemesis::Rollouts, 8),
     hunt(Planted::UnhealthyWavePassed, Nemesis::Rollouts, 12),
+    hunt(Planted::RollbackKeepsNewPillar, Nemesis::Revisions, 12),
+    hunt(Planted::OlderRevisionApplied, Nemesis::Revisions, 12),
+    hunt(Planted::StagedRevisionServed, Nemesis::Revisions, 6),
+    hunt(Planted::RestoreFreezeSkipsMinions, Nemesis::Revisions, 3),
     hunt(Planted::EmptyListingTrusted, Nemesis::Machines, 5),
     hunt(Planted::DestroyedMachineKeepsKey, Nemesis::Machines, 1),
     hunt(Planted::DuplicateNotReported, Nemesis::Machines, 6),

@@ -45,6 +45,7 @@ pub mod reactor;
 pub mod reactor_client;
 pub mod reads;
 pub mod requests;
+pub mod revisions;
 pub mod schedules;
 pub mod script;
 pub mod seeds;

@@ -7,6 +7,7 @@
 //! ```
 
 use crate::reactor::rules;
+use crate::revisions::{self, NumberedTree};
 use saltern_api_types::member::MemberRequest;
 use saltern_api_types::{
     ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, SubmitJobRequest,
@@ -21,6 +22,7 @@ use saltern_model::cloud::MachineRequest;
 use saltern_model::rollout::RolloutRequest;
 use saltern_node::Node;
 use saltern_store::command::{AutomationCommand, Command, EventCommand, KeyCommand};
+use saltern_wire::files::TreeKind;
 use saltern_wire::master::MasterRecord;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId, Value};
@@ -121,6 +123,18 @@ pub enum OperatorRequest {
         /// The path and the text of each file.
         files: Vec<(String, String)>,
     },
+    /// Pushes a numbered revision of the state tree or the pillar.
+    PushNumbered {
+        /// The revision.
+        revision: NumberedTree,
+    },
+    /// Rolls the base environment back to its previous revision.
+    RollBackFiles {
+        /// The tree of the environment.
+        tree: TreeKind,
+        /// The id that makes retries of this request idempotent.
+        request: RequestId,
+    },
     /// Starts an orchestration.
     Orchestrate {
         /// The call of `state.orchestrate`.
@@ -142,9 +156,9 @@ pub enum OperatorRequest {
         /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
-    /// Pauses, resumes, approves or dismisses an orchestration or a rollout.
+    /// Commits a command of an admin, such as the pause of an orchestration or a promotion.
     Control {
-        /// The command that does so.
+        /// The command.
         command: Box<Command>,
         /// The id that makes retries of this request idempotent.
         request: RequestId,
@@ -309,6 +323,13 @@ async fn handle_request(
         }
         OperatorRequest::PushFiles { files } => {
             let revision = crate::state_runs::push_texts(&node.files, "script", files).await?;
+            Ok(OperatorResponse::Written(revision, None))
+        }
+        OperatorRequest::PushNumbered { revision } => {
+            Ok(OperatorResponse::Written(revisions::push(&node.files, revision).await?, None))
+        }
+        OperatorRequest::RollBackFiles { tree, request } => {
+            let revision = revisions::roll_back(&node.files, tree, request).await?;
             Ok(OperatorResponse::Written(revision, None))
         }
         OperatorRequest::Orchestrate { call, request } => {

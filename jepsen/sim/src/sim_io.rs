@@ -97,6 +97,11 @@ impl SimClock {
         Self { wall, booted, last: AtomicU64::new(cast::nanos(booted)) }
     }
 
+    /// Creates clocks that stand at the simulated time `now`, for use between two steps.
+    pub fn between_steps(wall: WallClock, now: Duration) -> Self {
+        Self { wall, booted: now, last: AtomicU64::new(cast::nanos(now)) }
+    }
+
     fn now(&self) -> Duration {
         match turmoil::sim_elapsed() {
             Some(now) => {

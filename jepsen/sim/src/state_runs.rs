@@ -88,7 +88,7 @@ pub async fn push_texts(
     .await
 }
 
-/// Makes the commit that `write` creates the current revision of `tree` in the base environment.
+/// Makes the commit that `write` creates the newest revision of `tree` in the base environment.
 /// Returns the Raft log index at which the push was committed.
 ///
 /// Fails with `Busy` if `write` fails, and also fails if the new revision cannot be committed.
@@ -103,7 +103,7 @@ pub async fn push_tree(
         .consensus()
         .tables()
         .environment(tree, &environment)
-        .map(|record| record.current.version);
+        .map(|record| record.newest().version);
 
     // Keep garbage collection from deleting the new objects before they are committed.
     let _writing = files.block_collection(tree).await;
@@ -120,7 +120,7 @@ pub async fn push_tree(
         top_file: None,
     }];
 
-    // Make the new commit the environment's current revision, in place of `previous`.
+    // Make the new commit the environment's newest revision, in place of `previous`.
     let advance = Advance {
         tree,
         environment,

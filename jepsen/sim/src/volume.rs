@@ -1,6 +1,7 @@
 //! Counts what a run has exercised, so that a series of runs can show its volume.
 
 use crate::check::occurrences_of;
+use crate::check::revisions::Situations;
 use crate::history::rollouts::{self, Ending};
 use crate::history::{Op, Operation, Trap, machines, orchestrations};
 use saltern_model::cloud::OrphanKind;
@@ -61,6 +62,8 @@ pub struct Volume {
     pub duplicates: usize,
     /// The number of machines whose instances were reported as unrecorded.
     pub unrecorded: usize,
+    /// The situations in which a promise about revisions was at stake.
+    pub revisions: Situations,
 }
 
 impl Volume {
@@ -106,6 +109,7 @@ impl Volume {
                 matches!(op, Op::Fault { fault }
                     if fault.starts_with("kill minion") || fault.starts_with("power off minion"))
             }),
+            revisions: Situations::of(history),
             ..Self::of_rollouts(history)
         };
         volume += Self::of_machines(history);
@@ -184,6 +188,7 @@ impl AddAssign for Volume {
         self.enrolled += other.enrolled;
         self.duplicates += other.duplicates;
         self.unrecorded += other.unrecorded;
+        self.revisions += other.revisions;
     }
 }
 
@@ -236,6 +241,10 @@ impl fmt::Display for Volume {
                  machines, {instances} instances, {enrolled} enrolled, {duplicates} reported as \
                  duplicates and {unrecorded} as unrecorded"
             )?;
+        }
+
+        if self.revisions != Situations::default() {
+            write!(f, ", {}", self.revisions)?;
         }
         Ok(())
     }

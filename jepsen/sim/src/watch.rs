@@ -127,6 +127,13 @@ impl InvariantChecker {
         self.mined.insert(minion, mined);
     }
 
+    /// Forgets the cluster's log and the shares of its key, which a restore has replaced.
+    pub fn forget_log(&mut self) {
+        let violations = std::mem::take(&mut self.violations);
+        let checked_lines = self.checked_lines;
+        *self = Self { violations, checked_lines, ..Self::default() };
+    }
+
     /// Returns the violations found so far.
     pub fn violations(&self) -> BTreeSet<Violation> {
         self.violations.clone()

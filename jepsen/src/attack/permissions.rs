@@ -80,13 +80,14 @@ const SCRAPE_ROUTE: &str = "/metrics/hosts/{id}";
 const MINION_ROUTES: [&str; 2] = ["/minions/{id}", "/hosts/{id}"];
 
 /// The routes that the restricted operator may not read. Most are only for admins.
-const PRIVILEGED_ROUTES: [&str; 11] = [
+const PRIVILEGED_ROUTES: [&str; 12] = [
     ShowAccess::PATH,
     ListSecrets::PATH,
     "/ui/audit",
     "/ui/tokens",
     "/ui/tokens/{id}/revoke",
     "/ui/secrets",
+    "/ui/freezes/restore/lift",
     "/ui/commands/{name}/delete",
     DownloadSnapshot::PATH,
     ListTokens::PATH,

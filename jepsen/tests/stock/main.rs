@@ -22,6 +22,7 @@ mod packaged;
 mod poison;
 mod promises;
 mod reports;
+mod restore;
 #[path = "../real/support/shell.rs"]
 mod shell;
 mod states;

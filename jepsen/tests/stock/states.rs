@@ -88,7 +88,7 @@ async fn a_return_waits_for_a_slow_pillar_to_be_masked() -> anyhow::Result<()> {
     push_pillar(&fleet, &format!("{slow}\n{SECRET_PILLAR}"))?;
     std::fs::write(fleet.dir().join("leak"), "it is CORRECT-HORSE")?;
 
-    let read = fleet.call("web", "-t 60 file.read $LAB/leak")?;
+    let read = fleet.call("web", "file.read $LAB/leak")?;
 
     ensure!(read == "it is (secret)", "{read}");
     Ok(())

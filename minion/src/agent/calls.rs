@@ -6,6 +6,7 @@
 //! exponentially, with full jitter.
 
 use super::core::AgentCore;
+use super::last_good::LastGoodReports;
 use super::relay::{RelayQueue, RelayedCall};
 use super::template_answers::AnswerReports;
 use crate::attach::jittered;
@@ -18,7 +19,7 @@ use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::session::{Call, CallError, CallResponse, KeyStatus, ToMaster};
-use saltern_wire::{JobId, fault_point};
+use saltern_wire::{JobId, Ordinal, fault_point};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -42,8 +43,11 @@ const ACCEPT_JOBS_MAX: usize = 1_000;
 const CLAIM_CALLS_MAX: usize = 4;
 
 /// The pause before the minion asks again for permission to start a batched job, after a response
-/// that it could not act on. Each request costs an entry in the Raft log.
+/// that it could not act on. It doubles with each such response for the same job.
 const CLAIM_RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The longest such pause. A slot that is offered meanwhile must not time out.
+const CLAIM_RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// The pause before the minion tries again to send events that it could not number on disk, or
 /// after the master has rejected a call with events.
@@ -86,6 +90,8 @@ enum CallPurpose {
     Run(JobId),
     /// A delivery of rows of statistics.
     Statistics,
+    /// The report of the last good revisions that has this number.
+    LastGood(u64),
     /// A call that the agent relays for a running function.
     Relayed(RelayedCall),
 }
@@ -94,6 +100,12 @@ enum CallPurpose {
 struct CallInFlight {
     purpose: CallPurpose,
     expires: Duration,
+}
+
+/// The pause before a batched job is claimed again.
+struct ClaimRetry {
+    pause: Duration,
+    not_before: Duration,
 }
 
 /// The agent's calls in flight to its master, and its backoff after refused calls.
@@ -109,10 +121,12 @@ pub(super) struct Calls {
     pub(super) relayed: RelayQueue,
     /// The filter for reports of the host's answers to templates.
     pub(super) answers: AnswerReports,
+    /// The reports of the host's last good revisions.
+    pub(super) last_good: LastGoodReports,
     /// The end of the current backoff. No call is sent before this time.
     not_before: Duration,
-    /// The earliest time at which the minion may ask again for permission to start batched jobs.
-    claims_not_before: Duration,
+    /// The pauses of the batched jobs whose claims must be repeated.
+    claim_retries: BTreeMap<JobId, ClaimRetry>,
     /// The earliest time at which the minion may send events again.
     events_not_before: Duration,
     /// The number of consecutive calls that the master has refused.
@@ -128,13 +142,19 @@ impl Calls {
     pub(super) fn deadline(&self, now: Duration) -> Option<Duration> {
         let first_timeout = self.in_flight.values().map(|call| call.expires).min();
         let backoff_end = (self.not_before > now).then_some(self.not_before);
-        let claim_pause_end = (self.claims_not_before > now).then_some(self.claims_not_before);
+        let claim_pause_end = self
+            .claim_retries
+            .values()
+            .map(|retry| retry.not_before)
+            .filter(|end| *end > now)
+            .min();
         let event_pause_end = (self.events_not_before > now).then_some(self.events_not_before);
         let give_up_at =
             self.refusal_period.filter(|_| self.refusals >= REFUSALS_MIN).map(|(_, until)| until);
         first_timeout
             .into_iter()
             .chain(self.relayed.deadline())
+            .chain(self.last_good.deadline(now))
             .chain(backoff_end)
             .chain(claim_pause_end)
             .chain(event_pause_end)
@@ -250,6 +270,10 @@ impl AgentCore {
             messages.push(self.begin_call(call, CallPurpose::Run(run), now));
         }
 
+        if subscribed {
+            messages.extend(self.next_last_good(ordinal, now));
+        }
+
         // Pass on the calls that running functions make to the master.
         while subscribed && let Some(relayed) = self.calls.next_relayed() {
             messages.push(self.begin_call(
@@ -271,6 +295,23 @@ impl AgentCore {
         messages
     }
 
+    /// Returns the report of the last good revisions for the key `ordinal`, if one is due and none
+    /// is in flight.
+    fn next_last_good(&mut self, ordinal: Ordinal, now: Duration) -> Option<ToMaster> {
+        if self.calls.count_in_flight(|purpose| matches!(purpose, CallPurpose::LastGood(_))) > 0 {
+            return None;
+        }
+
+        let list = self.rules.trust.master_list()?;
+        let recipient = (list.generation, ordinal);
+        let cluster = list.founding_cluster();
+        let disk = self.io.disk.as_ref();
+        let data_dir = &self.config.data_dir;
+        let load = || saltern_states::last_good::load(disk, data_dir, cluster);
+        let (call, number) = self.calls.last_good.next_call(recipient, load, now)?;
+        Some(self.begin_call(call, CallPurpose::LastGood(number), now))
+    }
+
     /// Returns the call with the oldest waiting events, if it may be sent now. Only one such call
     /// is in flight, because an event that overtook another would make the cluster skip that one.
     fn next_events(&mut self, now: Duration) -> Option<ToMaster> {
@@ -290,9 +331,10 @@ impl AgentCore {
     }
 
     /// Adds calls to `messages` that ask for permission to start the oldest batched jobs, except
-    /// those with such a call already in flight.
+    /// those with such a call already in flight and those that wait for a retry.
     fn next_claims(&mut self, messages: &mut Vec<ToMaster>, now: Duration) {
-        if self.to_claim.is_empty() || now < self.calls.claims_not_before {
+        self.calls.claim_retries.retain(|jid, _| self.to_claim.contains(jid));
+        if self.to_claim.is_empty() {
             return;
         }
 
@@ -303,7 +345,10 @@ impl AgentCore {
                 |purpose| matches!(purpose, CallPurpose::Claim(claimed) if claimed == jid),
             ) == 0
         };
-        let unclaimed = self.to_claim.iter().copied().filter(is_unclaimed);
+        let is_due = |jid: &JobId| {
+            self.calls.claim_retries.get(jid).is_none_or(|retry| now >= retry.not_before)
+        };
+        let unclaimed = self.to_claim.iter().copied().filter(is_due).filter(is_unclaimed);
         let jids: Vec<JobId> = unclaimed.take(CLAIM_CALLS_MAX.saturating_sub(in_flight)).collect();
 
         for jid in jids {
@@ -330,12 +375,17 @@ impl AgentCore {
 
         // The job is back in the set if the journal could not be written.
         if self.to_claim.contains(&jid) {
-            self.delay_claims();
+            self.delay_claim(jid);
         }
     }
 
-    fn delay_claims(&mut self) {
-        self.calls.claims_not_before = self.io.clock.monotonic() + CLAIM_RETRY_PAUSE;
+    /// Postpones the next claim of `jid`, for longer each time. Other jobs are not affected.
+    fn delay_claim(&mut self, jid: JobId) {
+        let previous = self.calls.claim_retries.get(&jid);
+        let pause = previous
+            .map_or(CLAIM_RETRY_PAUSE, |retry| (retry.pause * 2).min(CLAIM_RETRY_PAUSE_MAX));
+        let not_before = self.io.clock.monotonic() + pause;
+        self.calls.claim_retries.insert(jid, ClaimRetry { pause, not_before });
     }
 
     /// Adds calls with job returns to `messages`, as far as the credit allows. The credit is the
@@ -408,6 +458,7 @@ impl AgentCore {
             | CallPurpose::Events(_)
             | CallPurpose::Run(_)
             | CallPurpose::Statistics
+            | CallPurpose::LastGood(_)
             | CallPurpose::Relayed(_) => None,
         });
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(in_flight.sum())
@@ -478,9 +529,10 @@ impl AgentCore {
 
         for sequence in expired {
             if let Some(call) = self.calls.in_flight.remove(&sequence) {
-                let is_statistics = matches!(call.purpose, CallPurpose::Statistics);
+                let is_optional =
+                    matches!(call.purpose, CallPurpose::Statistics | CallPurpose::LastGood(_));
                 self.handle_unanswered(call.purpose);
-                if is_statistics {
+                if is_optional {
                     continue;
                 }
 
@@ -493,6 +545,7 @@ impl AgentCore {
         }
 
         self.calls.relayed.poll(now);
+        self.calls.last_good.poll(now);
     }
 
     /// Queues the payload of a failed call again.
@@ -500,8 +553,8 @@ impl AgentCore {
         match purpose {
             // The jobs are still in `to_accept` or `to_claim`, and the events in their outbox.
             CallPurpose::Accept(_) | CallPurpose::Claim(_) | CallPurpose::Events(_) => {}
-            // The scheduler returns the same report until it has a response.
-            CallPurpose::Run(_) => {}
+            // These reports are repeated until they have a response.
+            CallPurpose::Run(_) | CallPurpose::LastGood(_) => {}
             CallPurpose::Return(flight, charge) => {
                 self.calls.credit.release(charge);
                 self.delivery.handle_failed(&flight);
@@ -553,6 +606,12 @@ impl AgentCore {
         // therefore says nothing about whether it serves the other calls.
         if matches!(purpose, CallPurpose::Statistics) {
             self.handle_statistics_reply(result);
+            return;
+        }
+
+        // This report has its own pauses, so that it never delays a return.
+        if let CallPurpose::LastGood(number) = purpose {
+            self.calls.last_good.handle_reply(number, result, now);
             return;
         }
 
@@ -670,9 +729,15 @@ impl AgentCore {
             // An earlier claim may have been committed, so the minion must keep claiming until it
             // gets a verdict.
             CallPurpose::Claim(jid) => {
-                tracing::warn!(%jid, reason, "master rejected the request to start a batched job; \
-                                              retrying, no action is needed unless this persists");
-                self.delay_claims();
+                if !self.calls.claim_retries.contains_key(&jid) {
+                    tracing::warn!(
+                        %jid,
+                        reason,
+                        "master rejected the request to start a batched job; retrying until the \
+                         job continues or ends, no action is needed"
+                    );
+                }
+                self.delay_claim(jid);
             }
             CallPurpose::Return(flight, charge) => {
                 self.calls.credit.release(charge);
@@ -693,6 +758,10 @@ impl AgentCore {
             CallPurpose::Run(run) => self.handle_run_rejected(run, reason),
             CallPurpose::Statistics => {
                 self.handle_statistics_reply(Err(CallError::Invalid(reason.to_owned())));
+            }
+            CallPurpose::LastGood(number) => {
+                let refusal = Err(CallError::Invalid(reason.to_owned()));
+                self.calls.last_good.handle_reply(number, refusal, self.io.clock.monotonic());
             }
             CallPurpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
             CallPurpose::Relayed(relayed) => relayed.refuse(reason),

@@ -32,6 +32,9 @@ impl AgentCore {
                 }
             }
             LoopRequest::MineNames(reply) => drop(reply.send(self.mine.names())),
+            LoopRequest::Master(Call::LastGood(report), reply) => {
+                self.calls.last_good.handle_run(report.record, reply, self.io.clock.monotonic());
+            }
             // Queue a call to the master on the function's behalf.
             LoopRequest::Master(mut call, reply) => {
                 if let Call::TemplateAnswers(answers) = &mut call

@@ -37,6 +37,7 @@ mod dial_warnings;
 mod events;
 mod grain_store;
 mod incoming;
+mod last_good;
 mod loop_handle;
 mod loop_requests;
 mod outcomes;

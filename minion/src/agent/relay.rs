@@ -56,7 +56,7 @@ impl RelayedCall {
 #[derive(Default)]
 pub(super) struct RelayQueue {
     waiting: VecDeque<RelayedCall>,
-    /// The time until which the last keepalive shows that the minion is neither frozen nor held.
+    /// The time until which the last keepalive shows that the minion is not frozen.
     unrestricted_until: Duration,
 }
 
@@ -89,7 +89,7 @@ impl RelayQueue {
         } else if relayed.call == (Call::Freeze { at_start: false })
             && now < self.unrestricted_until
         {
-            relayed.answer(Ok(CallResponse::Freezes(Vec::new())));
+            relayed.answer(Ok(CallResponse::Freezes(Default::default())));
         } else if self.waiting.len() >= WAITING_MAX {
             relayed.refuse(
                 "too many requests are waiting for a master; check that the minion is connected, \

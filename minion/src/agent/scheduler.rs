@@ -482,7 +482,7 @@ impl AgentCore {
             host: None,
             scheduled: Some(scheduled),
             is_startup: false,
-            source: saltern_wire::hold::RunSource::Automatic,
+            source: saltern_wire::freeze::RunSource::Automatic,
         }
     }
 

@@ -3,13 +3,18 @@
 
 use super::core::{AgentCore, FinishedWork};
 use super::loop_handle::LoopRequest;
+use crate::attach::jittered;
 use futures::FutureExt;
 use saltern_wire::enrolment::EnrolmentSecret;
-use saltern_wire::session::{Call, ToMaster};
+use saltern_wire::session::{Call, CallResponse, ToMaster};
 use std::time::Duration;
 
 /// The pause before a failed request for the `startup_states` job is repeated.
 const STARTUP_RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// The shortest pause before that request is repeated while the freeze of a restore stands. Each
+/// minion adds up to as much again, which spreads a fleet's requests and then its runs.
+const FROZEN_RETRY_PAUSE: Duration = Duration::from_secs(20);
 
 impl AgentCore {
     /// Returns the message that may get a pending key accepted automatically. It proves that the
@@ -45,18 +50,33 @@ impl AgentCore {
 
         let handle = self.loop_handle.clone();
         let call = Call::Startup(self.report.number, states);
+        let frozen_pause = FROZEN_RETRY_PAUSE + jittered(FROZEN_RETRY_PAUSE, self.random());
         let request = async move {
-            while let Ok(Err(cause)) =
-                handle.request(|reply| LoopRequest::Master(call.clone(), reply)).await
-            {
-                tracing::warn!(
-                    %cause,
-                    "cannot apply startup_states yet, because the request to the master failed; \
-                     retrying, check `saltern cluster status` if this persists"
-                );
-                tokio::time::sleep(STARTUP_RETRY_PAUSE).await;
+            let mut has_logged_freeze = false;
+            loop {
+                let response = handle.request(|reply| LoopRequest::Master(call.clone(), reply));
+                let pause = match response.await {
+                    Ok(Ok(CallResponse::Freezes(_))) => {
+                        if !std::mem::replace(&mut has_logged_freeze, true) {
+                            tracing::warn!(
+                                "startup_states wait, because a restore or recovery has frozen \
+                                 the cluster; they run after `saltern unfreeze --restore`"
+                            );
+                        }
+                        frozen_pause
+                    }
+                    Ok(Err(cause)) => {
+                        tracing::warn!(
+                            %cause,
+                            "cannot apply startup_states yet, because the request to the master \
+                             failed; retrying, check `saltern cluster status` if this persists"
+                        );
+                        STARTUP_RETRY_PAUSE
+                    }
+                    Ok(Ok(_)) | Err(_) => return FinishedWork::Nothing,
+                };
+                tokio::time::sleep(pause).await;
             }
-            FinishedWork::Nothing
         };
         self.futures.push(request.boxed());
     }

@@ -6,6 +6,7 @@
 //!   assess     reports how a Salt tree would behave under Saltern, without running it
 //!   definitions  holds the minion's schedules and beacons, and implements their functions
 //!   files      reads the masters' state tree, and caches it on disk
+//!   last_good  keeps the revisions at which each SLS last succeeded
 //!   live       records the output of a followed job while it runs
 //!   masters    lets a running function send requests to the masters through the agent
 //!   policy     decides which calls go to stock Salt, and which a read-only (shadow) minion allows
@@ -20,6 +21,7 @@
 mod assess;
 pub mod definitions;
 pub mod files;
+pub mod last_good;
 pub mod live;
 pub mod masters;
 pub mod policy;

@@ -127,3 +127,30 @@ async fn a_confirmation_that_the_kill_has_overtaken_starts_nothing() {
     );
     minion.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn withdrawn_claims_slow_down_let_later_batches_pass_and_succeed_after_a_resume() {
+    let mut cluster = FakeCluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
+    let mut jobs = Vec::new();
+    for _ in 0..5 {
+        let job = offer_batched(&mut cluster, &master, &minion).await;
+        cluster.state().withdrawn.insert(job.jid);
+        jobs.push(job);
+    }
+
+    let claims_before = cluster.state().claims[&jobs[0].jid];
+    tokio::time::sleep(Duration::from_secs(80)).await;
+    let claims = cluster.state().claims[&jobs[0].jid] - claims_before;
+    assert!((8..=14).contains(&claims), "{claims}");
+
+    for job in [&jobs[4], &jobs[0]] {
+        let verdict = SlotVerdict::Confirmed(Signed::new(job, &master.identity));
+        cluster.state().slot_verdicts.insert(job.jid, verdict);
+        cluster.state().withdrawn.remove(&job.jid);
+        assert_eq!(cluster.outcome(job.jid).await.value, json!("ran"));
+    }
+    minion.stop().await;
+}

@@ -32,7 +32,9 @@ impl Masters for RecordingAgent {
             | Request::Agent(_)
             | Request::Record(_)
             | Request::Upgrade(_)
-            | Request::Definitions(_) => Response::Master(Ok(CallResponse::Freezes(Vec::new()))),
+            | Request::Definitions(_) => {
+                Response::Master(Ok(CallResponse::Freezes(Default::default())))
+            }
         };
         Box::new(|| Ok(response))
     }

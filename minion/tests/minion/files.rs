@@ -82,7 +82,9 @@ impl FakeFileMaster {
 impl Masters for FakeFileMaster {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         if let Request::Master(Call::Freeze { .. }) = request {
-            return Box::new(|| Ok(Response::Master(Ok(CallResponse::Freezes(Vec::new())))));
+            return Box::new(|| {
+                Ok(Response::Master(Ok(CallResponse::Freezes(Default::default()))))
+            });
         }
         let Request::Master(Call::Files(FileRequest::Read(read))) = request else {
             panic!("{request:?}")

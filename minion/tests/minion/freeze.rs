@@ -1,10 +1,9 @@
-//! Tests of what a state run does with the masters' answers about a freeze or a hold.
+//! Tests of what a state run does with the masters' answers about freezes.
 
 use saltern_minion::modules::{Context, Invocation};
 use saltern_states::masters::{MasterCallError, MasterResult, Masters, Pending, Request, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
-use saltern_wire::freeze::Freeze;
-use saltern_wire::hold::{Hold, RunSource};
+use saltern_wire::freeze::{Blocks, Freeze, FreezeOwner, MinionFreezes, RunSource};
 use saltern_wire::io::Clock;
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
@@ -43,12 +42,14 @@ impl Masters for ScriptedMasters {
 fn answer(is_frozen: bool) -> MasterResult {
     let freeze = Freeze {
         id: 1,
-        by: "ann".into(),
+        owner: FreezeOwner::Operator("ann".into()),
         reason: "repair".into(),
+        blocks: Blocks::AllRuns,
         since: LogicalTime::ZERO,
         until: None,
     };
-    Ok(CallResponse::Freezes(is_frozen.then_some(freeze).into_iter().collect()))
+    let freezes = Vec::from_iter(is_frozen.then_some(freeze));
+    Ok(CallResponse::Freezes(MinionFreezes { freezes, now: LogicalTime::ZERO }))
 }
 
 /// Runs a job of two states that each create a file. Returns the files that exist afterwards, the
@@ -109,22 +110,29 @@ fn a_run_in_progress_stops_at_a_freeze_but_not_at_an_outage() {
 }
 
 #[test]
-fn a_hold_leaves_out_only_automatic_runs_that_have_not_started() {
+fn a_freeze_of_automatic_runs_leaves_out_only_those_that_have_not_started() {
     let since = LogicalTime::from_unix_micros(1_795_392_390_000_000);
-    let hold = Hold { rollout: JobId::mint(since, 2), by: "ann".into(), since };
-    let held = || Ok(CallResponse::Held(hold.clone(), since));
+    let id = JobId::mint(since, 2);
+    let frozen = || {
+        let owner = FreezeOwner::Rollout { id, by: "ann".into() };
+        let blocks = Blocks::AutomaticRuns;
+        let freeze = Freeze { id: 1, owner, reason: String::new(), blocks, since, until: None };
+        Ok(CallResponse::Freezes(MinionFreezes { freezes: vec![freeze], now: since }))
+    };
 
-    let (files, retcode, value) = apply_from(RunSource::Automatic, vec![held()]);
+    let (files, retcode, value) = apply_from(RunSource::Automatic, vec![frozen()]);
     assert_eq!((files, retcode), ([false, false], 3));
     let expected = format!(
-        "Left out: no state was applied, because this minion is {hold}; automatic runs apply \
-         states again once that rollout has succeeded or is dismissed"
+        "Left out: no state was applied, because this minion is frozen for automatic runs by \
+         rollout {id} of ann; wait for that rollout to succeed or, once it has stopped, run \
+         `saltern unfreeze --rollout {id}`"
     );
     assert_eq!(value, expected);
 
-    for (source, answers) in
-        [(RunSource::Operator, vec![held()]), (RunSource::Automatic, vec![answer(false), held()])]
-    {
+    for (source, answers) in [
+        (RunSource::Operator, vec![frozen()]),
+        (RunSource::Automatic, vec![answer(false), frozen()]),
+    ] {
         let (files, retcode, value) = apply_from(source, answers);
         assert_eq!((files, retcode), ([true, true], 0), "{value}");
     }

@@ -388,8 +388,7 @@ groups:
             {{ $labels.job }}: the cluster has paused the rule {{ $labels.rule }}
             ({{ $labels.reason }})
           description: >-
-            The rule does not react until you resume it. The reason is a loop, or a restore or
-            recovery.
+            The rule does not react until you resume it. It was caught in a loop.
           runbook: ops/docs/runbook/reactor.md
 
       - alert: SalternReactorPaused
@@ -506,21 +505,20 @@ groups:
             up. If they are right now, run `saltern schedule reset`.
           runbook: ops/docs/runbook/schedule.md
 
-      - alert: SalternScheduleStopped
+      - alert: SalternClusterFrozen
         expr: >-
-          max by (job, schedule) (saltern_schedule_paused{reason="restored"}
+          max by (job) (saltern_cluster_frozen
           and on (job, instance) saltern_quorum_fresh == 1) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.job }}: the schedule {{ $labels.schedule }}
-            was paused by a restore or recovery
+            {{ $labels.job }}: a restore or recovery has frozen all automatic work
           description: >-
-            The schedule does not run until you resume it. Unless this is a practice restore, run
-            `saltern automation resume --all`.
-          runbook: ops/docs/runbook/schedule.md
+            No rule, schedule or returner acts. Unless this is a practice restore, bring the files
+            and the pillar up to date, and run `saltern unfreeze --restore`.
+          runbook: ops/docs/runbook/restore.md
 
       # The counter is replicated. `increase` would count all past failures again when a master
       # joins or catches up.
@@ -582,7 +580,7 @@ groups:
           summary: >-
             {{ $labels.job }}: a rollout has stopped ({{ $labels.status }})
           description: >-
-            Schedules and rules apply no states to its minions until it is dismissed. Run `saltern
+            Schedules and rules apply no states to its minions until it is unfrozen. Run `saltern
             rollout list --active` to find it.
           runbook: ops/docs/runbook/rollout.md
 
@@ -703,7 +701,7 @@ groups:
           summary: >-
             {{ $labels.job }}: every peer call is refused
           description: >-
-            An operator, a restore or a recovery has paused peer calls. Run `saltern automation
+            An operator has paused peer calls. Run `saltern automation
             resume peers` to allow them again.
           runbook: ops/docs/runbook/reactor.md
 

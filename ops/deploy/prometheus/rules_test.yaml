@@ -493,8 +493,7 @@ tests:
             exp_annotations:
               summary: "saltern: the cluster has paused the rule shop (loop)"
               description: >-
-                The rule does not react until you resume it. The reason is a loop, or a restore or
-                recovery.
+                The rule does not react until you resume it. It was caught in a loop.
               runbook: ops/docs/runbook/reactor.md
 
   - name: an operator has left a rule paused
@@ -705,26 +704,26 @@ tests:
                 caught up. If they are right now, run `saltern schedule reset`.
               runbook: ops/docs/runbook/schedule.md
 
-  - name: the schedule shop was paused by a restore or recovery
+  - name: a restore or recovery has frozen the cluster
     interval: 1m
     input_series:
-      - series: saltern_schedule_paused{job="saltern", instance="m1", schedule="shop", reason="restored"}
+      - series: saltern_cluster_frozen{job="saltern", instance="m1"}
         values: 0x5 1x90
       - series: saltern_quorum_fresh{job="saltern", instance="m1"}
         values: 1x95
     alert_rule_test:
       - eval_time: 5m
-        alertname: SalternScheduleStopped
+        alertname: SalternClusterFrozen
       - eval_time: 11m
-        alertname: SalternScheduleStopped
+        alertname: SalternClusterFrozen
         exp_alerts:
-          - exp_labels: { severity: warning, job: saltern, schedule: shop }
+          - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "saltern: the schedule shop was paused by a restore or recovery"
+              summary: "saltern: a restore or recovery has frozen all automatic work"
               description: >-
-                The schedule does not run until you resume it. Unless this is a practice restore,
-                run `saltern automation resume --all`.
-              runbook: ops/docs/runbook/schedule.md
+                No rule, schedule or returner acts. Unless this is a practice restore, bring the
+                files and the pillar up to date, and run `saltern unfreeze --restore`.
+              runbook: ops/docs/runbook/restore.md
 
   - name: the returner shop cannot write to its destination
     interval: 1m
@@ -844,7 +843,7 @@ tests:
             exp_annotations:
               summary: "saltern: every peer call is refused"
               description: >-
-                An operator, a restore or a recovery has paused peer calls. Run `saltern automation
+                An operator has paused peer calls. Run `saltern automation
                 resume peers` to allow them again.
               runbook: ops/docs/runbook/reactor.md
 
@@ -1006,7 +1005,7 @@ tests:
             exp_annotations:
               summary: "saltern: a rollout has stopped (rolled_back)"
               description: >-
-                Schedules and rules apply no states to its minions until it is dismissed. Run
+                Schedules and rules apply no states to its minions until it is unfrozen. Run
                 `saltern rollout list --active` to find it.
               runbook: ops/docs/runbook/rollout.md
       - eval_time: 60m

@@ -2,7 +2,8 @@
 //!
 //! Masters and minions share this code, so that both understand a blackout in the same way.
 
-use crate::data::{Value, get, items, lookup_path, pairs, python_str, to_json};
+use crate::data::{Value, from_json, get, items, lookup_path, pairs, python_str, to_json};
+use saltern_wire::Map;
 use saltern_wire::pillar::{CommandGlobs, PillarControls, PillarDefinitions};
 
 /// The key in the pillar or the grains that puts a minion into blackout.
@@ -10,6 +11,27 @@ pub const BLACKOUT_KEY: &str = "minion_blackout";
 
 /// The key that lists the functions that a minion in blackout still runs.
 pub const BLACKOUT_WHITELIST_KEY: &str = "minion_blackout_whitelist";
+
+/// The grain that `state.disable` and `state.enable` change.
+pub const DISABLED_RUNS_GRAIN: &str = "state_runs_disabled";
+
+/// Returns the whitelist of the blackout that `grains` set, or `None` if they set none.
+pub fn blackout_in(grains: &Map) -> Option<Vec<String>> {
+    grains.get(BLACKOUT_KEY)?;
+    controls(&from_json(&grains.clone().into(), false)).blackout
+}
+
+/// Returns the entries of [`DISABLED_RUNS_GRAIN`] in `grains`. A value that is not a list has none.
+pub fn disabled_runs_in(grains: &Map) -> Vec<String> {
+    let entries = grains.get(DISABLED_RUNS_GRAIN).and_then(|grain| grain.as_array());
+    entries.into_iter().flatten().filter_map(|entry| entry.as_str()).map(Into::into).collect()
+}
+
+/// Returns whether `grains` put the minion into test mode, or `None` if they leave that to the
+/// pillar. The grain counts only if it is the boolean `true`.
+pub fn test_mode_in(grains: &Map) -> Option<bool> {
+    grains.get("test").map(|grain| *grain == true)
+}
 
 /// Returns the controls that `data`, a pillar or the grains, sets.
 pub fn controls(data: &Value) -> PillarControls {

@@ -4,7 +4,10 @@
 //! **Invariants.** If one file does not render, the whole pillar fails. A state could not tell a
 //! partial pillar from a complete one.
 
-pub use crate::controls::{BLACKOUT_KEY, BLACKOUT_WHITELIST_KEY, controls};
+pub use crate::controls::{
+    BLACKOUT_KEY, BLACKOUT_WHITELIST_KEY, DISABLED_RUNS_GRAIN, blackout_in, controls,
+    disabled_runs_in, test_mode_in,
+};
 pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, find_exposures};
 pub use crate::jinja::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 

@@ -49,7 +49,7 @@ pub struct Revisions {
     pub ages: Option<Box<RevisionAges>>,
 }
 
-/// The place of a revision in its cluster's history: the generation in which it became current,
+/// The place of a revision in its cluster's history: the generation in which it was published,
 /// and the index of that log entry. A later revision compares as greater.
 // Every job carries one for each environment, so the numbers are encoded without names.
 #[derive(
@@ -59,7 +59,7 @@ pub struct Revisions {
 pub struct RevisionAge(u64, u64);
 
 impl RevisionAge {
-    /// Returns the age of the revision that the log entry `version` made current in `generation`.
+    /// Returns the age of the revision that the log entry `version` published in `generation`.
     pub fn new(generation: u64, version: u64) -> Self {
         Self(generation, version)
     }

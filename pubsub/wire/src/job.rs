@@ -513,8 +513,8 @@ pub enum Progress {
     /// A newer deployment, or a newer run of the same schedule, replaced this job before the minion
     /// accepted it.
     Superseded,
-    /// The minion applied no state, because a rollout holds it or its highstate is disabled. Its
-    /// return gives the reason. It counts neither as returned nor as failed.
+    /// The minion applied no state, because of a freeze or a disabled highstate. Its return gives
+    /// the reason. It counts neither as returned nor as failed.
     LeftOut,
 }
 

@@ -55,11 +55,12 @@
 //!   state_run           the outline of the results of a state run
 //!   state_table         the packed results of a state run
 //!   plan                plans and deployments
-//!   freeze, hold        bans on state runs, for maintenance and during rollouts
+//!   freeze              bans on state runs and on new revisions
 //!   health_check        the health checks that a rollout asks a minion for
 //!   test_states         the `test.*` states, which minions and masters both evaluate
 //!   salt_states         the signatures of the `salt.*` states of orchestrations
 //!   template_answers    the answers of a host to its templates, for previews
+//!   last_good           the revisions at which each SLS last succeeded on a host
 //!
 //! Data for and from minions
 //!   files, fetch        revisions of files and pillar as git objects, and requests for their files
@@ -128,10 +129,10 @@ pub mod freshness;
 pub mod function;
 pub mod handshake;
 pub mod health_check;
-pub mod hold;
 pub mod id;
 pub mod io;
 pub mod job;
+pub mod last_good;
 pub mod limits;
 pub mod live;
 pub mod lowstate;

@@ -81,6 +81,17 @@ pub const FACTS_BYTES_MAX: usize = 256 * 1024;
 /// for more than a thousand short answers.
 pub const TEMPLATE_ANSWERS_BYTES_MAX: usize = 64 * 1024;
 
+/// The maximum encoded size of one host's last good runs, in bytes. It is enough for several
+/// thousand SLS.
+pub const LAST_GOOD_BYTES_MAX: usize = 128 * 1024;
+
+/// The maximum number of one host's last good runs. Each may keep a revision of every environment
+/// from being deleted.
+pub const GOOD_RUNS_MAX: usize = 32;
+
+/// The maximum number of revisions in all last good runs of one host. Masters hold them in memory.
+pub const GOOD_REVISIONS_MAX: usize = 512;
+
 /// The maximum encoded size of one minion's mine value for one function, in bytes.
 pub const MINE_VALUE_BYTES_MAX: usize = 256 * 1024;
 

@@ -155,7 +155,7 @@ pub struct PillarPart {
     /// The bytes of this part.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
-    /// Whether the master had a quorum, and the minion was neither frozen nor held, when this part
+    /// Whether the master had a quorum, and the minion was not frozen in any way, when this part
     /// was sent. A state run that is about to start then need not ask.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unrestricted: bool,

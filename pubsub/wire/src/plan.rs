@@ -24,6 +24,14 @@ pub const PLAN: &str = "state.plan";
 /// The keyword argument of `state.plan` that selects an earlier revision of the state tree.
 pub const AT_KEYWORD: &str = "at";
 
+/// The keyword argument of `state.plan` that selects staged revisions. Its value lists environments
+/// as `TREE/NAME` or as [`OWN_ENVIRONMENTS`], separated by commas. The master replaces it with
+/// those that have a staged revision, and removes it if none has.
+pub const STAGED_KEYWORD: &str = "staged";
+
+/// The word in the value of [`STAGED_KEYWORD`] for the plan's `saltenv` and `pillarenv`, or `base`.
+pub const OWN_ENVIRONMENTS: &str = "own";
+
 /// The name of the function that applies a plan created by `state.plan`.
 pub const APPLY_PLAN: &str = "state.apply_plan";
 
@@ -197,7 +205,7 @@ pub fn deployment_scope(call: &Invocation) -> Option<String> {
 }
 
 /// Normalizes an argument to a sorted set, whether it is a list or a comma-separated string.
-pub(crate) fn name_set(given: &Value) -> BTreeSet<String> {
+pub fn name_set(given: &Value) -> BTreeSet<String> {
     if let Some(sealed) = Sensitive::of(given) {
         return BTreeSet::from([sealed.identity().to_owned()]);
     }

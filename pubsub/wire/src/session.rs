@@ -283,8 +283,7 @@ pub enum Call {
     /// Calls other minions or a runner, or reads the result of such a call. The response is
     /// [`CallResponse::Peer`].
     Peer(Box<crate::peer::PeerRequest>),
-    /// Asks whether the minion is frozen. The response is [`CallResponse::Freezes`], or
-    /// [`CallResponse::Held`].
+    /// Asks whether the minion is frozen. The response is [`CallResponse::Freezes`].
     Freeze {
         /// Whether a run is about to start. If so, a master that may be out of date first tries to
         /// catch up. If not, the minion waits only briefly for a master.
@@ -311,6 +310,9 @@ pub enum Call {
     /// Replaces the host's recorded answers to its templates. The response is
     /// [`CallResponse::Done`], once they are committed.
     TemplateAnswers(Box<crate::template_answers::TemplateAnswers>),
+    /// Replaces the host's last good revisions. The response is [`CallResponse::LastGood`]. A
+    /// minion has only one such call in flight.
+    LastGood(Box<crate::last_good::LastGoodReport>),
 }
 
 /// A master's successful response to a minion's [`Call`].
@@ -328,10 +330,8 @@ pub enum CallResponse {
     Pillar(crate::pillar::PillarPart),
     /// The hash of each state in the minion's return for the plan.
     Plan(Vec<String>),
-    /// The oldest few freezes that cover the minion. The list is empty if it is not frozen.
-    Freezes(Vec<crate::freeze::Freeze>),
-    /// The minion is not frozen, but a rollout holds it. The time is the current cluster time.
-    Held(crate::hold::Hold, crate::LogicalTime),
+    /// The freezes that cover the minion.
+    Freezes(crate::freeze::MinionFreezes),
     /// The response to one request of a peer call.
     Peer(crate::peer::PeerResponse),
     /// Whether the minion may start a batched job.
@@ -342,6 +342,8 @@ pub enum CallResponse {
     Run(crate::run_report::RunVerdict),
     /// Whether the master has taken the rows of statistics.
     Statistics(crate::statistics::StatisticsVerdict),
+    /// Whether the cluster has stored the host's last good revisions.
+    LastGood(crate::last_good::LastGoodVerdict),
 }
 
 /// The reason why a master did not carry out a minion's [`Call`]. Nothing was written, except

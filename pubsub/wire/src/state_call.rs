@@ -5,7 +5,7 @@
 use crate::Value;
 use crate::catalog::{self, Flag};
 use crate::function::Invocation;
-use crate::plan::{APPLY_PLAN, AT_KEYWORD, DEPLOY, PLAN, name_set};
+use crate::plan::{APPLY_PLAN, AT_KEYWORD, DEPLOY, PLAN, STAGED_KEYWORD, name_set};
 use serde::{Deserialize, Serialize};
 
 /// The functions that apply the top file if no argument selects other states.
@@ -60,7 +60,7 @@ pub enum Selection {
 
 impl StateCall {
     /// Classifies `call`. Returns `None` if its result says nothing about the host's present
-    /// states: it runs no states, is a mock run, or is a plan for an earlier revision.
+    /// states: it runs no states, is a mock run, or is a plan for an earlier or a staged revision.
     ///
     /// This reads the catalog, so the state machine takes the result from the job's excerpt.
     pub fn of(call: &Invocation) -> Option<Self> {
@@ -77,7 +77,8 @@ impl StateCall {
             value.filter(|value| !value.is_null())
         };
         let is_set = |name: &str| argument(name).is_some_and(is_true);
-        if is_set("mock") || (entry.name == PLAN && argument(AT_KEYWORD).is_some()) {
+        let is_at_other_revision = argument(AT_KEYWORD).or(argument(STAGED_KEYWORD)).is_some();
+        if is_set("mock") || (entry.name == PLAN && is_at_other_revision) {
             return None;
         }
 
@@ -136,6 +137,7 @@ mod tests {
             ("state.apply web Test=True", Some(RunMode::DryRun)),
             ("state.highstate True", Some(RunMode::DryRun)),
             ("state.test", Some(RunMode::DryRun)),
+            ("state.plan staged=files/base", None),
             ("state.plan leftovers=True", Some(RunMode::Plan { has_leftovers: true })),
             ("state.plan at=main", None),
             ("state.apply web mock=True", None),

@@ -10,8 +10,8 @@ use serde_json::json;
 /// size, and which job or runner call has it.
 pub const OMITTED: &str = "omitted";
 
-/// The beginning of the text that a minion returns instead of a state run that a rollout's hold has
-/// left out.
+/// The beginning of the text that a minion returns instead of a state run that a freeze has left
+/// out.
 pub const LEFT_OUT: &str = "Left out: ";
 
 /// The result of one state, with the fields of Salt's state return.

@@ -3,7 +3,7 @@
 //! The health of hosts is derived with this module. A return comes from a minion and may have any
 //! shape.
 
-use crate::freeze::Freeze;
+use crate::freeze::{Blocks, Freeze};
 use crate::job::{Outcome, OutcomeKind, Unexpanded};
 use crate::plan::{APPLIED_BY_KEY, ChangeCause, REFUSED_KEY};
 use crate::{LEFT_OUT, MinionId, Value, catalog};
@@ -45,7 +45,7 @@ impl StateOutline<'_> {
 }
 
 impl Outcome {
-    /// Returns whether a hold or a disabled highstate has left this run of `function` out. Such a
+    /// Returns whether a freeze or a disabled highstate has left this run of `function` out. Such a
     /// run has not succeeded, but it is not a failure of the host either (ADR 85).
     pub fn is_left_out(&self, function: &str) -> bool {
         can_be_left_out(function) && self.looks_left_out()
@@ -54,11 +54,11 @@ impl Outcome {
     /// Returns whether the outcome has the form of a run that was left out. Any command can imitate
     /// that, so it counts only if the function [can be left out](can_be_left_out).
     pub fn looks_left_out(&self) -> bool {
-        let is_held = self.value.as_str().is_some_and(|note| note.starts_with(LEFT_OUT));
+        let is_frozen = self.value.as_str().is_some_and(|note| note.starts_with(LEFT_OUT));
         self.kind == OutcomeKind::Finished
             && !self.success
             && self.retcode == RETCODE_LEFT_OUT
-            && (is_held || is_disabled_highstate(&self.value))
+            && (is_frozen || is_disabled_highstate(&self.value))
     }
 }
 
@@ -120,7 +120,7 @@ fn outline_entries<'a>(
 }
 
 /// Returns whether `outcome` says that the minion did not even begin the run. The reasons are a
-/// refusal, a hold, a disabled highstate, another run in progress, or a plan that was already
+/// refusal, a freeze, a disabled highstate, another run in progress, or a plan that was already
 /// applied.
 pub fn was_not_attempted(outcome: &Outcome) -> bool {
     let value = &outcome.value;
@@ -139,9 +139,10 @@ fn was_applied(entry: &Value) -> bool {
 }
 
 /// Returns the message that explains `consequence` with the `freezes` of `minion`, or `None` if
-/// there are none.
+/// none of them blocks all runs.
 pub fn freeze_refusal(minion: &MinionId, consequence: &str, freezes: &[Freeze]) -> Option<String> {
-    let freezes: Vec<String> = freezes.iter().map(ToString::to_string).collect();
+    let freezes = freezes.iter().filter(|freeze| freeze.blocks == Blocks::AllRuns);
+    let freezes: Vec<String> = freezes.map(ToString::to_string).collect();
     (!freezes.is_empty()).then(|| {
         format!(
             "{REFUSED_PREFIX}{consequence}, because this minion is {}; when that work is done, run \

@@ -1,7 +1,7 @@
 //! The request for a job, as operators and reaction files make it.
 
 use crate::batch::Batch;
-use crate::plan::{APPLY_PLAN, AT_KEYWORD, PLAN, PlanId};
+use crate::plan::{APPLY_PLAN, AT_KEYWORD, OWN_ENVIRONMENTS, PLAN, PlanId, STAGED_KEYWORD};
 use crate::target::Target;
 use crate::{Map, Value};
 use schemars::JsonSchema;
@@ -83,6 +83,18 @@ impl SubmitJobRequest {
         request.raw_arguments.extend(leftovers.then(|| "leftovers=True".to_owned()));
         request.raw_arguments.extend(at.map(|at| format!("{AT_KEYWORD}={at}")));
         request
+    }
+
+    /// Lets a plan use the newest staged revisions of its own environments if `own` is set, and
+    /// those of the `others`, which are written as `TREE/NAME`.
+    #[must_use]
+    pub fn with_staged(mut self, own: bool, others: &[String]) -> Self {
+        let own = own.then_some(OWN_ENVIRONMENTS);
+        let names: Vec<&str> = own.into_iter().chain(others.iter().map(String::as_str)).collect();
+        if !names.is_empty() {
+            self.raw_arguments.push(format!("{STAGED_KEYWORD}={}", names.join(",")));
+        }
+        self
     }
 
     /// Creates the request that applies `plan` to those of its minions that match `target`.

@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The number of recent revisions (git commits) of a Salt environment that jobs can still use.
-/// Older revisions stay usable only while unfinished work, such as an open job, refers to them.
+/// Older revisions stay usable only while unfinished work, such as an open job, refers to them, or
+/// while a host is on them. Staged revisions do not displace those that have been current.
 pub const REVISIONS_KEPT: usize = 20;
 
 /// The maximum number of environments in the state tree or in the pillar tree. It is limited
@@ -37,6 +38,12 @@ pub struct EnvironmentRecord {
     pub tree: TreeKind,
     /// The name of the environment.
     pub name: Environment,
+    /// Whether a new revision is only staged, until it is promoted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protected: bool,
+    /// The staged revisions that are newer than the current one, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub staged: Vec<FileRevision>,
     /// The revision that new jobs use.
     pub current: FileRevision,
     /// The earlier revisions that are still usable, newest first.
@@ -47,16 +54,27 @@ pub struct EnvironmentRecord {
     /// Up to 20 files that are not served because another source has the same path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden: Vec<HiddenFile>,
-    /// Whether the environment was rolled back, and ignores its sources until it is resumed.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub held: bool,
+    /// The freeze that keeps the environment from following its sources, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<saltern_wire::freeze::Freeze>,
 }
 
 impl EnvironmentRecord {
     /// Returns all usable revisions of the environment, newest first.
     pub fn revisions(&self) -> impl Iterator<Item = &FileRevision> {
-        std::iter::once(&self.current).chain(&self.earlier)
+        self.staged.iter().chain([&self.current]).chain(&self.earlier)
     }
+
+    /// Returns the revision that has the latest files of the sources, and on which the next push
+    /// is based. It is the current one unless a newer one is staged.
+    pub fn newest(&self) -> &FileRevision {
+        self.staged.first().unwrap_or(&self.current)
+    }
+}
+
+/// Returns the current one of an environment's `revisions`, which are sorted newest first.
+pub fn current_of(revisions: &[FileRevision]) -> Option<&FileRevision> {
+    revisions.iter().find(|revision| !revision.is_staged)
 }
 
 /// A revision of an environment: a git commit that holds all of the environment's files.
@@ -64,12 +82,12 @@ impl EnvironmentRecord {
 pub struct FileRevision {
     /// The commit id. Identical files give the same id, so several revisions may share it.
     pub commit: ObjectId,
-    /// The index of the Raft log entry that made this revision current.
+    /// The index of the Raft log entry that published this revision.
     pub version: u64,
-    /// The generation of the cluster in which this revision became current.
+    /// The generation of the cluster in which this revision was published.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
-    /// The cluster time at which this revision became current.
+    /// The cluster time at which this revision was published.
     pub time: LogicalTime,
     /// The operator who pushed the revision, or the master that detected the change.
     pub by: String,
@@ -77,9 +95,18 @@ pub struct FileRevision {
     pub subject: String,
     /// Whether the change rewrote the history of a source, as a force push does.
     pub forced: bool,
+    /// Whether the revision was published in a protected environment, and has not been promoted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_staged: bool,
     /// The `version` of the earlier revision that this one restores, if it is a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
+    /// The cluster time at which the revision became current, if it was staged until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promoted: Option<LogicalTime>,
+    /// The cluster time at which the revision stopped being current.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<LogicalTime>,
     /// The sources that were merged into this revision. If several contain the same file, the first
     /// source wins.
     pub sources: Vec<Source>,
@@ -113,15 +140,14 @@ impl fmt::Display for HiddenFile {
     }
 }
 
-/// A proposal to make a new revision (a commit with all files) the current revision of an
-/// environment.
+/// A proposal to publish a new revision (a commit with all files) in an environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advance {
     /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The environment to update.
     pub environment: Environment,
-    /// The [`FileRevision::version`] of the revision to replace, or `None` to create the
+    /// The [`FileRevision::version`] of the environment's newest revision, or `None` to create the
     /// environment.
     pub previous: Option<u64>,
     /// The commit id of the new revision.
@@ -143,8 +169,9 @@ pub struct Advance {
 /// A Raft command that changes the environments of the state tree or the pillar tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FilesCommand {
-    /// Makes a revision current. The command is rejected if another revision has become current in
-    /// the meantime, or if the promise of the `holders` to retain the revision is no longer valid.
+    /// Makes a revision current, or stages it if the environment is protected. The command is
+    /// rejected if another revision has been published in the meantime, or if the promise of the
+    /// `holders` to retain the revision is no longer valid.
     Advance {
         /// The new revision and its environment.
         advance: Advance,
@@ -161,8 +188,29 @@ pub enum FilesCommand {
         tree: TreeKind,
         /// The environment to remove.
         environment: Environment,
-        /// The [`FileRevision::version`] of the environment's current revision.
+        /// The [`FileRevision::version`] of the environment's newest revision.
         previous: u64,
+    },
+    /// Protects an environment, or ends its protection and promotes its newest staged revision.
+    /// A repetition changes nothing.
+    Protect {
+        /// The tree that the environment belongs to: files or pillar.
+        tree: TreeKind,
+        /// The environment to change.
+        environment: Environment,
+        /// Whether the environment is protected afterwards.
+        protected: bool,
+        /// The [`FileRevision::version`] that the newest revision must have, if any.
+        newest: Option<u64>,
+    },
+    /// Makes a staged revision current.
+    Promote {
+        /// The tree that the environment belongs to: files or pillar.
+        tree: TreeKind,
+        /// The environment to change.
+        environment: Environment,
+        /// The [`FileRevision::version`] of the revision, or `None` for the newest one.
+        version: Option<u64>,
     },
     /// Replaces an environment's stale sources of one kind. A source that was already stale keeps
     /// its time, so a repetition changes nothing. Does nothing if the environment does not exist.
@@ -182,12 +230,21 @@ pub enum FilesCommand {
         /// The tree and commit id of each revision to drop.
         lost: Vec<(TreeKind, ObjectId)>,
     },
-    /// Ends the hold that a rollback has put on an environment. Its files stay as they are until a
-    /// source next changes them.
-    Resume {
+    /// Freezes an environment against new revisions. This replaces its earlier freeze.
+    Freeze {
         /// The tree that the environment belongs to: files, pillar or reactor.
         tree: TreeKind,
-        /// The environment to resume.
+        /// The environment to freeze.
+        environment: Environment,
+        /// The reason, as one line.
+        reason: String,
+    },
+    /// Lifts the freeze of an environment. Its files stay as they are until a source next changes
+    /// them.
+    Unfreeze {
+        /// The tree that the environment belongs to: files, pillar or reactor.
+        tree: TreeKind,
+        /// The environment to unfreeze.
         environment: Environment,
     },
 }

@@ -92,10 +92,12 @@ const SCHEDULE_METADATA: Field = ("metadata", "The schedule's `metadata`. Absent
 
 /// The fields of the events about a freeze.
 const FREEZE_FIELDS: &[(&str, &str)] = &[
-    ("minions", "The ids of the minions that the change affects."),
-    ("user", "The operator who made the change, or null if the freeze expired."),
-    ("frozen_by", "The operator who created the freeze."),
-    ("reason", "The reason for the freeze."),
+    ("minions", "The ids of the minions that the change affects, if the scope is `minions`."),
+    ("scope", "`minions`, `cluster`, or an object that names the `environment`."),
+    ("blocks", "`all_runs`, `automatic_runs` or `new_revisions`."),
+    ("user", "The operator who made the change, or null for an expiry or a restore."),
+    ("frozen_by", "The operator who created the freeze, or null if a restore did."),
+    ("reason", "The reason that the operator gave. Empty for a rollback or a restore."),
     ("until", "The cluster time at which the freeze expires, or null."),
 ];
 
@@ -459,6 +461,18 @@ const ROWS: &[EventType] = &[
         ],
     },
     EventType {
+        tag: "salt/fileserver/<tree>/staged",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A new revision was staged in a protected environment. Its promotion sends \
+                      `salt/fileserver/<tree>/update`.",
+        fields: &[
+            ("tree", "`files` or `pillar`."),
+            ("saltenv", "The name of the environment."),
+            ("commit", "The git commit of the staged revision."),
+        ],
+    },
+    EventType {
         tag: "salt/cloud/<name>/creating",
         salt_tag: Some("salt/cloud/<name>/creating"),
         source: Source::Log,
@@ -497,15 +511,15 @@ const ROWS: &[EventType] = &[
         tag: "salt/freeze/started",
         salt_tag: None,
         source: Source::Log,
-        description: "An operator froze minions.",
+        description: "An operator froze minions or an environment, or a restore froze the cluster. \
+                      The freeze of a rollout has only the rollout's events.",
         fields: FREEZE_FIELDS,
     },
     EventType {
         tag: "salt/freeze/lifted",
         salt_tag: None,
         source: Source::Log,
-        description: "An operator lifted a freeze from minions. Another freeze may still cover \
-                      them.",
+        description: "An operator lifted a freeze. Another one may still cover the same minions.",
         fields: FREEZE_FIELDS,
     },
     EventType {
@@ -521,7 +535,7 @@ const ROWS: &[EventType] = &[
         source: Source::Log,
         description: "A rollout has changed. `<change>` is `started`, `wave`, `minion_lost`, \
                       `awaiting_approval`, `approved`, `paused`, `resumed`, `stopping`, \
-                      `rolling_back` or `dismissed`, or else the status with which the rollout has \
+                      `rolling_back` or `unfrozen`, or else the status with which the rollout has \
                       ended: `succeeded`, `stopped`, `rolled_back`, `rollback_failed` or `killed`.",
         fields: &[
             ("rollout", "The id of the rollout."),

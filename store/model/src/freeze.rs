@@ -1,5 +1,6 @@
-//! The [freezes](saltern_wire::freeze) with the minions that they cover, and their changes.
+//! The [freezes](saltern_wire::freeze) with their scopes, and their changes.
 
+use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::freeze::Freeze;
 use saltern_wire::{JobId, MinionId};
 use schemars::JsonSchema;
@@ -12,7 +13,24 @@ pub const REASON_BYTES_MAX: usize = 256;
 /// The maximum number of minions or freezes that one message names.
 pub const NAMED_MAX: usize = 5;
 
-/// A freeze with the minions that it covers.
+/// The part of the cluster that a freeze covers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FreezeScope {
+    /// The minions that are listed with the freeze.
+    Minions,
+    /// One environment.
+    Environment {
+        /// The tree that the environment belongs to: files, pillar or reactor.
+        tree: TreeKind,
+        /// The name of the environment.
+        name: Environment,
+    },
+    /// All automations and all minions, including those that are accepted later.
+    Cluster,
+}
+
+/// A freeze with its scope.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FreezeView {
     /// The freeze.
@@ -20,14 +38,16 @@ pub struct FreezeView {
     pub freeze: Freeze,
     /// The time since the freeze began, in milliseconds of cluster time.
     pub age_ms: u64,
-    /// The ids of the frozen minions, sorted.
+    /// The part of the cluster that the freeze covers.
+    pub scope: FreezeScope,
+    /// The ids of the frozen minions, sorted. It is empty unless the scope is `minions`.
     pub minions: Vec<MinionId>,
 }
 
 /// The state of the targeted minions after freezes were lifted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnfreezeResult {
-    /// The targeted minions that are not frozen now, sorted.
+    /// The targeted minions that no operator has frozen now, sorted.
     pub unfrozen: Vec<MinionId>,
     /// The freezes that still cover targeted minions.
     pub remaining: Vec<FreezeView>,
@@ -40,7 +60,7 @@ pub struct UnfreezeResult {
 pub enum FreezeChange {
     /// The freeze was created.
     Started,
-    /// An operator lifted the freeze from some of its minions.
+    /// An operator lifted the freeze, or took some minions out of it.
     Lifted,
     /// The freeze reached the end of its duration.
     Expired,
@@ -58,17 +78,21 @@ impl FreezeChange {
 }
 
 impl FreezeView {
-    /// Returns the ids of the first few minions, followed by the number of the others.
-    pub fn minions_text(&self) -> String {
-        name_some(&self.minions)
+    /// Names the scope: the first few minions, the environment, or `the cluster`.
+    pub fn scope_text(&self) -> String {
+        match &self.scope {
+            FreezeScope::Minions => name_some(&self.minions),
+            FreezeScope::Environment { tree, name } => format!("{tree}/{name}"),
+            FreezeScope::Cluster => "the cluster".into(),
+        }
     }
 }
 
 impl fmt::Display for FreezeView {
     /// Formats the freeze as `web-1 is frozen by alice until further notice (disk swap)`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.minions.len() == 1 { "is" } else { "are" };
-        write!(out, "{} {verb} {}", self.minions_text(), self.freeze)
+        let verb = if self.minions.len() > 1 { "are" } else { "is" };
+        write!(out, "{} {verb} {}", self.scope_text(), self.freeze)
     }
 }
 

@@ -14,7 +14,7 @@
 //!   enrolment           the secrets with which new minions get their keys accepted
 //!   label               the rules for the labels of minions
 //!   host                the state runs and the drift of a host
-//!   freeze, hold        bans on state runs, with the minions that they cover
+//!   freeze              bans on state runs and on new revisions, with their scopes
 //!   binary              the minion binaries that admins upload for upgrades
 //!   cloud               the machines that the cluster creates at providers
 //!
@@ -29,7 +29,10 @@
 //!
 //! Files
 //!   environment         the revisions of each environment
-//!   rollback            the selection of earlier revisions, and the hold after a rollback
+//!   lacking             the rule for whether a host has a revision
+//!   rollback            the selection of earlier revisions, and the freeze of an environment
+//!   open_work           the work that a freeze or a rollback of an environment pauses
+//!   staging             the staged revisions of protected environments, and their promotion
 //!
 //! The cluster
 //!   settings            the settings of the cluster
@@ -62,15 +65,16 @@ pub mod environment;
 pub mod event;
 pub mod event_types;
 pub mod freeze;
-pub mod hold;
 pub mod host;
 pub mod http_request;
 pub mod job;
 pub mod key;
 pub mod label;
+pub mod lacking;
 #[cfg(test)]
 mod library_tests;
 mod message;
+pub mod open_work;
 pub mod profile;
 pub mod reason;
 pub mod refusal;
@@ -81,5 +85,6 @@ pub mod saved_command;
 pub mod sealed_call;
 pub mod secret;
 pub mod settings;
+pub mod staging;
 pub mod stock;
 pub mod webhook;

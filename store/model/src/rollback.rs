@@ -1,9 +1,11 @@
-//! Selects earlier revisions of an environment, and describes the hold that a rollback puts on it
+//! Selects earlier revisions of an environment, and describes the freeze that keeps it at one
 //! (ADR 71).
 
-use crate::environment::{FileRevision, REVISIONS_KEPT};
-use saltern_wire::LogicalTime;
+use crate::environment::{EnvironmentRecord, FileRevision, REVISIONS_KEPT, current_of};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::freeze::Freeze;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// The minimum number of hex digits in a commit id prefix that selects a revision.
 const DIGITS_MIN: usize = 4;
@@ -19,7 +21,19 @@ pub struct History<'a> {
     pub revisions: &'a [FileRevision],
 }
 
-/// The error for a name that selects no single revision of an environment.
+/// The rule that has chosen the revision which a rollback restores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RollbackRule {
+    /// The operator has named the revision.
+    Named,
+    /// It is the newest earlier revision that a host has as its last good one.
+    LastGood,
+    /// No host has an earlier revision as its last good one, so it is the previous revision.
+    Previous,
+}
+
+/// The error for a request that selects no single revision of an environment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct RevisionError(String);
@@ -54,53 +68,88 @@ impl<'a> History<'a> {
         Ok(found)
     }
 
-    /// Returns the revision that a rollback restores: the one that `name` selects, or else the
-    /// previous one with other files. After a rollback, the search continues before the restored
-    /// revision, so that a second rollback does not bring the bad change back.
+    /// Returns the revision that a rollback restores, and the rule that has chosen it. That is the
+    /// one that `name` selects, or else the newest earlier one that has hosts, or else the previous
+    /// one with other files. `count_hosts` returns the number of hosts on which a commit is last
+    /// good.
     ///
-    /// Fails if there is no such revision.
-    pub fn rollback_target(&self, name: Option<&str>) -> Result<&'a FileRevision, RevisionError> {
+    /// The search skips the revisions that a rollback has undone, so that a second rollback does
+    /// not bring the bad change back. It also skips staged revisions, which were never current.
+    ///
+    /// Fails if there is no such revision. Also fails if the revision with hosts is not the
+    /// previous one, and has no more hosts than the current one. Those hosts may be far behind,
+    /// while the previous revision may never have worked.
+    pub fn rollback_target(
+        &self,
+        name: Option<&str>,
+        count_hosts: impl Fn(ObjectId) -> usize,
+    ) -> Result<(&'a FileRevision, RollbackRule), RevisionError> {
         if let Some(name) = name {
-            return self.find(name);
+            return Ok((self.find(name)?, RollbackRule::Named));
         }
 
         let Self { tree, environment, revisions } = *self;
+        let current = current_of(revisions).map(|current| current.commit);
         let mut newest_allowed = u64::MAX;
+        let mut earlier = Vec::new();
         for revision in revisions {
-            if revision.version > newest_allowed {
+            if revision.is_staged || revision.version > newest_allowed {
                 continue;
             }
-            if revision.commit != revisions[0].commit {
-                return Ok(revision);
+            if Some(revision.commit) != current {
+                earlier.push(revision);
             }
             newest_allowed = revision.restores.unwrap_or(revision.version);
         }
 
+        let Some(&previous) = earlier.first() else {
+            return Err(RevisionError(format!(
+                "{tree}/{environment} has no earlier revision with other files; see `{}`",
+                files_command("log", tree, environment)
+            )));
+        };
+        let candidate = earlier.into_iter().find(|revision| count_hosts(revision.commit) > 0);
+        let Some(candidate) = candidate else { return Ok((previous, RollbackRule::Previous)) };
+
+        let hosts = count_hosts(candidate.commit);
+        let hosts_on_current = current.map_or(0, &count_hosts);
+        if candidate.version == previous.version || hosts > hosts_on_current {
+            return Ok((candidate, RollbackRule::LastGood));
+        }
         Err(RevisionError(format!(
-            "{tree}/{environment} has no earlier revision with other files; see `{}`",
-            files_command("log", tree, environment)
+            "cannot choose a revision of {tree}/{environment}: the previous one, {}, is last good \
+             on no host, and the earlier {} on {hosts}, against {hosts_on_current} for the current \
+             one; choose one from `{}`, and run `{} REVISION`",
+            previous.commit.short(),
+            candidate.commit.short(),
+            files_command("log", tree, environment),
+            files_command("rollback", tree, environment)
         )))
     }
 }
 
-/// Describes the hold on an environment whose `current` revision is a rollback, and how to end it.
-pub fn hold_notice(tree: TreeKind, environment: &Environment, current: &FileRevision) -> String {
-    describe_hold(tree, environment, current.commit, &current.by, current.time)
+impl EnvironmentRecord {
+    /// Describes the environment's freeze and how to lift it. Returns `None` if it has none.
+    pub fn freeze_notice(&self) -> Option<String> {
+        Some(freeze_notice(self.tree, &self.name, self.current.commit, self.freeze.as_ref()?))
+    }
 }
 
-/// Explains that an environment is held at `commit`, to which `by` rolled it back at `time`.
-pub(crate) fn describe_hold(
+/// Explains that `freeze` keeps an environment at `commit`, and how to lift it.
+pub fn freeze_notice(
     tree: TreeKind,
     environment: &Environment,
     commit: ObjectId,
-    by: &str,
-    time: LogicalTime,
+    freeze: &Freeze,
 ) -> String {
+    let tree_option = if tree == TreeKind::Files { String::new() } else { format!(" --{tree}") };
     format!(
-        "{tree}/{environment} is held at revision {}, to which {by} rolled it back at {time}; it \
-         takes no changes until you run `{}`",
+        "{tree}/{environment} is frozen at revision {} by {} since {} ({}); it takes no changes \
+         until you run `saltern unfreeze --env {environment}{tree_option}`",
         commit.short(),
-        files_command("resume", tree, environment)
+        freeze.owner,
+        freeze.since,
+        freeze.reason_text()
     )
 }
 
@@ -119,6 +168,7 @@ pub fn files_command(subcommand: &str, tree: TreeKind, environment: &Environment
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_wire::LogicalTime;
 
     fn revision(version: u64, digits: &str, restores: Option<u64>) -> FileRevision {
         FileRevision {
@@ -129,7 +179,10 @@ mod tests {
             by: "ops".into(),
             subject: String::new(),
             forced: false,
+            is_staged: false,
             restores,
+            promoted: None,
+            replaced: None,
             sources: Vec::new(),
         }
     }
@@ -138,7 +191,42 @@ mod tests {
     fn target(revisions: &[FileRevision], name: Option<&str>) -> Result<u64, String> {
         let environment = &Environment::new("dev").unwrap();
         let history = History { tree: TreeKind::Pillar, environment, revisions };
-        history.rollback_target(name).map(|found| found.version).map_err(|error| error.to_string())
+        let found = history.rollback_target(name, |_| 0);
+        found.map(|(found, _)| found.version).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_default_is_the_newest_earlier_revision_with_hosts_unless_they_may_be_far_behind() {
+        let revisions = [
+            revision(6, "e", None),
+            revision(5, "d", None),
+            revision(4, "b", Some(2)),
+            revision(3, "c", None),
+            revision(2, "b", None),
+            revision(1, "a", None),
+        ];
+        let environment = &Environment::base();
+        let history = History { tree: TreeKind::Files, environment, revisions: &revisions };
+        let choose = |good: &str| {
+            let count_hosts = |commit: ObjectId| good.matches(&commit.to_string()[..1]).count();
+            let found = history.rollback_target(None, count_hosts);
+            found.map(|(found, rule)| (found.version, rule)).map_err(|error| error.to_string())
+        };
+
+        assert_eq!(choose("abbe"), Ok((4, RollbackRule::LastGood)));
+        assert_eq!(choose("aadeee"), Ok((5, RollbackRule::LastGood)), "it is the previous one");
+        assert_eq!(choose("ac"), Ok((1, RollbackRule::LastGood)), "revision 3 was rolled back");
+        assert_eq!(choose("e"), Ok((5, RollbackRule::Previous)));
+        assert!(choose("ae").is_err(), "a tie is not enough");
+
+        let error = choose(&("b".repeat(10) + &"e".repeat(90))).unwrap_err();
+        for part in [
+            "the previous one, d00000000000, is last good on no host",
+            "the earlier b00000000000 on 10, against 90",
+            "`saltern files rollback REVISION`",
+        ] {
+            assert!(error.contains(part), "{error}");
+        }
     }
 
     #[test]
@@ -152,6 +240,16 @@ mod tests {
         let unknown = target(&revisions, Some("abc")).unwrap_err();
         assert!(unknown.contains("it never existed, or is older than the last 20"), "{unknown}");
         assert!(unknown.contains("`saltern files log --pillar --env dev`"), "{unknown}");
+    }
+
+    #[test]
+    fn a_staged_revision_is_no_default_target() {
+        let staged =
+            |version, digits| FileRevision { is_staged: true, ..revision(version, digits, None) };
+        let revisions =
+            [staged(4, "d"), revision(3, "c", None), staged(2, "b"), revision(1, "a", None)];
+
+        assert_eq!(target(&revisions, None), Ok(1));
     }
 
     #[test]

@@ -167,6 +167,52 @@ impl View {
         Ok(entries)
     }
 
+    /// Returns up to `limit` paths, sorted, of the files that `other` lacks, adds or has with other
+    /// content. Without `other`, every file counts. Directories that are equal are not read.
+    ///
+    /// Fails if a directory cannot be read or the tree exceeds a limit.
+    pub fn changed_paths(
+        &self,
+        other: Option<&Self>,
+        limit: usize,
+    ) -> Result<Vec<String>, RepositoryError> {
+        let mut budget = Budget::for_repository(self.repository())?;
+        let other_root = other.map(|other| other.root.files);
+        let mut pending = vec![(String::new(), Some(self.root.files), other_root)];
+        let mut paths = Vec::new();
+        while let Some((dir, own_id, other_id)) = pending.pop() {
+            let own = own_id.map(|id| self.dir(id, &mut budget)).transpose()?.unwrap_or_default();
+            let others =
+                other_id.map(|id| self.dir(id, &mut budget)).transpose()?.unwrap_or_default();
+
+            let removed = others.entries.keys().filter(|name| !own.entries.contains_key(*name));
+            for name in own.entries.keys().chain(removed) {
+                let entries = [own.entries.get(name), others.entries.get(name)];
+                if entries[0] == entries[1] {
+                    continue;
+                }
+
+                let path = join(&dir, name);
+                let [own_dir, other_dir] = entries.map(|entry| {
+                    entry.filter(|entry| entry.kind == EntryKind::Directory).map(|entry| entry.id)
+                });
+                if own_dir.is_some() || other_dir.is_some() {
+                    pending.push((path.clone(), own_dir, other_dir));
+                }
+                if entries.iter().flatten().any(|entry| entry.kind != EntryKind::Directory) {
+                    paths.push(path);
+                }
+            }
+            if paths.len() >= limit {
+                break;
+            }
+        }
+
+        paths.sort();
+        paths.truncate(limit);
+        Ok(paths)
+    }
+
     /// Returns the file modes that a git tree cannot express.
     ///
     /// Fails if the list of modes is missing or malformed.

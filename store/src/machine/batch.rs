@@ -410,6 +410,18 @@ pub(super) fn set_paused(
     Ok(Reply::Done)
 }
 
+/// Puts the minions that have been offered a slot in the batch `jid`, and have not claimed it, back
+/// into the queue. The caller has paused the job or its rollout, so the slots stay free.
+pub(super) fn withdraw_offers(tx: &mut Transaction<'_>, jid: JobId) {
+    let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
+    let offered = std::mem::take(&mut open_job.waiting);
+    for ordinal in &offered {
+        cancel_slot_timeout(&mut tx.overlay, open_job, jid, Ordinal(ordinal));
+        table::delete_progress(&mut tx.overlay, jid, Ordinal(ordinal));
+    }
+    open_job.queued |= offered;
+}
+
 /// Kills an open job on behalf of the user `by`, so that no further minion starts it.
 ///
 /// Fails with `NotFound` if the job does not exist, and with `Conflict` if it has finished.

@@ -218,15 +218,22 @@ fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
                 events.push(of_cluster(format!("salt/master/{}", master.name), data));
             }
         }
-        Effect::Files { tree, environment, commit } => {
+        Effect::Files { tree, environment, commit, is_staged } => {
             let data = json!({ "tree": tree, "saltenv": environment, "commit": commit });
-            events.push(of_cluster(format!("salt/fileserver/{tree}/update"), data));
+            let tag = if *is_staged {
+                format!("salt/fileserver/{tree}/staged")
+            } else {
+                format!("salt/fileserver/{tree}/update")
+            };
+            events.push(of_cluster(tag, data));
         }
-        Effect::Freeze { change, freeze, minions, by } => {
+        Effect::Freeze { change, freeze, scope, minions, by } => {
             let data = json!({
                 "minions": index.sorted_names(minions),
                 "user": by,
-                "frozen_by": freeze.by,
+                "scope": scope,
+                "blocks": freeze.blocks,
+                "frozen_by": freeze.owner.user(),
                 "reason": freeze.reason,
                 "until": freeze.until,
             });

@@ -6,19 +6,22 @@
 //! - Updates are compare-and-swap. If two new revisions are based on the same one, the second is
 //!   rejected.
 //! - The newest [`REVISIONS_KEPT`] revisions of each environment stay usable, and so do the
-//!   revisions that open jobs refer to.
-//! - A rollback holds its environment. Until it is resumed, only another rollback changes it, so no
-//!   source can undo the rollback (ADR 71).
+//!   revisions that open jobs refer to, and the last good revisions of hosts (ADR 127).
+//! - Only a rollback changes a frozen environment. A rollback also freezes it, so no source can
+//!   undo the rollback (ADR 71). Both pause the open work that could spread another revision.
+//! - In a protected environment, a new revision is only staged, unless it is a rollback. The
+//!   module `staging` promotes it (ADR 129).
 //! - A token may add an environment only while it has added fewer than are still free. The last
 //!   environments are reserved for admins (ADR 50).
 //! - Only admins add or remove a minion binary, and only the newest [`BINARIES_KEPT`] are kept
 //!   (ADR 92).
 
-use super::{ApplyError, Transaction, names};
+use super::{ApplyError, Transaction, freeze, names, open_work, staging};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::environment::{self, EnvironmentRow};
+use crate::table::freeze::of_environment;
 use crate::table::master;
 use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::{AuditTarget, truncate_audit_text};
@@ -49,6 +52,7 @@ pub(super) fn apply(
     command: &FilesCommand,
     actor: Option<&Actor>,
 ) -> Result<Reply, ApplyError> {
+    let mut work = Vec::new();
     match command {
         FilesCommand::Advance { advance, holders, held_until } => {
             let mut row =
@@ -57,12 +61,11 @@ pub(super) fn apply(
             check_binary(advance)?;
             match advance.restores {
                 Some(version) => require_restorable(&row, version, advance)?,
-                None => require_not_held(&row)?,
+                None => require_not_frozen(tx.index, &row)?,
             }
 
-            // A held environment follows no source, so none of them is stale.
-            row.held = advance.restores.is_some();
-            if row.held {
+            // A frozen environment follows no source, so none of them is stale.
+            if advance.restores.is_some() {
                 row.stale.clear();
             }
 
@@ -87,50 +90,80 @@ pub(super) fn apply(
                 ),
                 subject: truncate_audit_text(&advance.subject),
                 forced: advance.forced,
+                is_staged: row.protected && advance.restores.is_none(),
                 restores: advance.restores,
+                promoted: None,
+                replaced: None,
                 sources: advance.sources.clone(),
             };
 
             // The sources of a kind that was removed are no longer stale.
-            let before = row.current().into_iter().flat_map(|current| &current.sources);
+            let before = row.newest().into_iter().flat_map(|current| &current.sources);
             let mut removed_kinds: BTreeSet<_> = before.map(|source| source.kind).collect();
             removed_kinds.retain(|kind| advance.sources.iter().all(|source| source.kind != *kind));
             row.stale.retain(|stale| !removed_kinds.contains(&stale.kind));
 
             row.hidden = advance.hidden.iter().take(HIDDEN_FILES_MAX).cloned().collect();
-            row.revisions.insert(0, revision);
-            store_and_announce(tx, EnvironmentRow { removed: false, ..row });
+            if revision.is_staged {
+                staging::stage(tx, row, revision);
+            } else {
+                row.retire_current(tx.time);
+                row.revisions.insert(0, revision);
+                store_and_announce(tx, EnvironmentRow { removed: false, ..row });
+            }
             remove_oldest_binaries(tx);
+            if advance.restores.is_some() {
+                freeze::freeze_environment(tx, advance.tree, &advance.environment, actor, "");
+                let restored = Some(advance.commit);
+                work = open_work::pause(tx, advance.tree, &advance.environment, restored, actor)?;
+            }
         }
         FilesCommand::Remove { tree, environment, previous } => {
-            let row = require_unchanged(tx.index, *tree, environment, Some(*previous))?;
-            require_not_held(&row)?;
+            let mut row = require_unchanged(tx.index, *tree, environment, Some(*previous))?;
+            require_not_frozen(tx.index, &row)?;
+            staging::require_unprotected(&row)?;
+            row.retire_current(tx.time);
             store_and_announce(tx, EnvironmentRow { removed: true, stale: Vec::new(), ..row });
+        }
+        FilesCommand::Protect { tree, environment, protected, newest } => {
+            staging::set_protected(tx, *tree, environment, *protected, *newest)?;
+        }
+        FilesCommand::Promote { tree, environment, version } => {
+            staging::promote(tx, *tree, environment, *version)?;
         }
         FilesCommand::SetStale { tree, environment, kind, reasons } => {
             set_stale(tx, *tree, environment, *kind, reasons);
         }
         FilesCommand::Forget { lost } => drop_lost_revisions(tx, lost),
-        FilesCommand::Resume { tree, environment } => {
-            let row = tx.index.environments.get(&(*tree, environment.clone()));
-            let row = row.filter(|row| row.held).cloned().ok_or_else(|| {
-                CommandError::Files(FilesRefusal::NotHeld {
-                    tree: *tree,
-                    environment: environment.clone(),
-                })
-            })?;
-            store_and_announce(tx, EnvironmentRow { held: false, ..row });
+        FilesCommand::Freeze { tree, environment, reason } => {
+            freeze::validate(reason, None)?;
+            let row = require_freezable(tx.index, *tree, environment)?;
+            store_and_announce(tx, EnvironmentRow { stale: Vec::new(), ..row });
+            freeze::freeze_environment(tx, *tree, environment, actor, reason);
+            work = open_work::pause(tx, *tree, environment, None, actor)?;
+        }
+        FilesCommand::Unfreeze { tree, environment } => {
+            let row = require_freezable(tx.index, *tree, environment)?;
+            let Some(frozen) = of_environment(&tx.index.freezes, *tree, environment).cloned()
+            else {
+                let environment = environment.clone();
+                return Err(FilesRefusal::NotFrozen { tree: *tree, environment }.into());
+            };
+
+            let by = freeze::name_of(tx, actor);
+            freeze::lift(tx, frozen, Some(&by));
+            store_and_announce(tx, row);
         }
     }
 
     // Drop the old revisions that are no longer needed.
     prune(tx)?;
-    Ok(Reply::Done)
+    Ok(if work.is_empty() { Reply::Done } else { Reply::OpenWork(work) })
 }
 
 /// Drops each revision of the files or pillar that is neither among the newest of its environment
-/// nor used by an open job. The periodic `Tick` command calls this too, because jobs finish over
-/// time.
+/// nor used by an open job or a host. The periodic `Tick` command calls this too, because jobs
+/// finish over time.
 ///
 /// Fails only on a storage error.
 pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
@@ -150,11 +183,18 @@ pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     for mut row in over_limit {
         let count_before = row.revisions.len();
 
-        // Cut off the older revisions, but put back one copy of each commit that is in use.
-        for old in row.revisions.split_off(retained_count(&row)) {
-            if in_use.contains(&old.commit)
-                && row.revisions.iter().all(|newer| newer.commit != old.commit)
-            {
+        // Keep the recent revisions, and one copy of each commit that is in use. Staged revisions
+        // displace neither the current one nor those that a rollback would restore.
+        for old in std::mem::take(&mut row.revisions) {
+            let rivals = row.revisions.iter().filter(|newer| old.is_staged || !newer.is_staged);
+            let is_recent = rivals.count() < retained_count(&row);
+            let has_copy = row
+                .revisions
+                .iter()
+                .any(|newer| newer.commit == old.commit && newer.is_staged == old.is_staged);
+            let hosts = tx.index.hosts_by_revision.get(row.tree, &row.name, old.commit);
+            let is_needed = hosts.is_some() || in_use.contains(&old.commit);
+            if is_recent || (is_needed && !has_copy) {
                 row.revisions.push(old);
             }
         }
@@ -172,7 +212,8 @@ pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
 pub(crate) fn revisions_in_use(index: &Index) -> BTreeSet<ObjectId> {
     let of_jobs = index.open.values().flat_map(|open| &open.revisions);
     let of_workflows = super::automation::workflow::all(index).flat_map(|open| &open.revisions);
-    of_jobs.chain(of_workflows).copied().collect()
+    let of_rollbacks = super::automation::rollout::rollback_commits(index);
+    of_jobs.chain(of_workflows).chain(of_rollbacks).copied().collect()
 }
 
 /// Returns the current revision of every environment of files and pillar, with the node groups and
@@ -207,8 +248,7 @@ pub(crate) fn ages_of(index: &Index, revisions: &Revisions) -> Option<Box<Revisi
     let ages_in = |tree: TreeKind| -> BTreeMap<Environment, RevisionAge> {
         let ages = revisions.for_tree(tree).iter().filter_map(|(name, commit)| {
             let row = index.environments.get(&(tree, name.clone()))?;
-            let revision = row.revisions.iter().find(|revision| revision.commit == *commit)?;
-            Some((name.clone(), revision.age()))
+            Some((name.clone(), row.revision_of(*commit)?.age()))
         });
         ages.collect()
     };
@@ -275,7 +315,8 @@ pub(super) fn authorize(
         FilesCommand::Advance { advance, .. } if advance.restores.is_some() => {
             granted.may_roll_back(actor_name, advance.tree, &advance.environment)
         }
-        FilesCommand::Resume { tree, environment } => {
+        FilesCommand::Freeze { tree, environment, .. }
+        | FilesCommand::Unfreeze { tree, environment } => {
             granted.may_roll_back(actor_name, *tree, environment)
         }
         FilesCommand::Advance { advance, .. } => {
@@ -285,9 +326,12 @@ pub(super) fn authorize(
             let forced = true;
             granted.may_push(actor_name, *tree, environment, forced)
         }
-        FilesCommand::SetStale { .. } | FilesCommand::Forget { .. } => {
-            granted.require(actor_name, Role::Admin)
+        FilesCommand::Promote { tree, environment, .. } => {
+            granted.may_promote(actor_name, *tree, environment)
         }
+        FilesCommand::Protect { .. }
+        | FilesCommand::SetStale { .. }
+        | FilesCommand::Forget { .. } => granted.require(actor_name, Role::Admin),
     }
 }
 
@@ -303,8 +347,11 @@ pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, 
         FilesCommand::Advance { advance, .. } if advance.restores.is_some() => {
             ("files.rollback", describe_advance(index, advance))
         }
-        FilesCommand::Resume { tree, environment } => {
-            ("files.resume", AuditTarget::Name(format!("{tree}/{environment}")))
+        FilesCommand::Freeze { tree, environment, reason } => {
+            ("files.freeze", AuditTarget::Name(format!("{tree}/{environment} ({reason:.256})")))
+        }
+        FilesCommand::Unfreeze { tree, environment } => {
+            ("files.unfreeze", AuditTarget::Name(format!("{tree}/{environment}")))
         }
         FilesCommand::Advance { advance, .. } => (
             if advance.forced { "files.force-push" } else { "files.push" },
@@ -312,6 +359,13 @@ pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, 
         ),
         FilesCommand::Remove { tree, environment, .. } => {
             ("files.remove", AuditTarget::Name(format!("{tree}/{environment}")))
+        }
+        FilesCommand::Protect { tree, environment, protected, .. } => (
+            if *protected { "files.protect" } else { "files.unprotect" },
+            AuditTarget::Name(format!("{tree}/{environment}")),
+        ),
+        FilesCommand::Promote { tree, environment, version } => {
+            ("files.promote", staging::describe_promotion(index, *tree, environment, *version))
         }
         FilesCommand::SetStale { tree, environment, kind, reasons } => (
             if reasons.is_empty() { "files.current" } else { "files.stale" },
@@ -354,9 +408,9 @@ fn describe_advance(index: &Index, advance: &Advance) -> AuditTarget {
 
 /// Returns a copy of an environment's row, or an empty row for an unknown environment.
 ///
-/// Fails with `Conflict` unless the environment's current revision has the version `previous`.
+/// Fails with `Conflict` unless the environment's newest revision has the version `previous`.
 /// `None` means that the environment is expected not to exist.
-fn require_unchanged(
+pub(super) fn require_unchanged(
     index: &Index,
     tree: TreeKind,
     name: &Environment,
@@ -367,43 +421,54 @@ fn require_unchanged(
         tree,
         name: name.clone(),
         removed: true,
+        protected: false,
         creator: None,
-        held: false,
         revisions: Vec::new(),
         stale: Vec::new(),
         hidden: Vec::new(),
     });
 
-    if row.current().map(|current| current.version) == previous {
+    if row.newest().map(|newest| newest.version) == previous {
         return Ok(row);
     }
 
     let environment = name.clone();
-    let refusal = match row.current() {
-        Some(current) => FilesRefusal::ChangedMeanwhile {
+    let refusal = match row.newest() {
+        Some(newest) => FilesRefusal::ChangedMeanwhile {
             tree,
             environment,
-            by: current.by.clone(),
-            commit: current.commit,
+            by: newest.by.clone(),
+            commit: newest.commit,
         },
         None => FilesRefusal::RemovedMeanwhile { tree, environment },
     };
     Err(refusal.into())
 }
 
-/// Fails if a rollback holds the environment.
-fn require_not_held(row: &EnvironmentRow) -> Result<(), CommandError> {
-    match row.current().filter(|_| row.held) {
-        Some(current) => Err(FilesRefusal::Held {
+/// Fails if the environment in `row` is frozen.
+pub(super) fn require_not_frozen(index: &Index, row: &EnvironmentRow) -> Result<(), CommandError> {
+    match row.current().zip(of_environment(&index.freezes, row.tree, &row.name)) {
+        Some((current, frozen)) => Err(FilesRefusal::Frozen {
             tree: row.tree,
             environment: row.name.clone(),
             commit: current.commit,
-            by: current.by.clone(),
-            time: current.time,
+            freeze: Box::new(frozen.freeze.clone()),
         }
         .into()),
         None => Ok(()),
     }
+}
+
+/// Returns a copy of an environment's row. Fails if it does not exist, or is a minion binary.
+fn require_freezable(
+    index: &Index,
+    tree: TreeKind,
+    name: &Environment,
+) -> Result<EnvironmentRow, CommandError> {
+    let row = index.environments.get(&(tree, name.clone()));
+    row.filter(|row| !row.removed && tree != TreeKind::Binaries).cloned().ok_or_else(|| {
+        CommandError::Files(FilesRefusal::EnvironmentNotFound { tree, environment: name.clone() })
+    })
 }
 
 /// Checks that `advance` restores exactly the usable revision `version` of the environment.
@@ -557,7 +622,7 @@ fn check_holders(
 }
 
 /// Replaces the stale sources of `kind` in an environment with those in `reasons`. Does nothing if
-/// the environment does not exist or is held.
+/// the environment does not exist or is frozen.
 fn set_stale(
     tx: &mut Transaction<'_>,
     tree: TreeKind,
@@ -566,7 +631,8 @@ fn set_stale(
     reasons: &BTreeMap<String, String>,
 ) {
     let row = tx.index.environments.get(&(tree, name.clone()));
-    let Some(mut row) = row.filter(|row| !row.removed && !row.held).cloned() else { return };
+    let is_frozen = of_environment(&tx.index.freezes, tree, name).is_some();
+    let Some(mut row) = row.filter(|row| !row.removed && !is_frozen).cloned() else { return };
 
     let before: Vec<_> = row.stale.extract_if(.., |stale| stale.kind == kind).collect();
     for (source, reason) in reasons.iter().take(SOURCES_MAX) {
@@ -587,16 +653,41 @@ fn drop_lost_revisions(tx: &mut Transaction<'_>, lost: &[(TreeKind, ObjectId)]) 
         let before = row.revisions.len();
         row.revisions.retain(|revision| !lost.contains(&(tree, revision.commit)));
         if row.revisions.len() < before {
-            // A hold must not keep the environment at the revision that was rolled back.
-            row.held &= row.current().is_some_and(|current| current.restores.is_some());
+            if let Some(current) = row.revisions.iter_mut().find(|revision| !revision.is_staged)
+                && !row.removed
+            {
+                current.replaced = None;
+            }
+
+            // A staged revision must not become current just because all others are lost.
+            if row.current().is_none() {
+                row.removed = true;
+                row.protected = false;
+            }
+
+            // The freeze of a rollback, which has no reason, must not keep the environment at the
+            // revision that was rolled back. No freeze outlives its environment.
+            let frozen = of_environment(&tx.index.freezes, tree, &row.name).cloned();
+            let obsolete = frozen.filter(|frozen| {
+                let is_rollback = frozen.freeze.reason.is_empty();
+                row.current().is_none_or(|current| is_rollback && current.restores.is_none())
+            });
+            if let Some(obsolete) = obsolete {
+                freeze::lift(tx, obsolete, None);
+            }
             store_and_announce(tx, row);
         }
     }
 }
 
 /// Stores a Salt environment's row, and notifies the rest of the master of its current revision.
-fn store_and_announce(tx: &mut Transaction<'_>, row: EnvironmentRow) {
+pub(super) fn store_and_announce(tx: &mut Transaction<'_>, row: EnvironmentRow) {
     let commit = row.current().map(|current| current.commit);
-    tx.effects.push(Effect::Files { tree: row.tree, environment: row.name.clone(), commit });
+    tx.effects.push(Effect::Files {
+        tree: row.tree,
+        environment: row.name.clone(),
+        commit,
+        is_staged: false,
+    });
     environment::put(&mut tx.overlay, &mut tx.index.environments, row);
 }

@@ -5,6 +5,9 @@
 //! Work that only those masters could continue is therefore ended: open jobs are cancelled and join
 //! tokens are deleted. The data that minions and operators rely on is unchanged.
 //!
+//! Hosts may be ahead of this copy of the state, so all automatic work is frozen until an operator
+//! releases it (ADR 130).
+//!
 //! The cost depends on the amount of open work, not on the amount of stored data. It is paid once
 //! per generation.
 
@@ -60,11 +63,12 @@ pub(super) fn apply(
         return Err(MasterRefusal::RestoredWithOthers { count: next.masters.len() }.into());
     };
 
-    // Cancel the open jobs, pause the automations, and delete the secrets with which masters and
-    // minions could join.
+    // Cancel the open jobs, freeze all automatic work, and delete the secrets with which masters
+    // and minions could join.
     super::automation::rollout::cancel_all(tx)?;
     cancel_jobs(tx)?;
     super::automation::stop_all(tx)?;
+    super::freeze::freeze_cluster(tx);
     delete_join_tokens(tx)?;
     super::enrolment::delete_all_enrolments(tx)?;
     if cluster != ca.cluster {

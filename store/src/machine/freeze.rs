@@ -1,4 +1,4 @@
-//! Freezes and unfreezes minions (ADR 71).
+//! Creates and lifts the freezes of minions, of environments and of the cluster (ADR 71, ADR 130).
 //!
 //! # Invariants
 //!
@@ -7,7 +7,10 @@
 //! - A token may freeze the minions on which it may run `state.disable`. It needs `state.enable` to
 //!   lift the freeze of another operator.
 //! - A token may add a freeze only while it has fewer than are still free, so it cannot keep others
-//!   from freezing.
+//!   from freezing. Only the freezes that operators have put on minions count.
+//! - A minion has at most one freeze of a rollout. An environment and the cluster have at most one
+//!   freeze each. None of these expires, and unfreezing a minion lifts none of them.
+//! - A log entry creates at most one freeze, whose id is its index.
 
 use super::{ApplyError, Transaction, names};
 use crate::clock::ClusterClock;
@@ -23,14 +26,15 @@ use crate::table::timeline::{self, TimerKind};
 use roaring::RoaringBitmap;
 use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::{AuditTarget, truncate_audit_text};
-use saltern_model::freeze::{FreezeChange, REASON_BYTES_MAX};
-use saltern_model::refusal::MinionRefusal;
-use saltern_wire::Ordinal;
-use saltern_wire::freeze::{Freeze, permission};
+use saltern_model::freeze::{FreezeChange, FreezeScope, NAMED_MAX, REASON_BYTES_MAX};
+use saltern_model::refusal::{MinionRefusal, RolloutRefusal};
+use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::freeze::{Blocks, Freeze, FreezeOwner, permission};
+use saltern_wire::{JobId, Ordinal};
 use std::time::Duration;
 
-/// The maximum number of freezes, each of any number of minions. All are held in memory, and every
-/// state run searches them.
+/// The maximum number of freezes that operators put on minions, each on any number of them. All are
+/// held in memory, and every state run searches them.
 const FREEZES_MAX: usize = 1024;
 
 /// The shortest duration of a freeze, in milliseconds. Logical time can be off by up to a second.
@@ -39,7 +43,7 @@ const DURATION_MS_MIN: u64 = 1000;
 /// The longest duration of a freeze that expires, in milliseconds: a year and a day.
 const DURATION_MS_MAX: u64 = 366 * 24 * 3600 * 1000;
 
-/// Applies a command that freezes or unfreezes minions.
+/// Applies a command that freezes or unfreezes minions, or unfreezes the cluster.
 ///
 /// Fails if the command is invalid, if there are too many freezes, or if it would lift none.
 pub(super) fn apply(
@@ -47,34 +51,41 @@ pub(super) fn apply(
     command: &FreezeCommand,
     actor: Option<&Actor>,
 ) -> Result<Reply, ApplyError> {
-    let by =
-        actor.map_or_else(|| names::master(tx.proposer), |actor| truncate_audit_text(&actor.name));
+    let by = name_of(tx, actor);
+    let owner = FreezeOwner::Operator(by.clone());
     let minions = &command.minions & &tx.index.accepted;
-    if minions.is_empty() {
-        return Err(CommandError::NoTargets.into());
-    }
 
     match &command.action {
-        FreezeAction::Freeze { reason, duration_ms } => {
+        FreezeAction::UnfreezeCluster => {
+            let row = freeze::of_cluster(&tx.index.freezes).cloned();
+            let row = row.ok_or(CommandError::Minion(MinionRefusal::ClusterNotFrozen))?;
+            lift(tx, row, Some(&by));
+            super::automation::continue_all(tx);
+            return Ok(Reply::Done);
+        }
+        FreezeAction::Freeze { .. } | FreezeAction::Unfreeze { .. } if minions.is_empty() => {
+            return Err(CommandError::NoTargets.into());
+        }
+        FreezeAction::Freeze { reason, duration_ms, automatic } => {
             validate(reason, *duration_ms)?;
             let is_admin = actor.is_none_or(|actor| actor.role == Role::Admin);
             check_capacity(tx.index, &by, is_admin, &minions)?;
 
             // The new freeze replaces the operator's earlier ones, which lets them change its end.
-            remove_minions(tx, &minions, |freeze| freeze.by == by);
+            remove_minions(tx, &minions, |freeze| freeze.owner == owner);
             let until = duration_ms.map(|millis| tx.time.plus(Duration::from_millis(millis)));
-            let freeze =
-                Freeze { id: tx.log_index, by, reason: reason.clone(), since: tx.time, until };
+            let blocks = if *automatic { Blocks::AutomaticRuns } else { Blocks::AllRuns };
+            let freeze = Freeze { reason: reason.clone(), until, ..new_freeze(tx, owner, blocks) };
             if let Some(until) = until {
                 timeline::put(&mut tx.overlay, TimerKind::Freeze, until, &freeze.id.to_be_bytes());
             }
 
-            let row = FreezeRow { freeze, minions: minions.clone() };
-            announce(tx, FreezeChange::Started, row.clone(), Some(&row.freeze.by));
-            freeze::put(&mut tx.overlay, &mut tx.index.freezes, row);
+            start(tx, FreezeRow { freeze, scope: FreezeScope::Minions, minions: minions.clone() });
         }
         FreezeAction::Unfreeze { force } => {
-            let lifted = remove_minions(tx, &minions, |freeze| *force || freeze.by == by);
+            let lifted = remove_minions(tx, &minions, |freeze| {
+                freeze.owner == owner || (*force && freeze.owner.is_operator())
+            });
             if lifted.is_empty() {
                 return Err(nothing_lifted(tx.index, &minions).into());
             }
@@ -89,13 +100,114 @@ pub(super) fn apply(
     Ok(Reply::Freezes(Box::new(receipt(tx, &minions))))
 }
 
+/// Freezes an environment against new revisions on behalf of `actor`, in the place of its earlier
+/// freeze. `reason` is empty for a rollback, which leaves a freeze with a reason as it is.
+pub(super) fn freeze_environment(
+    tx: &mut Transaction<'_>,
+    tree: TreeKind,
+    name: &Environment,
+    actor: Option<&Actor>,
+    reason: &str,
+) {
+    let earlier = freeze::of_environment(&tx.index.freezes, tree, name);
+    if reason.is_empty() && earlier.is_some_and(|row| !row.freeze.reason.is_empty()) {
+        return;
+    }
+
+    let owner = FreezeOwner::Operator(name_of(tx, actor));
+    let freeze = Freeze { reason: reason.into(), ..new_freeze(tx, owner, Blocks::NewRevisions) };
+    replace(tx, freeze, FreezeScope::Environment { tree, name: name.clone() });
+}
+
+/// Freezes the automatic work of the whole cluster, after a restore or a recovery.
+pub(super) fn freeze_cluster(tx: &mut Transaction<'_>) {
+    let freeze = new_freeze(tx, FreezeOwner::Restore, Blocks::AutomaticRuns);
+    replace(tx, freeze, FreezeScope::Cluster);
+}
+
+/// Deletes `row`, the freeze of an environment or of the cluster, on behalf of the operator `by`.
+pub(super) fn lift(tx: &mut Transaction<'_>, row: FreezeRow, by: Option<&str>) {
+    freeze::delete(&mut tx.overlay, &mut tx.index.freezes, row.freeze.id);
+    announce(tx, FreezeChange::Lifted, row, by);
+}
+
+/// Checks that no rollout has frozen any of `minions`.
+///
+/// Fails with `Conflict`, and names the oldest such rollout and the minions that it shares.
+pub(super) fn check_no_rollout(index: &Index, minions: &RoaringBitmap) -> Result<(), CommandError> {
+    let mut of_rollouts = index.freezes.values().filter(|row| row.freeze.owner.rollout().is_some());
+    let Some(row) = of_rollouts.find(|row| !row.minions.is_disjoint(minions)) else {
+        return Ok(());
+    };
+
+    let shared = index.sorted_names(&(&row.minions & minions));
+    let count = shared.len();
+    let named = shared.into_iter().take(NAMED_MAX).collect();
+    Err(RolloutRefusal::MinionsFrozen { freeze: Box::new(row.freeze.clone()), named, count }.into())
+}
+
+/// Freezes the automatic runs of `minions` for the rollout `id`, which the operator `by` has
+/// started. The caller has called [`check_no_rollout`], and announces the rollout.
+pub(super) fn freeze_for_rollout(
+    tx: &mut Transaction<'_>,
+    id: JobId,
+    by: &str,
+    minions: &RoaringBitmap,
+) {
+    let owner = FreezeOwner::Rollout { id, by: truncate_audit_text(by) };
+    let freeze = new_freeze(tx, owner, Blocks::AutomaticRuns);
+    let minions = minions & &tx.index.accepted;
+    let row = FreezeRow { freeze, scope: FreezeScope::Minions, minions };
+    freeze::put(&mut tx.overlay, &mut tx.index.freezes, row);
+}
+
+/// Lifts the freeze of the rollout `id`, if it has one.
+pub(super) fn lift_for_rollout(tx: &mut Transaction<'_>, id: JobId) {
+    if let Some(freeze_id) = freeze::of_rollout(&tx.index.freezes, id).map(|row| row.freeze.id) {
+        freeze::delete(&mut tx.overlay, &mut tx.index.freezes, freeze_id);
+    }
+}
+
+/// Returns whether the rollout `id` keeps any minion frozen.
+pub(super) fn is_owned_by_rollout(index: &Index, id: JobId) -> bool {
+    freeze::of_rollout(&index.freezes, id).is_some()
+}
+
+/// Returns the name under which `actor`, or else the proposing master, changes freezes.
+pub(super) fn name_of(tx: &Transaction<'_>, actor: Option<&Actor>) -> String {
+    actor.map_or_else(|| names::master(tx.proposer), |actor| truncate_audit_text(&actor.name))
+}
+
+/// Returns a freeze that begins now, with no reason and no end.
+fn new_freeze(tx: &Transaction<'_>, owner: FreezeOwner, blocks: Blocks) -> Freeze {
+    Freeze { id: tx.log_index, owner, reason: String::new(), blocks, since: tx.time, until: None }
+}
+
+/// Makes `freeze` the only freeze of `scope`, which is an environment or the cluster.
+fn replace(tx: &mut Transaction<'_>, freeze: Freeze, scope: FreezeScope) {
+    let earlier = tx.index.freezes.values().find(|row| row.scope == scope);
+    if let Some(id) = earlier.map(|row| row.freeze.id) {
+        freeze::delete(&mut tx.overlay, &mut tx.index.freezes, id);
+    }
+    start(tx, FreezeRow { freeze, scope, minions: RoaringBitmap::new() });
+}
+
+/// Stores and announces a new freeze.
+fn start(tx: &mut Transaction<'_>, row: FreezeRow) {
+    announce(tx, FreezeChange::Started, row.clone(), row.freeze.owner.user());
+    freeze::put(&mut tx.overlay, &mut tx.index.freezes, row);
+}
+
 /// Returns the freezes and the waiting jobs that `minions` have now.
 fn receipt(tx: &Transaction<'_>, minions: &RoaringBitmap) -> FreezeReceipt {
-    let rows = tx.index.freezes.values().filter(|row| !row.minions.is_disjoint(minions));
+    let covers =
+        |row: &&FreezeRow| row.scope == FreezeScope::Cluster || !row.minions.is_disjoint(minions);
+    let rows = tx.index.freezes.values().filter(covers);
     let freezes: Vec<CoveringFreeze> = rows
         .map(|row| CoveringFreeze { freeze: row.freeze.clone(), minions: &row.minions & minions })
         .collect();
-    let unfrozen = freezes.iter().fold(minions.clone(), |rest, covering| rest - &covering.minions);
+    let of_operators = freezes.iter().filter(|covering| covering.freeze.owner.is_operator());
+    let unfrozen = of_operators.fold(minions.clone(), |rest, covering| rest - &covering.minions);
 
     let open = tx.index.open.iter();
     let waiting_jobs = open
@@ -145,6 +257,10 @@ pub(super) fn authorize(
     actor_name: &str,
     command: &FreezeCommand,
 ) -> Result<(), Denied> {
+    if command.action == FreezeAction::UnfreezeCluster {
+        return granted.require(actor_name, Role::Admin);
+    }
+
     let call = permission(command.action == FreezeAction::Unfreeze { force: true });
     let names = command.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
     granted.may_run(actor_name, &call, names)
@@ -155,9 +271,11 @@ pub(super) fn describe(command: &FreezeCommand) -> (&'static str, AuditTarget) {
     let expression = format!("{:.80}", command.target);
     let minions = command.minions.len();
     match command.action.clone() {
-        FreezeAction::Freeze { reason, duration_ms } => {
-            ("minion.freeze", AuditTarget::Freeze { expression, minions, duration_ms, reason })
-        }
+        FreezeAction::Freeze { reason, duration_ms, automatic } => (
+            if automatic { "minion.freeze-automatic" } else { "minion.freeze" },
+            AuditTarget::Freeze { expression, minions, duration_ms, reason },
+        ),
+        FreezeAction::UnfreezeCluster => ("cluster.unfreeze", AuditTarget::Name("restore".into())),
         FreezeAction::Unfreeze { force: false } => {
             ("minion.unfreeze", AuditTarget::Unfreeze { expression, minions })
         }
@@ -168,7 +286,7 @@ pub(super) fn describe(command: &FreezeCommand) -> (&'static str, AuditTarget) {
 }
 
 /// Checks the reason and the duration of a new freeze.
-fn validate(reason: &str, duration_ms: Option<u64>) -> Result<(), CommandError> {
+pub(super) fn validate(reason: &str, duration_ms: Option<u64>) -> Result<(), CommandError> {
     if reason.trim().is_empty()
         || reason.len() > REASON_BYTES_MAX
         || reason.chars().any(char::is_control)
@@ -192,12 +310,14 @@ fn check_capacity(
     is_admin: bool,
     minions: &RoaringBitmap,
 ) -> Result<(), CommandError> {
+    let owner = FreezeOwner::Operator(by.to_owned());
     let kept = || {
-        let rows = index.freezes.values();
-        rows.filter(|row| row.freeze.by != by || !row.minions.is_subset(minions))
+        let rows = index.freezes.values().filter(|row| row.scope == FreezeScope::Minions);
+        let rows = rows.filter(|row| row.freeze.owner.is_operator());
+        rows.filter(|row| row.freeze.owner != owner || !row.minions.is_subset(minions))
     };
     let free = FREEZES_MAX.saturating_sub(kept().count());
-    let owned = kept().filter(|row| row.freeze.by == by).count();
+    let owned = kept().filter(|row| row.freeze.owner == owner).count();
     if free > 0 && (is_admin || owned < free) {
         return Ok(());
     }
@@ -220,7 +340,7 @@ fn remove_minions(
 
     let mut removed = Vec::new();
     for mut row in affected {
-        removed.push(FreezeRow { freeze: row.freeze.clone(), minions: &row.minions & minions });
+        removed.push(FreezeRow { minions: &row.minions & minions, ..row.clone() });
         row.minions -= minions;
         if row.minions.is_empty()
             && let Some(until) = row.freeze.until
@@ -235,17 +355,24 @@ fn remove_minions(
 
 /// Returns the refusal of a command that lifts no freeze from `minions`.
 fn nothing_lifted(index: &Index, minions: &RoaringBitmap) -> CommandError {
-    match index.freezes.values().find(|row| !row.minions.is_disjoint(minions)) {
-        Some(FreezeRow { freeze, .. }) => CommandError::Minion(MinionRefusal::FrozenByOther {
-            who: freeze.by.clone(),
-            reason: freeze.reason.clone(),
-        }),
-        None => CommandError::Minion(MinionRefusal::NotFrozen),
-    }
+    let covering = index.freezes.values().filter(|row| !row.minions.is_disjoint(minions));
+    let row = covering.min_by_key(|row| !row.freeze.owner.is_operator());
+    let Some(FreezeRow { freeze, .. }) = row.or_else(|| freeze::of_cluster(&index.freezes)) else {
+        return CommandError::Minion(MinionRefusal::NotFrozen);
+    };
+
+    CommandError::Minion(match &freeze.owner {
+        FreezeOwner::Operator(who) => {
+            MinionRefusal::FrozenByOther { who: who.clone(), reason: freeze.reason.clone() }
+        }
+        FreezeOwner::Rollout { .. } | FreezeOwner::Restore => {
+            MinionRefusal::NotFrozenByOperator { owner: freeze.owner.clone() }
+        }
+    })
 }
 
 fn announce(tx: &mut Transaction<'_>, change: FreezeChange, row: FreezeRow, by: Option<&str>) {
-    let FreezeRow { freeze, minions } = row;
+    let FreezeRow { freeze, scope, minions } = row;
     let by = by.map(str::to_owned);
-    tx.effects.push(Effect::Freeze { change, freeze: Box::new(freeze), minions, by });
+    tx.effects.push(Effect::Freeze { change, freeze: Box::new(freeze), scope, minions, by });
 }

@@ -249,6 +249,7 @@ fn switch(
     tx.effects.push(Effect::Key { record: Box::new(record), deleted: false });
     super::mine::reset_stamps(tx, ordinal)?;
     crate::table::template_answers::delete(&mut tx.overlay, ordinal)?;
+    crate::table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
     super::minion::expect_new_incarnation(tx, ordinal)?;
 
     // A native minion starts a job before the masters learn of it, so the other minion must not get

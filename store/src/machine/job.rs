@@ -131,7 +131,7 @@ pub(super) fn open(
         deferred_at: None,
         batch,
         scope: row.scope,
-        state_call: decoded_job.excerpt.state_call,
+        state_call: decoded_job.excerpt.state_call.clone(),
     };
 
     // The transaction caches lookups of jobs that are not open, so remove any entry for this jid.
@@ -140,6 +140,7 @@ pub(super) fn open(
     tx.effects.push(Effect::JobOpened { job: job.clone(), jid });
 
     // Offer the first slots of a batch, and let the job replace older ones.
+    super::open_work::pause_if_overtaken(tx, &decoded_job)?;
     batch::advance(tx, jid)?;
     deployment::supersede(tx, jid)?;
     super::automation::supersede_suspended_runs(tx, jid)?;

@@ -504,10 +504,10 @@ fn delete_minion_data(
     crate::table::minion_events::delete(&mut tx.overlay, ordinal);
     crate::table::scheduled_runs::delete(&mut tx.overlay, ordinal);
     crate::table::template_answers::delete(&mut tx.overlay, ordinal)?;
+    crate::table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
     crate::table::health::delete(&mut tx.overlay, ordinal)?;
     crate::table::pillar::delete_labels(&mut tx.overlay, ordinal);
     super::freeze::forget_minion(tx, ordinal);
-    super::hold::forget_minion(tx, ordinal);
     mine::delete(&mut tx.overlay, ordinal);
     super::quota::forget_minion(tx, ordinal)?;
     job::mark_unreachable(tx, ordinal)

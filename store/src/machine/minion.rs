@@ -12,9 +12,11 @@ use super::{ApplyError, Transaction, job};
 use crate::command::{Effect, MinionCommand, Reply};
 use crate::grains::OpaqueGrains;
 use crate::table::facts::{self, FactsRow};
+use crate::table::last_good::{self, LastGoodRow};
 use crate::table::template_answers;
 use saltern_model::key::KeyState;
 use saltern_model::refusal::{KeyRefusal, MinionRefusal};
+use saltern_wire::last_good::LastGood;
 use saltern_wire::limits::{FACTS_BYTES_MAX, TEMPLATE_ANSWERS_BYTES_MAX};
 use saltern_wire::opaque::Opaque;
 use saltern_wire::template_answers::TemplateAnswers;
@@ -36,10 +38,10 @@ pub(super) fn expect_new_incarnation(
     Ok(())
 }
 
-/// Applies a command that carries a minion's grains, its answers to templates, one of its scheduled
-/// runs, or the events of several minions.
+/// Applies a command that carries a minion's grains, its answers to templates, its last good
+/// revisions, one of its scheduled runs, or the events of several minions.
 ///
-/// Fails if the grains or answers cannot be stored, or if no job can be opened for the run.
+/// Fails if the minion's data cannot be stored, or if no job can be opened for the run.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     command: &MinionCommand,
@@ -53,7 +55,34 @@ pub(super) fn apply(
             super::scheduled_runs::apply(tx, *minion, *number, *run, job, *age_ms)
         }
         MinionCommand::TemplateAnswers { minion, answers } => store_answers(tx, *minion, answers),
+        MinionCommand::LastGood { minion, record, replaces } => {
+            store_last_good(tx, *minion, record, *replaces)
+        }
     }
+}
+
+/// Stores the last good revisions of the minion `ordinal`, if the stored ones still have the
+/// version `replaces`. The next tick drops the revisions that no host is on any more.
+///
+/// Fails if the minion has no accepted key or the record is invalid.
+fn store_last_good(
+    tx: &mut Transaction<'_>,
+    ordinal: Ordinal,
+    record: &LastGood,
+    replaces: u64,
+) -> Result<Reply, ApplyError> {
+    if !tx.index.accepted.contains(ordinal.0) {
+        return Err(MinionRefusal::NoLongerAccepted { ordinal }.into());
+    }
+    if record.check().is_err() {
+        return Err(MinionRefusal::InvalidLastGood { ordinal }.into());
+    }
+
+    if last_good::get(&tx.overlay, ordinal)?.version == replaces {
+        let row = LastGoodRow { version: tx.log_index, record: record.clone() };
+        last_good::put(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal, &row);
+    }
+    Ok(Reply::Done)
 }
 
 /// Stores the answers that the minion `ordinal` gave to its templates. No event announces them.
@@ -147,6 +176,7 @@ fn store_facts(
     if previous.is_some_and(|previous| previous.incarnation != *incarnation) {
         job::mark_unreachable(tx, ordinal)?;
         template_answers::delete(&mut tx.overlay, ordinal)?;
+        last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
     }
 
     Ok(Reply::Done)

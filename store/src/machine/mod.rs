@@ -46,7 +46,6 @@ mod freeze;
 pub(crate) mod gateway;
 mod grain_changes;
 mod health;
-mod hold;
 mod job;
 pub(crate) mod key;
 mod level;
@@ -56,6 +55,7 @@ mod mine;
 mod minion;
 mod minion_events;
 mod names;
+pub(crate) mod open_work;
 mod orphan;
 pub(crate) mod parts;
 pub(crate) mod peer;
@@ -69,6 +69,7 @@ pub(crate) mod scheduled_runs;
 mod scrub;
 mod secret;
 mod settings;
+pub(crate) mod staging;
 mod tick;
 mod webhook;
 
@@ -373,6 +374,7 @@ fn store_response(
             | Reply::Claimed(_)
             | Reply::Revoked(_)
             | Reply::Freezes(_)
+            | Reply::OpenWork(_)
             | Reply::Token { .. },
         )
         | Err(_) => StoredResponse::Whole(applied.clone()),

@@ -48,7 +48,7 @@ pub(super) fn authorize(
 
 /// Returns the current permissions of peers. They are empty if none are defined.
 ///
-/// Fails if peer calls are paused.
+/// Fails if peer calls are paused or frozen.
 pub(crate) fn permissions(index: &Index) -> Result<Peers, PeerDenied> {
     let Some(row) = index.automations.rows.get(&AutomationId(PEERS.into())) else {
         return Ok(Peers::default());
@@ -57,6 +57,9 @@ pub(crate) fn permissions(index: &Index) -> Result<Peers, PeerDenied> {
         return Ok(Peers::default());
     };
 
+    if super::automation::is_frozen(index, &row.automation.definition) {
+        return Err(PeerDenied::Frozen);
+    }
     if row.automation.paused.is_some() { Err(PeerDenied::Paused) } else { Ok(peers.clone()) }
 }
 

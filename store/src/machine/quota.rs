@@ -61,6 +61,7 @@ pub(crate) fn account_of(index: &Index, proposal: &Proposal) -> Option<Account> 
         Command::Minion(MinionCommand::Facts { minion, .. }) => of_minion(minion),
         Command::Minion(
             MinionCommand::ScheduledRun { minion, .. }
+            | MinionCommand::LastGood { minion, .. }
             | MinionCommand::TemplateAnswers { minion, .. },
         )
         | Command::Mine(MineCommand::Report { minion, .. }) => Some(Account::Minion(*minion)),

@@ -67,6 +67,9 @@ fn check_by_table(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreE
         Table::Facts if super::template_answers::is_subject(key_subject) => {
             decode_value::<super::template_answers::AnswersRow>(table, row).map(drop)
         }
+        Table::Facts if super::last_good::is_subject(key_subject) => {
+            decode_value::<super::last_good::LastGoodRow>(table, row).map(drop)
+        }
         Table::Facts if super::gateway::is_subject(key_subject) => {
             decode_value::<super::gateway::ClaimsRow>(table, row).map(drop)
         }
@@ -105,9 +108,6 @@ fn check_by_table(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreE
         }
         Table::Pillar if super::saved_command::is_subject(key_subject) => {
             decode_value::<saltern_model::saved_command::SavedCommand>(table, row).map(drop)
-        }
-        Table::Pillar if super::hold::is_subject(key_subject) => {
-            decode_value::<super::hold::HoldRow>(table, row).map(drop)
         }
         Table::Pillar => super::pillar::check(key_subject, row),
         // A master's row key is its 8-byte id.

@@ -4,9 +4,10 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
-use saltern_model::environment::{FileRevision, HiddenFile};
+use saltern_model::environment::{FileRevision, HiddenFile, current_of};
+use saltern_wire::LogicalTime;
 use saltern_wire::codec::Encoded;
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::stale::StaleSource;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -22,13 +23,13 @@ pub(crate) struct EnvironmentRow {
     /// Whether the environment was removed. Its row stays while an open job uses one of its
     /// revisions.
     pub(crate) removed: bool,
+    /// Whether a new revision is only staged, until it is promoted (ADR 129).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) protected: bool,
     /// The name of the API token that added the environment, or `None` if an admin or a master
     /// added it. Each token may add only a limited number of environments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) creator: Option<String>,
-    /// Whether the environment was rolled back. Only another rollback may then change it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) held: bool,
     /// The usable revisions, newest first. A stored row always has at least one.
     pub(crate) revisions: Vec<FileRevision>,
     /// The sources whose changes are not being published.
@@ -46,7 +47,33 @@ impl Encoded for EnvironmentRow {
 impl EnvironmentRow {
     /// Returns the environment's current revision, or `None` if the environment was removed.
     pub(crate) fn current(&self) -> Option<&FileRevision> {
+        current_of(&self.revisions).filter(|_| !self.removed)
+    }
+
+    /// Returns the revision on which the next push is based, or `None` if the environment was
+    /// removed. It is the current one unless a newer one is staged.
+    pub(crate) fn newest(&self) -> Option<&FileRevision> {
         self.revisions.first().filter(|_| !self.removed)
+    }
+
+    /// Returns the staged revisions that are newer than the current one, newest first.
+    pub(crate) fn staged(&self) -> impl Iterator<Item = &FileRevision> {
+        self.revisions.iter().take_while(move |revision| revision.is_staged && !self.removed)
+    }
+
+    /// Returns the newest revision with the files `commit` that has been current, or else the
+    /// newest staged one. Staging the same files again must not change the age of a revision.
+    pub(crate) fn revision_of(&self, commit: ObjectId) -> Option<&FileRevision> {
+        let matching = self.revisions.iter().filter(|revision| revision.commit == commit);
+        matching.min_by_key(|revision| revision.is_staged)
+    }
+
+    /// Notes that the current revision, if there is one, is about to be replaced at `time`.
+    pub(crate) fn retire_current(&mut self, time: LogicalTime) {
+        let current = self.revisions.iter_mut().find(|revision| !revision.is_staged);
+        if let Some(current) = current.filter(|_| !self.removed) {
+            current.replaced = Some(time);
+        }
     }
 
     pub(crate) fn key(&self) -> Key {

@@ -5,8 +5,11 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
+use saltern_model::freeze::FreezeScope;
+use saltern_wire::JobId;
 use saltern_wire::codec::Encoded;
-use saltern_wire::freeze::Freeze;
+use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::freeze::{Blocks, Freeze};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -16,11 +19,12 @@ const KEY_TAG: u8 = b'f';
 /// The in-memory copy of all freezes, by id, and so from the oldest to the newest.
 pub(crate) type Freezes = BTreeMap<u64, FreezeRow>;
 
-/// A freeze and the minions that it covers.
+/// A freeze and its scope.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FreezeRow {
     pub(crate) freeze: Freeze,
-    /// The ordinals of the frozen minions. A stored row has at least one.
+    pub(crate) scope: FreezeScope,
+    /// The ordinals of the frozen minions. A stored row has some exactly if its scope is `Minions`.
     #[serde(with = "saltern_wire::job::bitmap")]
     pub(crate) minions: RoaringBitmap,
 }
@@ -34,13 +38,12 @@ pub(crate) fn is_subject(subject: &[u8]) -> bool {
     matches!(subject, [KEY_TAG, id @ ..] if id.len() == size_of::<u64>())
 }
 
-/// Stores `row` in both the table and `all`, its in-memory copy. A row without minions is deleted
-/// from both instead.
+/// Stores `row` in both the table and `all`, its in-memory copy. A freeze that has lost its last
+/// minion is deleted instead.
 pub(crate) fn put(overlay: &mut Overlay, all: &mut Freezes, mut row: FreezeRow) {
     let id = row.freeze.id;
-    if row.minions.is_empty() {
-        overlay.delete(Table::Pillar, key(id));
-        all.remove(&id);
+    if row.scope == FreezeScope::Minions && row.minions.is_empty() {
+        delete(overlay, all, id);
         return;
     }
 
@@ -48,6 +51,38 @@ pub(crate) fn put(overlay: &mut Overlay, all: &mut Freezes, mut row: FreezeRow) 
     row.minions = row.minions.iter().collect();
     overlay.put(Table::Pillar, key(id), saltern_wire::encode(&row));
     all.insert(id, row);
+}
+
+/// Deletes the freeze `id` from both the table and `all`, its in-memory copy.
+pub(crate) fn delete(overlay: &mut Overlay, all: &mut Freezes, id: u64) {
+    overlay.delete(Table::Pillar, key(id));
+    all.remove(&id);
+}
+
+/// Returns the freeze that a restore or a recovery has put on the cluster, if it still stands.
+pub(crate) fn of_cluster(all: &Freezes) -> Option<&FreezeRow> {
+    all.values().find(|row| row.scope == FreezeScope::Cluster)
+}
+
+/// Returns the freeze of the environment `name` of `tree`, if it has one.
+pub(crate) fn of_environment<'a>(
+    all: &'a Freezes,
+    tree: TreeKind,
+    name: &Environment,
+) -> Option<&'a FreezeRow> {
+    let scope = FreezeScope::Environment { tree, name: name.clone() };
+    all.values().find(|row| row.scope == scope)
+}
+
+/// Returns the freeze that the rollout `id` owns, if it has one.
+pub(crate) fn of_rollout(all: &Freezes, id: JobId) -> Option<&FreezeRow> {
+    all.values().find(|row| row.freeze.owner.rollout() == Some(id))
+}
+
+/// Returns the minions that are listed in the freezes with this value of `blocks`.
+pub(crate) fn minions(all: &Freezes, blocks: Blocks) -> RoaringBitmap {
+    let rows = all.values().filter(|row| row.freeze.blocks == blocks);
+    rows.fold(RoaringBitmap::new(), |union, row| union | &row.minions)
 }
 
 /// Loads all freezes.

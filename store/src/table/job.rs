@@ -256,6 +256,11 @@ pub(crate) fn put_progress(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal, 
     overlay.put(Table::Progress, super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]), value);
 }
 
+/// Deletes a minion's progress in a job, which puts the minion back into its initial state.
+pub(crate) fn delete_progress(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal) {
+    overlay.delete(Table::Progress, super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]));
+}
+
 /// Returns a minion's stored progress in a job. `None` means that the minion is still in its
 /// initial state, or that the job does not target it.
 ///

@@ -14,8 +14,8 @@
 //! entry, 84 head of the audit log, 85 planned master list, 100 environment, 111 secret, 112
 //! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 140 events, 141 deleted events,
 //! 142 webhook, 150 to 154 automations with their memory and history, 155 to 158 machines with
-//! their listings and operations, 206 hold, 240 to 243 the health of minions, 246 saved command,
-//! 86 access rules, 87 login, 149 answers to templates.
+//! their listings and operations, 240 to 243 the health of minions, 246 saved command,
+//! 86 access rules, 87 login, 149 answers to templates, 236 last good revisions.
 
 pub(crate) mod access;
 pub(crate) mod account;
@@ -32,9 +32,9 @@ pub(crate) mod freeze;
 pub(crate) mod gateway;
 pub(crate) mod grain_history;
 pub(crate) mod health;
-pub(crate) mod hold;
 pub(crate) mod job;
 pub(crate) mod key;
+pub(crate) mod last_good;
 pub(crate) mod login;
 pub(crate) mod master;
 pub(crate) mod meta;

@@ -45,6 +45,7 @@ impl Tables {
                     ordinals.extend(calls.iter().map(|call| call.minion));
                 }
                 MinionCommand::ScheduledRun { minion, .. }
+                | MinionCommand::LastGood { minion, .. }
                 | MinionCommand::TemplateAnswers { minion, .. } => ordinals.push(*minion),
             }
         }

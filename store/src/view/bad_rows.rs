@@ -5,9 +5,9 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::Table;
 use crate::repair::RepairCommand;
-use crate::table::{self, freeze, hold};
+use crate::table::{self, freeze};
 use crate::tables::Tables;
-use saltern_wire::freeze::Freeze;
+use saltern_wire::freeze::{Blocks, Freeze, FreezeOwner};
 
 impl Tables {
     /// Returns the bad rows that this replica has come across since it started, and that have not
@@ -40,19 +40,19 @@ impl Tables {
     }
 }
 
-/// Returns a freeze for all minions if the index lacks a freeze, a hold or an environment, because
-/// the master cannot tell then which state runs are safe.
+/// Returns a freeze for all minions if the index lacks a freeze or an environment, because the
+/// master cannot tell then which state runs are safe.
 pub(super) fn precautionary_freeze(index: &Index) -> Option<Freeze> {
     let decides_state_runs = |row: &&RowId| {
-        let is_restriction = freeze::is_subject(&row.subject) || hold::is_subject(&row.subject);
         row.table == Table::Environments.name()
-            || (row.table == Table::Pillar.name() && is_restriction)
+            || (row.table == Table::Pillar.name() && freeze::is_subject(&row.subject))
     };
     let row = index.left_out.keys().find(decides_state_runs)?;
 
     Some(Freeze {
         id: 0,
-        by: "the cluster".into(),
+        owner: FreezeOwner::Operator("the cluster".into()),
+        blocks: Blocks::AllRuns,
         reason: format!("the stored row {row} cannot be used; run `saltern doctor`"),
         since: index.time,
         until: None,

@@ -59,23 +59,42 @@ impl Tables {
         live.index.open.get(jid).is_some_and(|open| open.is_killed())
     }
 
-    /// Returns whether the minion `ordinal` may start the batched job `jid`.
+    /// Returns whether the minion `ordinal` is in the queue of the open job `jid`.
+    pub fn is_queued(&self, jid: &JobId, ordinal: Ordinal) -> bool {
+        let live = self.live();
+        live.index.open.get(jid).is_some_and(|open| open.queued.contains(ordinal.0))
+    }
+
+    /// Returns whether the minion `ordinal` may start the batched job `jid`, or `None` if it must
+    /// claim again: it is in the queue, or has been offered a slot since its acceptance.
     ///
     /// Call this only after the minion's acceptance has been applied to these tables. Before that,
     /// a minion that is about to get its slot looks like one that has lost it. Fails if the job's
     /// row cannot be read.
-    pub fn slot_verdict(&self, jid: &JobId, ordinal: Ordinal) -> Result<SlotVerdict, StoreError> {
+    pub fn slot_verdict(
+        &self,
+        jid: &JobId,
+        ordinal: Ordinal,
+    ) -> Result<Option<SlotVerdict>, StoreError> {
         let is_killed = {
             let live = self.live();
-            let batch = live.index.open.get(jid).filter(|open| open.has_confirmed_slot(ordinal));
-            let Some(batch) = batch else { return Ok(SlotVerdict::Denied) };
+            let open = live.index.open.get(jid);
+            if open.is_some_and(|open| {
+                let is_offered = open.waiting.contains(ordinal.0) && !open.is_killed();
+                is_offered || open.queued.contains(ordinal.0)
+            }) {
+                return Ok(None);
+            }
+
+            let batch = open.filter(|open| open.has_confirmed_slot(ordinal));
+            let Some(batch) = batch else { return Ok(Some(SlotVerdict::Denied)) };
             batch.is_killed()
         };
 
         if is_killed {
-            return Ok(SlotVerdict::Killed);
+            return Ok(Some(SlotVerdict::Killed));
         }
-        Ok(self.signed_job(jid)?.map_or(SlotVerdict::Denied, SlotVerdict::Confirmed))
+        Ok(Some(self.signed_job(jid)?.map_or(SlotVerdict::Denied, SlotVerdict::Confirmed)))
     }
 }
 

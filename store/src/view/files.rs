@@ -1,24 +1,32 @@
 //! Reads the environments of files and pillar, and their revisions (git commits).
 
+use crate::index::Index;
 use crate::machine::files::{ages_of, current_revisions, revisions_in_use};
 use crate::table::environment::EnvironmentRow;
+use crate::table::freeze::of_environment;
 use crate::tables::Tables;
 use saltern_model::binary::BinaryRecord;
 use saltern_model::environment::EnvironmentRecord;
+use saltern_wire::LogicalTime;
 use saltern_wire::binary::BinaryId;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
 
 impl Tables {
     /// Returns all environments, sorted by tree (files or pillar) and name.
     pub fn environments(&self) -> Vec<EnvironmentRecord> {
-        self.live().index.environments.values().filter_map(environment_record).collect()
+        let live = self.live();
+        let rows = live.index.environments.values();
+        rows.filter_map(|row| environment_record(&live.index, row)).collect()
     }
 
     /// Returns the environment `name` of the file or pillar tree, if it exists.
     pub fn environment(&self, tree: TreeKind, name: &Environment) -> Option<EnvironmentRecord> {
-        self.live().index.environments.get(&(tree, name.clone())).and_then(environment_record)
+        let live = self.live();
+        environment_record(&live.index, live.index.environments.get(&(tree, name.clone()))?)
     }
 
     /// Returns the environments that have watched directories, each with its tree and the name of
@@ -27,7 +35,7 @@ impl Tables {
         let live = self.live();
         let mut watched = Vec::new();
         for row in live.index.environments.values() {
-            let mut sources = row.current().into_iter().flat_map(|current| &current.sources);
+            let mut sources = row.newest().into_iter().flat_map(|newest| &newest.sources);
             let roots = sources.find(|source| source.kind == SourceKind::Roots);
             if let Some(master) = roots.and_then(|source| source.master.clone()) {
                 watched.push((row.tree, row.name.clone(), master));
@@ -67,6 +75,35 @@ impl Tables {
         }
     }
 
+    /// Returns the periods of cluster time in which each usable revision was current, by its tree,
+    /// its environment and its commit. A revision that has only been staged has an empty list.
+    pub fn current_periods(
+        &self,
+    ) -> BTreeMap<(TreeKind, Environment, ObjectId), Vec<Range<LogicalTime>>> {
+        let live = self.live();
+        let just_after = |time: LogicalTime| time.plus(Duration::from_micros(1));
+
+        let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for row in live.index.environments.values() {
+            let current = row.current().map(|current| current.version);
+            for revision in &row.revisions {
+                let periods = all.entry((row.tree, row.name.clone(), revision.commit)).or_default();
+                if revision.is_staged {
+                    continue;
+                }
+
+                let start = revision.promoted.unwrap_or(revision.time);
+                let end = if current == Some(revision.version) {
+                    just_after(live.index.time)
+                } else {
+                    revision.replaced.unwrap_or(start)
+                };
+                periods.push(start..end.max(just_after(start)));
+            }
+        }
+        all
+    }
+
     /// Returns the current git commit of every environment of `tree`.
     pub fn current_revisions(&self, tree: TreeKind) -> BTreeMap<Environment, ObjectId> {
         let live = self.live();
@@ -94,16 +131,19 @@ impl Tables {
 }
 
 /// Converts a stored environment to its public form. Returns `None` if it has no revision.
-fn environment_record(row: &EnvironmentRow) -> Option<EnvironmentRecord> {
+fn environment_record(index: &Index, row: &EnvironmentRow) -> Option<EnvironmentRecord> {
     let current = row.current()?.clone();
-    let earlier = row.revisions.iter().skip(1).cloned().collect();
+    let staged: Vec<_> = row.staged().cloned().collect();
+    let earlier = row.revisions.iter().skip(staged.len() + 1).cloned().collect();
     Some(EnvironmentRecord {
         tree: row.tree,
         name: row.name.clone(),
+        protected: row.protected,
+        staged,
         current,
         earlier,
         stale: row.stale.clone(),
         hidden: row.hidden.clone(),
-        held: row.held,
+        freeze: of_environment(&index.freezes, row.tree, &row.name).map(|row| row.freeze.clone()),
     })
 }

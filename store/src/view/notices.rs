@@ -3,19 +3,19 @@
 
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
-use saltern_model::freeze::{NAMED_MAX, name_some};
-use saltern_model::rollback::hold_notice;
+use saltern_model::freeze::{FreezeScope, FreezeView, NAMED_MAX, name_some};
+use saltern_model::rollback::freeze_notice;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
-use saltern_wire::hold::RunSource;
+use saltern_wire::freeze::{Blocks, RunSource};
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN};
 use saltern_wire::stale::Staleness;
 use saltern_wire::{MinionId, Ordinal, Value};
 
 impl Tables {
-    /// Returns one line for each condition that affects `job` now: freezes and holds of its
+    /// Returns one line for each condition that affects `job` now: the freezes of its
     /// minions, a closed window, and environments that are not at the newest state of their
     /// sources.
     ///
@@ -24,12 +24,12 @@ impl Tables {
         let minions = readable.map_or_else(|| job.targets.clone(), |some| some & &job.targets);
         let freezes = self.freezes(Some(&minions));
         let mut notices: Vec<String> =
-            freezes.iter().take(NAMED_MAX).map(ToString::to_string).collect();
-        if freezes.len() > NAMED_MAX {
+            freezes.iter().filter_map(|view| run_freeze_notice(job, view)).collect();
+        if notices.len() > NAMED_MAX {
+            notices.truncate(NAMED_MAX);
             notices.push("more minions are frozen; list them with `saltern freezes`".into());
         }
 
-        notices.extend(self.hold_notices(job, &minions));
         if let Some(window) = self.window_awaited_by(job.jid) {
             notices.push(format!("the rest of the batch waits for {}", window.waiting_text()));
         }
@@ -40,14 +40,17 @@ impl Tables {
         }
 
         let Some(revisions) = &job.revisions else { return notices };
+        notices.extend(self.staging_notices(job, revisions));
         notices.extend(selected_revision_notice(job));
         notices.extend(stale_notices(job, revisions));
 
         let live = self.live();
-        for row in live.index.environments.values().filter(|row| row.held) {
-            let used = revisions.for_tree(row.tree).get(&row.name);
-            let current = row.current().filter(|current| used == Some(&current.commit));
-            notices.extend(current.map(|current| hold_notice(row.tree, &row.name, current)));
+        for FreezeView { freeze, scope, .. } in &freezes {
+            let FreezeScope::Environment { tree, name } = scope else { continue };
+            let row = live.index.environments.get(&(*tree, name.clone()));
+            let current = row.and_then(|row| row.current()).map(|current| current.commit);
+            let used = current.filter(|commit| revisions.for_tree(*tree).get(name) == Some(commit));
+            notices.extend(used.map(|commit| freeze_notice(*tree, name, commit, freeze)));
         }
         notices
     }
@@ -64,30 +67,29 @@ impl Tables {
         let stock = minions.iter().filter(|number| self.is_stock(Ordinal(*number)));
         self.sorted_names(&stock.collect())
     }
+}
 
-    /// Returns one line for each rollout that holds some of `minions`, if `job` runs states and is
-    /// not a part of that rollout.
-    fn hold_notices(&self, job: &Job, minions: &RoaringBitmap) -> Vec<String> {
-        if !catalog::has(&job.function, Flag::ReturnsStates) {
-            return Vec::new();
-        }
-
-        let effect = match RunSource::of(job) {
-            RunSource::Operator => "the hold stops only automatic runs, and not this job",
-            RunSource::Deployment(_) => "a held minion leaves out a deployment that it gets late",
-            RunSource::Automatic => "a held minion leaves out this job, unless it is a dry run",
-        };
-        let workflow = job.cause.as_ref().and_then(|cause| cause.workflow());
-        let mut holds = self.holds(Some(minions));
-        holds.retain(|view| workflow.is_none_or(|(_, jid)| jid != view.hold.rollout));
-
-        let mut notices: Vec<String> =
-            holds.iter().take(NAMED_MAX).map(|view| format!("{view}; {effect}")).collect();
-        if holds.len() > NAMED_MAX {
-            notices.push("more minions are held; list them with `saltern holds`".into());
-        }
-        notices
+/// Describes a freeze of state runs for `job`. A freeze of automatic runs concerns only the jobs
+/// that run states and are not a part of the rollout that owns it.
+fn run_freeze_notice(job: &Job, view: &FreezeView) -> Option<String> {
+    match view.freeze.blocks {
+        Blocks::AllRuns => return Some(view.to_string()),
+        Blocks::NewRevisions => return None,
+        Blocks::AutomaticRuns => {}
     }
+
+    let workflow = job.cause.as_ref().and_then(|cause| cause.workflow());
+    let is_own = workflow.is_some_and(|(_, jid)| view.freeze.owner.rollout() == Some(jid));
+    if is_own || !catalog::has(&job.function, Flag::ReturnsStates) {
+        return None;
+    }
+
+    let effect = match RunSource::of(job) {
+        RunSource::Operator | RunSource::Local => "that does not stop this job",
+        RunSource::Deployment(_) => "such a minion leaves out a deployment that it gets late",
+        RunSource::Automatic => "such a minion leaves out this job, unless it is a dry run",
+    };
+    Some(format!("{view}; {effect}"))
 }
 
 /// Names the stale sources of the environments that `job` selects. A job that runs states gets no

@@ -62,7 +62,7 @@ impl Tables {
             }
             let Some(record) = self.return_of(&jid, ordinal)? else { continue };
 
-            // A state lists a held minion in its comment, and not among the returns.
+            // A state lists a frozen minion in its comment, and not among the returns.
             if progress == Progress::LeftOut && record.outcome.value.is_string() {
                 continue;
             }

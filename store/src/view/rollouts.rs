@@ -109,6 +109,27 @@ impl Tables {
         rollout.map(|rollout| awaited(&live.index, rollout, true)).unwrap_or_default()
     }
 
+    /// Returns the ordinals of the minions on which the rollout `id` has yet to apply its plan or,
+    /// once it has stopped, its rollback.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn minions_left_in_rollout(&self, id: JobId) -> Result<RoaringBitmap, StoreError> {
+        self.read_checked(|live| {
+            let rollout = current(&live.kv, &live.index, id, &ReadScope::default())?;
+            let Some(rollout) = rollout.filter(|rollout| !rollout.has_ended()) else {
+                return Ok(RoaringBitmap::new());
+            };
+
+            if rollout.stop.is_none() {
+                Ok(rollout.spec.minions.clone() - rollout.changed() - rollout.skipped())
+            } else if rollout.calls_for_rollback() {
+                Ok(rollout.changed() - rollout.rolled_back())
+            } else {
+                Ok(RoaringBitmap::new())
+            }
+        })
+    }
+
     /// Checks that `actor` could start the rollout `spec` now.
     ///
     /// Fails with the refusal that the state machine would give.
@@ -203,7 +224,8 @@ fn summary(index: &Index, rollout: &Rollout) -> RolloutSummary {
         failed: count(&rollout.failed()),
         skipped: count(&rollout.skipped()),
         budget: cast::saturating::<u32>(spec.budget),
-        held: index.holds.get(&spec.id).map_or(0, |row| count(&row.minions)),
+        frozen: table::freeze::of_rollout(&index.freezes, spec.id)
+            .map_or(0, |row| count(&row.minions)),
         stop: rollout.stop.clone(),
         waiting_for: (!rollout.has_ended()).then(|| waiting_for(index, rollout)),
     }
@@ -256,14 +278,18 @@ fn waiting_for(index: &Index, rollout: &Rollout) -> RolloutWait {
 /// Builds the view of `rollout`, without what only the returns of its minions can tell.
 fn view(index: &Index, rollout: &Rollout) -> RolloutView {
     let request = &rollout.spec.request;
+    let rolled_back = rollout.rolled_back();
     let mut waves = Vec::new();
     for (position, wave) in rollout.waves.iter().enumerate() {
         let newest_jid = |purpose: JobPurpose| {
             let mut jobs = rollout.jobs.iter().rev();
             jobs.find(|job| job.wave == position && job.purpose == purpose).map(|job| job.jid)
         };
-        let mut minions: Vec<RolloutMinion> =
-            wave.minions.iter().filter_map(|minion| minion_view(index, rollout, minion)).collect();
+        let mut minions: Vec<RolloutMinion> = wave
+            .minions
+            .iter()
+            .filter_map(|minion| minion_view(index, rollout, &rolled_back, minion))
+            .collect();
         minions.sort_by(|one, other| one.minion.cmp(&other.minion));
 
         let stopped = rollout.stop.as_ref().filter(|_| wave.started.is_some());
@@ -295,6 +321,7 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
             name_some(&index.sorted_names(&rollout.unchecked))
         ));
     }
+    notices.extend(super::staging::rollout_notice(index, rollout));
     let removed = rollout.unplanned() - &index.accepted;
     notices.extend(removed_notice(&index.sorted_names(&removed)));
     let left_out = rollout.skipped() - &removed;
@@ -306,6 +333,12 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
         ));
     }
 
+    let mut back_to = Vec::new();
+    for (position, step) in rollout.spec.back_to.iter().enumerate() {
+        let jid = rollout.rollback_jobs().find(|job| job.step == position).map(|job| job.jid);
+        back_to.push(step.to_target(index.sorted_names(&step.minions), jid));
+    }
+
     RolloutView {
         summary: summary(index, rollout),
         concurrency: cast::saturating::<u32>(rollout.spec.unfinished_max()),
@@ -313,10 +346,10 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
         soak_ms: request.soak_ms,
         timeout_ms: request.timeout_ms,
         check_site: request.check_url.as_deref().map(site_of),
+        promotion: rollout.promotion.clone(),
         approve: request.approve,
         window: request.window.clone(),
-        back_to: rollout.spec.back_to.clone(),
-        rollback_jid: rollout.rollback_job().map(|job| job.jid),
+        back_to,
         waves,
         unplanned: index.sorted_names(&(rollout.unplanned() - &removed)),
         notices,
@@ -338,8 +371,14 @@ fn status_of_current_wave(index: &Index, rollout: &Rollout) -> WaveStatus {
     }
 }
 
-/// Returns the state of the minion with the ordinal `minion` in `rollout`.
-fn minion_view(index: &Index, rollout: &Rollout, minion: u32) -> Option<RolloutMinion> {
+/// Returns the state of the minion with the ordinal `minion` in `rollout`. `rolled_back` is the
+/// result of [`Rollout::rolled_back`].
+fn minion_view(
+    index: &Index,
+    rollout: &Rollout,
+    rolled_back: &RoaringBitmap,
+    minion: u32,
+) -> Option<RolloutMinion> {
     let forward = || rollout.jobs.iter().filter(|job| job.purpose != JobPurpose::Rollback);
     let applied = forward().find(|job| job.started.contains(minion));
     let failed_in = forward().find(|job| job.failed.contains(minion));
@@ -364,20 +403,34 @@ fn minion_view(index: &Index, rollout: &Rollout, minion: u32) -> Option<RolloutM
         None => MinionState::Pending,
     };
 
-    if let Some(job) = rollout.rollback_job().filter(|_| applied.is_some()) {
-        let open = index.open.get(&job.jid);
+    if rollout.rollback_job().is_some() && applied.is_some() {
+        let steps = &rollout.spec.back_to;
+        let last_step = steps.iter().rposition(|step| step.minions.contains(minion));
+        let is_expected = |job: &RolloutJob| {
+            index.open.get(&job.jid).is_some_and(|open| open.expects_return_from(Ordinal(minion)))
+        };
+        let is_step_ahead = |last: usize| {
+            last > rollout.step || (last == rollout.step && rollout.current_job().is_none())
+        };
         let has_turn = !rollout.has_ended()
-            && open.is_some_and(|open| open.expects_return_from(Ordinal(minion)));
-        if job.failed.contains(minion) {
+            && (rollout.current_job().is_some_and(is_expected)
+                || last_step.is_some_and(is_step_ahead));
+
+        if let Some(job) = rollout.rollback_jobs().find(|job| job.failed.contains(minion)) {
             state = MinionState::NotRolledBack;
             jid = Some(job.jid);
             let was_lost = is_running(job) || job.passed.contains(minion);
             detail = was_lost.then_some("stopped answering during the rollback");
-        } else if job.passed.contains(minion) {
+        } else if rolled_back.contains(minion) {
             state = MinionState::RolledBack;
-            jid = if failed_in.is_some() { jid } else { Some(job.jid) };
-        } else if has_turn || is_running(job) {
+            let last_job = rollout.rollback_jobs().find(|job| Some(job.step) == last_step);
+            jid = if failed_in.is_some() { jid } else { last_job.map(|job| job.jid) };
+        } else if has_turn || rollout.rollback_jobs().any(is_running) {
             state = MinionState::RollingBack;
+        } else if last_step.is_none() {
+            // The line about a failure matters more, and a lost minion stays marked as such.
+            state = if is_lost { state } else { MinionState::NotRolledBack };
+            detail = detail.or(failed_in.is_none().then_some("has nothing to go back to"));
         } else if rollout.frozen.contains(minion) {
             state = MinionState::NotRolledBack;
             detail = Some("was frozen at its turn in the rollback");

@@ -597,7 +597,10 @@ fn freeze_command(ordinals: &[u32], action: FreezeAction) -> Command {
 }
 
 fn freeze(ordinals: &[u32]) -> Command {
-    freeze_command(ordinals, FreezeAction::Freeze { reason: "repair".into(), duration_ms: None })
+    freeze_command(
+        ordinals,
+        FreezeAction::Freeze { reason: "repair".into(), duration_ms: None, automatic: false },
+    )
 }
 
 #[test]
@@ -650,7 +653,8 @@ fn freezes_are_bounded_and_survive_a_restart() {
 #[test]
 fn a_freeze_asks_for_a_tick_only_once_it_has_expired() {
     let mut replica = replica_with_tokens(&TestStorage::memory());
-    let action = FreezeAction::Freeze { reason: "repair".into(), duration_ms: Some(5000) };
+    let action =
+        FreezeAction::Freeze { reason: "repair".into(), duration_ms: Some(5000), automatic: false };
     replica.run_as(root(), freeze_command(&[1], action)).unwrap();
 
     let freeze = replica.tables.freezes(None).remove(0).freeze;

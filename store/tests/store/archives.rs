@@ -6,7 +6,9 @@ use crate::world::{
     public_key, record_return, report_grains, report_mine, return_parts, submit_key,
 };
 use saltern_store::archive::{Export, Import, scratch_copy};
-use saltern_store::command::{Command, CommandError, MasterCommand, Reply};
+use saltern_store::command::{
+    Command, CommandError, FreezeAction, FreezeCommand, MasterCommand, Reply,
+};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Progress;
 use saltern_wire::master::MasterList;
@@ -120,6 +122,12 @@ fn a_scratch_copy_changes_nothing_of_the_original() {
         assert_ne!(digest(&copy), before);
         assert_eq!(digest(&replica.tables), before, "{}", storage.name);
     }
+}
+
+/// Builds the command that lifts the freeze of a restore.
+pub fn unfreeze_cluster() -> Command {
+    let action = FreezeAction::UnfreezeCluster;
+    Command::Freeze(FreezeCommand { minions: Default::default(), target: String::new(), action })
 }
 
 /// Builds a `ForceNewCluster` command with a master list of the given `generation`.

@@ -1,5 +1,6 @@
 //! Tests the fence of automations, their permissions and shares, runner calls and the history.
 
+use crate::archives::unfreeze_cluster;
 use crate::world::{
     TestReplica, TestStorage, bootstrap, cluster, digest, fingerprint, job, master_list, minion_id,
     outcome, record_return, return_parts, set_setting, sign, submit_key,
@@ -19,6 +20,7 @@ use saltern_wire::event::{Cause, Cursor, Origin};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId};
+use saltern_wire::freeze::FreezeOwner;
 use saltern_wire::job::Job;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::runner::{Client, KeyChange, RunnerCall};
@@ -527,8 +529,8 @@ fn only_failed_actions_are_retried_and_only_once() {
     ));
 }
 
-#[test]
-fn a_rule_that_keeps_reacting_to_reactions_pauses_itself() {
+/// Returns a world whose rule has reacted to reactions until it has paused itself.
+fn world_after_a_loop() -> World {
     let mut world = World::new(&json!({}));
     let mut next_event = 100..;
     let mut react_to_250 = |world: &mut World| {
@@ -548,6 +550,12 @@ fn a_rule_that_keeps_reacting_to_reactions_pauses_itself() {
     (0..39).for_each(|_| react_to_250(&mut world));
     assert_eq!(world.row().paused, None);
     react_to_250(&mut world);
+    world
+}
+
+#[test]
+fn a_rule_that_keeps_reacting_to_reactions_pauses_itself() {
+    let mut world = world_after_a_loop();
 
     let paused = world.row();
     assert_eq!(paused.paused.unwrap().reason, PauseReason::Loop);
@@ -556,14 +564,8 @@ fn a_rule_that_keeps_reacting_to_reactions_pauses_itself() {
     assert_eq!(world.row().cursor, paused.cursor, "no event is lost");
 }
 
-#[test]
-fn a_recovery_pauses_every_rule_which_then_resumes_from_now() {
-    let mut world = World::new(&json!({ "urls": "*" }));
-    let call = world.query("https://example.com/");
-    let jid = call.jid;
-    world.step(vec![decision(2, vec![Action::Runner(Box::new(call))])]).unwrap();
-    world.set_paused(true);
-
+/// Recovers the cluster, and returns the position after that log entry.
+fn recover(world: &mut World) -> Cursor {
     let recovery = MasterCommand::ForceNewCluster {
         cluster: cluster(),
         ca_certificate_pem: "fresh".into(),
@@ -573,11 +575,67 @@ fn a_recovery_pauses_every_rule_which_then_resumes_from_now() {
         master_list: master_list(2, 1, &[(1, "alpha")]),
     };
     world.replica.run(Command::Master(recovery)).unwrap();
+    Cursor::after_entry(world.replica.next_index - 1)
+}
 
-    assert_eq!(world.row().paused.unwrap().reason, PauseReason::Restored);
+#[test]
+fn a_recovery_freezes_every_rule_which_then_continues_from_the_recovery() {
+    let mut world = World::new(&json!({ "urls": "*" }));
+    let call = world.query("https://example.com/");
+    let jid = call.jid;
+    world.step(vec![decision(2, vec![Action::Runner(Box::new(call))])]).unwrap();
+
+    let recovered = recover(&mut world);
     assert_failed(&world.result(jid), "the result is unknown, because the cluster was restored");
-    world.set_paused(false);
-    assert_eq!(world.row().cursor, Cursor::after_entry(world.replica.next_index - 1));
+    let mut world = world.restart();
+    assert!(world.step(Vec::new()).is_err(), "the fence refuses the steps of a frozen rule");
+
+    world.replica.run(unfreeze_cluster()).unwrap();
+    assert_eq!(world.row().cursor, recovered);
+    let newest = world.replica.tables.reactions_of(&shop(), None, 1).unwrap().remove(0);
+    assert_eq!((newest.tag.as_str(), newest.skipped), ("salt/gap", Some(SkipReason::Gap)));
+    world.step(Vec::new()).unwrap();
+    assert_refused(world.replica.run(unfreeze_cluster()), "no restore or recovery has frozen");
+}
+
+#[test]
+fn a_pause_outlasts_a_recovery_and_the_end_of_its_freeze() {
+    let mut world = World::new(&json!({}));
+    world.set_paused(true);
+    let pause = world.row().paused;
+
+    recover(&mut world);
+    world.replica.run(unfreeze_cluster()).unwrap();
+
+    assert!(pause.is_some());
+    assert_eq!(world.row().paused, pause);
+}
+
+#[test]
+fn a_rule_that_has_paused_itself_stays_paused_after_a_recovery() {
+    let mut world = world_after_a_loop();
+    let pause = world.row().paused;
+
+    recover(&mut world);
+    world.replica.run(unfreeze_cluster()).unwrap();
+
+    assert_eq!(world.row().paused, pause);
+    assert_eq!(pause.unwrap().reason, PauseReason::Loop);
+}
+
+#[test]
+fn the_freeze_of_a_recovery_covers_later_minions_and_later_definitions() {
+    let mut world = World::new(&json!({}));
+    recover(&mut world);
+
+    world.replica.enrol(&["new1"]);
+    world.run(push(&json!({ "peer": { "web1": ["test.ping"] } }), None)).unwrap();
+
+    let tables = &world.replica.tables;
+    let freezes = tables.freezes_of(tables.ordinal_of(&minion_id("new1")).unwrap());
+    assert_eq!((freezes.len(), &freezes[0].owner), (1, &FreezeOwner::Restore));
+    assert!(tables.frozen().is_empty(), "the jobs of operators still run");
+    assert!(tables.peer_permissions().is_err());
 }
 
 #[test]

@@ -416,7 +416,8 @@ fn a_bad_key_is_not_replaced_until_it_is_discarded() {
 fn a_bad_freeze_freezes_every_minion() {
     let storage = TestStorage::memory();
     let mut replica = enrolled_replica(&storage);
-    let action = FreezeAction::Freeze { reason: "disk swap".into(), duration_ms: None };
+    let action =
+        FreezeAction::Freeze { reason: "disk swap".into(), duration_ms: None, automatic: false };
     let freeze = FreezeCommand { minions: [1].into(), target: "web1".into(), action };
     replica.run(Command::Freeze(freeze)).unwrap();
 

@@ -210,10 +210,11 @@ fn slots_do_not_time_out_while_there_is_no_leader() {
 }
 
 /// Claims a batch slot for the minion `ordinal` by committing its acceptance of the job. Returns
-/// the verdict that a master would send back, which says whether the minion may start.
+/// the verdict that a master would send back, which says whether the minion may start. A
+/// claim without a verdict counts as denied.
 fn claim(replica: &mut TestReplica, jid: JobId, ordinal: u32) -> SlotVerdict {
     replica.run(accept_job(jid, ordinal)).unwrap();
-    replica.tables.slot_verdict(&jid, Ordinal(ordinal)).unwrap()
+    replica.tables.slot_verdict(&jid, Ordinal(ordinal)).unwrap().unwrap_or(SlotVerdict::Denied)
 }
 
 #[test]
@@ -360,8 +361,8 @@ fn a_command_that_imitates_a_run_that_is_left_out_has_failed() {
 #[test]
 fn a_minion_that_is_left_out_frees_its_slot_and_has_neither_returned_nor_failed() {
     let disabled = serde_json::json!({"name": HIGHSTATE_DISABLED, "result": "False"});
-    let held = Outcome { retcode: RETCODE_LEFT_OUT, ..outcome("Left out: held", false) };
-    for left_out in [Outcome { value: disabled, ..held.clone() }, held] {
+    let frozen = Outcome { retcode: RETCODE_LEFT_OUT, ..outcome("Left out: frozen", false) };
+    for left_out in [Outcome { value: disabled, ..frozen.clone() }, frozen] {
         let mut replica = replica_with_minions(&TestStorage::memory());
         let jid = open_with_failhard(&mut replica, "state.apply");
 

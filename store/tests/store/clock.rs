@@ -44,7 +44,11 @@ impl Work {
             MasterCommand::Token { secret_hash: [number; 32], ttl_ms: week_ms, uses: 1 };
         replica.run(Command::Master(join_token)).unwrap();
 
-        let action = FreezeAction::Freeze { reason: "incident".into(), duration_ms: Some(week_ms) };
+        let action = FreezeAction::Freeze {
+            reason: "incident".into(),
+            duration_ms: Some(week_ms),
+            automatic: false,
+        };
         let minions = [u32::from(number)].into_iter().collect();
         let freeze = FreezeCommand { minions, target: name, action };
         replica.run(Command::Freeze(freeze)).unwrap();
@@ -85,7 +89,7 @@ impl Work {
     fn claim_slot(&self, replica: &mut TestReplica) -> bool {
         replica.run(accept_job(self.batch, 1)).unwrap();
         let verdict = replica.tables.slot_verdict(&self.batch, Ordinal(1)).unwrap();
-        matches!(verdict, SlotVerdict::Confirmed(_))
+        matches!(verdict, Some(SlotVerdict::Confirmed(_)))
     }
 }
 

@@ -14,11 +14,11 @@ use std::time::Duration;
 
 const TREE: TreeKind = TreeKind::Files;
 
-fn commit(number: u8) -> ObjectId {
+pub fn commit(number: u8) -> ObjectId {
     ObjectId([number; 20])
 }
 
-fn bootstrapped(storage: &TestStorage) -> TestReplica {
+pub fn bootstrapped(storage: &TestStorage) -> TestReplica {
     let mut replica = TestReplica::new(storage);
     replica.run(bootstrap()).unwrap();
     replica.enrol(&["web-1"]);
@@ -68,7 +68,7 @@ fn propose(replica: &mut TestReplica, advance: Advance) -> Applied {
 
 /// Moves the file environment `base` through a series of fake commits, whose ids are derived from
 /// `numbers`.
-fn push(replica: &mut TestReplica, numbers: impl IntoIterator<Item = u8>) {
+pub fn push(replica: &mut TestReplica, numbers: impl IntoIterator<Item = u8>) {
     for number in numbers {
         replica.run(advance_command(replica, 1, advance(replica, number))).unwrap();
     }
@@ -267,18 +267,18 @@ fn a_rolled_back_environment_is_newer_and_a_selected_revision_keeps_its_age() {
 }
 
 #[test]
-fn a_rollback_holds_its_environment_until_it_is_resumed() {
+fn a_rollback_freezes_its_environment() {
     let mut replica = bootstrapped(&TestStorage::memory());
     push(&mut replica, [1, 2, 3]);
-    let resume =
-        || Command::Files(FilesCommand::Resume { tree: TREE, environment: Environment::base() });
-    assert_refused(replica.run(resume()), "is not held by a rollback");
+    let unfreeze =
+        || Command::Files(FilesCommand::Unfreeze { tree: TREE, environment: Environment::base() });
+    assert_refused(replica.run(unfreeze()), "is not frozen");
 
     // A rollback cannot bring in other files.
     let forged = Advance { commit: commit(9), ..rollback(&replica, 2) };
     assert_refused(propose(&mut replica, forged), "can no longer be restored");
 
-    // The sources of a held environment are not followed, and so cannot be stale.
+    // The sources of a frozen environment are not followed, and so cannot be stale.
     let set_stale = || {
         Command::Files(FilesCommand::SetStale {
             tree: TREE,
@@ -295,22 +295,40 @@ fn a_rollback_holds_its_environment_until_it_is_resumed() {
     assert_eq!(replica.tables.describe(&command).0, "files.rollback");
     replica.run(command).unwrap();
     let pushed = advance(&replica, 4);
-    assert_refused(propose(&mut replica, pushed), "until you run `saltern files resume`");
+    assert_refused(propose(&mut replica, pushed), "until you run `saltern unfreeze --env base`");
     let previous = current(&replica).unwrap().version;
     let removal = FilesCommand::Remove { tree: TREE, environment: Environment::base(), previous };
-    assert_refused(replica.run(Command::Files(removal)), "is held at revision");
+    assert_refused(replica.run(Command::Files(removal)), "is frozen at revision");
     let further = rollback(&replica, 1);
     propose(&mut replica, further).unwrap();
     replica.run(set_stale()).unwrap();
     assert!(replica.tables.revisions().stale.is_empty());
 
-    replica.run(resume()).unwrap();
+    replica.run(unfreeze()).unwrap();
     assert_eq!(current(&replica).unwrap().commit, commit(1));
     push(&mut replica, [4]);
 }
 
 #[test]
-fn a_hold_ends_if_the_restored_revision_is_lost() {
+fn a_frozen_environment_takes_only_rollbacks_and_freezes_no_minion() {
+    let mut replica = bootstrapped(&TestStorage::memory());
+    push(&mut replica, [1, 2]);
+    let environment = Environment::base();
+    let freeze = FilesCommand::Freeze { tree: TREE, environment, reason: "audit".into() };
+    replica.run(Command::Files(freeze)).unwrap();
+
+    let pushed = advance(&replica, 3);
+    assert_refused(propose(&mut replica, pushed), "(audit); it takes no changes");
+    let back = rollback(&replica, 1);
+    propose(&mut replica, back).unwrap();
+
+    assert_eq!(replica.tables.freezes(None).len(), 1);
+    assert_eq!(replica.tables.freezes(None)[0].freeze.reason, "audit");
+    assert!(replica.tables.freezes_of(saltern_wire::Ordinal(1)).is_empty());
+}
+
+#[test]
+fn the_freeze_of_a_rollback_ends_if_the_restored_revision_is_lost() {
     let mut replica = bootstrapped(&TestStorage::memory());
     push(&mut replica, [1, 2]);
     let back = rollback(&replica, 1);

@@ -270,6 +270,7 @@ fn proposals_of_earlier_versions_are_read() {
     others.extend(crate::gateway::sample_commands(start));
     others.extend(crate::logins::sample_commands());
     others.push(("minion_template_answers", crate::template_answers::report(Ordinal(2), "4")));
+    others.push(("minion_last_good", crate::last_good::report(1, 0)));
 
     for (name, command) in sample_commands().into_iter().chain(others) {
         let request = Some(RequestId::from_bytes([0xaa; 16]));

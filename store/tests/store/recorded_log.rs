@@ -158,6 +158,11 @@ fn record() -> Vec<Vec<u8>> {
     record_orchestration(&mut recorder, &ci);
     record_rollout_and_freeze(&mut recorder, &ci);
 
+    // The second report names a version that is no longer stored.
+    for number in [1, 2] {
+        recorder.propose(None, crate::last_good::report(number, 0)).unwrap();
+    }
+
     // The samples of all other commands may succeed or be refused. Either result is pinned.
     for (_, command) in crate::fixtures::sample_commands() {
         drop(recorder.propose(None, command));
@@ -291,7 +296,8 @@ fn record_rollout_and_freeze(recorder: &mut Recorder, ci: &Actor) {
         assert_eq!(recorder.automate(Some(ci), pause).is_ok(), is_allowed, "{keywords}");
     }
 
-    let action = FreezeAction::Freeze { reason: "repair".into(), duration_ms: None };
+    let action =
+        FreezeAction::Freeze { reason: "repair".into(), duration_ms: None, automatic: false };
     let freeze = FreezeCommand { minions: WEB.into(), target: "*".into(), action };
     recorder.propose(Some(ci), Command::Freeze(freeze)).unwrap();
 }

@@ -9,13 +9,15 @@ use crate::world::{
 use saltern_model::access::{Actor, Grant, ReadScope, Role};
 use saltern_model::automation::Step;
 use saltern_model::automation::workflow::{WorkflowChange, WorkflowKind};
-use saltern_model::rollout::record::{RolloutExcerpt, Wave};
+use saltern_model::rollout::record::{RollbackStep, RolloutExcerpt, Wave};
+use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{
     MinionState, RolloutAction, RolloutControl, RolloutRequest, RolloutSpec, RolloutStatus,
     RolloutView, StopReason,
 };
 use saltern_store::command::{
-    AccessCommand, Applied, AutomationCommand, Command, JobCommand, MasterCommand,
+    AccessCommand, Applied, AutomationCommand, Command, FreezeAction, FreezeCommand, JobCommand,
+    MasterCommand,
 };
 use saltern_wire::event::Cursor;
 use saltern_wire::feature_level::LEVEL;
@@ -43,8 +45,9 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
         by_admin: false,
         budget: 1,
         concurrency: None,
-        back_to: None,
+        back_to: Vec::new(),
         minions: minions.iter().copied().collect(),
+        already_good: Default::default(),
         excerpt: RolloutExcerpt::default(),
     };
     let waves = vec![Wave { minions: spec.minions.clone(), ..Wave::default() }];
@@ -107,6 +110,79 @@ impl Scene {
         (job.jid, RolloutAction::OpenJob(Some(sign(&job))))
     }
 
+    /// Starts a rollout with a budget of 2 to three minions, whose rollback has `steps` with these
+    /// minions. The first minion passes, and the two others use up the budget.
+    fn stopped(storage: &TestStorage, steps: &[&[u32]]) -> Self {
+        Self::stopped_by(storage, &[(1, true), (2, false), (3, false)], steps)
+    }
+
+    /// Starts a rollout whose budget the failures among `results` use up, and whose rollback has
+    /// `steps` with these minions.
+    fn stopped_by(storage: &TestStorage, results: &[(u32, bool)], steps: &[&[u32]]) -> Self {
+        let minions: Vec<u32> = results.iter().map(|(minion, _)| *minion).collect();
+        let names: Vec<String> = minions.iter().map(|minion| format!("web-{minion}")).collect();
+        let mut replica = TestReplica::new(storage);
+        replica.run(bootstrap()).unwrap();
+        replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
+        let id = JobId::mint(replica.now, 1);
+
+        let mut command = start(id, &minions);
+        if let Command::Automation(AutomationCommand::StartRollout { spec, .. }) = &mut command {
+            spec.budget = results.iter().filter(|(_, success)| !success).count() as u64;
+            spec.back_to.extend(steps.iter().map(|minions| RollbackStep {
+                files: BTreeMap::new(),
+                pillar: BTreeMap::new(),
+                chosen: None,
+                sls: None,
+                minions: minions.iter().copied().collect(),
+            }));
+        }
+        replica.run(command).unwrap();
+
+        let mut scene = Self { replica, id };
+        let (jid, open) = scene.wave_job(&minions);
+        scene.step(open).unwrap();
+        scene.answer(jid, results);
+        scene
+    }
+
+    /// Lets each minion in `results` run the job `jid`, with or without success.
+    fn answer(&mut self, jid: JobId, results: &[(u32, bool)]) {
+        for (minion, success) in results {
+            let parts = return_parts(jid, &outcome("done", *success));
+            self.replica.run(accept_job(jid, *minion)).unwrap();
+            self.replica.run(record_return(*minion, parts)).unwrap();
+        }
+    }
+
+    /// Runs the step of the rollback that is due, which must be for the minions in `results`.
+    fn roll_back(&mut self, results: &[(u32, bool)]) {
+        let minions: Vec<u32> = results.iter().map(|(minion, _)| *minion).collect();
+        let jid = self.open_step(&minions);
+        self.answer(jid, results);
+    }
+
+    /// Opens the job for the step of the rollback that is due, which must be for `minions`.
+    fn open_step(&mut self, minions: &[u32]) -> JobId {
+        let record = self.replica.tables.rollout_record(self.id).unwrap();
+        let due = record.targets(JobPurpose::Rollback, &Default::default());
+        assert!(due.iter().eq(minions.iter().copied()), "{due:?}");
+
+        self.replica.advance_seconds(1);
+        let job = Job {
+            function: "state.apply".into(),
+            batched: true,
+            cause: Some(self.replica.tables.workflow(self.id).unwrap().cause("rollback")),
+            ..job(self.replica.now, 3, minions, 600_000)
+        };
+        self.step(RolloutAction::OpenJob(Some(sign(&job)))).unwrap();
+        job.jid
+    }
+
+    fn states(&self) -> Vec<MinionState> {
+        self.view().waves[0].minions.iter().map(|minion| minion.state).collect()
+    }
+
     fn view(&self) -> RolloutView {
         self.replica.tables.rollout(self.id, &ReadScope::default()).unwrap().unwrap()
     }
@@ -119,7 +195,7 @@ fn assert_refused(applied: Applied, expected: &str) {
 }
 
 #[test]
-fn a_restore_stops_a_rollout_and_keeps_its_hold() {
+fn a_restore_stops_a_rollout_and_keeps_its_freeze() {
     let storage = TestStorage::memory();
     let mut scene = Scene::new(&storage, &[1, 2]);
     let (jid, open) = scene.wave_job(&[1, 2]);
@@ -137,10 +213,72 @@ fn a_restore_stops_a_rollout_and_keeps_its_hold() {
     scene.replica.run(Command::Master(recovery)).unwrap();
 
     let RolloutView { summary, waves, .. } = scene.view();
-    assert_eq!((summary.status, summary.held), (RolloutStatus::Stopped, 2));
+    assert_eq!((summary.status, summary.frozen), (RolloutStatus::Stopped, 2));
     assert_eq!(summary.stop.unwrap().reason, StopReason::Restored);
+
+    // Neither the end of the restore's freeze nor a forced unfreezing lifts that of the rollout.
+    scene.replica.run(crate::archives::unfreeze_cluster()).unwrap();
+    let action = FreezeAction::Unfreeze { force: true };
+    let forced = FreezeCommand { minions: [1].into(), target: "*".into(), action };
+    let refusal = scene.replica.run(Command::Freeze(forced)).unwrap_err().to_string();
+    assert!(refusal.contains("saltern unfreeze --rollout"), "{refusal}");
+    assert_eq!(scene.replica.tables.frozen_for_automatic_runs().len(), 2);
+
     let states: Vec<_> = waves[0].minions.iter().map(|minion| minion.state).collect();
     assert_eq!(states, [MinionState::Lost, MinionState::Pending]);
+}
+
+#[test]
+fn a_minion_is_rolled_back_only_after_all_of_its_steps() {
+    use MinionState::{RolledBack, RollingBack};
+    let storage = TestStorage::memory();
+    let mut scene = Scene::stopped(&storage, &[&[2, 3], &[], &[2], &[1]]);
+
+    scene.roll_back(&[(2, true), (3, true)]);
+    assert_eq!(scene.states(), [RollingBack, RollingBack, RolledBack]);
+    scene.roll_back(&[(2, true)]);
+    scene.roll_back(&[(1, true)]);
+
+    assert_eq!(scene.view().summary.status, RolloutStatus::RolledBack);
+    let has_job: Vec<bool> = scene.view().back_to.iter().map(|step| step.jid.is_some()).collect();
+    assert_eq!(has_job, [true, false, true, true]);
+}
+
+#[test]
+fn a_minion_that_fails_one_step_or_has_none_is_not_rolled_back() {
+    use MinionState::{NotRolledBack, RolledBack};
+    let storage = TestStorage::memory();
+    let mut scene = Scene::stopped(&storage, &[&[2, 3], &[2]]);
+
+    scene.roll_back(&[(2, false), (3, true)]);
+    scene.roll_back(&[(2, true)]);
+
+    let view = scene.view();
+    assert_eq!(view.summary.status, RolloutStatus::RollbackFailed);
+    assert_eq!(scene.states(), [NotRolledBack, NotRolledBack, RolledBack]);
+    assert_eq!(view.waves[0].minions[0].detail.as_deref(), Some("has nothing to go back to"));
+}
+
+#[test]
+fn a_spent_budget_spares_only_the_healthy_minions_that_have_not_begun_to_go_back() {
+    use MinionState::{NotRolledBack, RolledBack};
+    let storage = TestStorage::memory();
+    let results = [(1, true), (2, true), (3, true), (4, true), (5, false)];
+    let steps: [&[u32]; 4] = [&[3, 4], &[1, 2, 3], &[2], &[2, 4, 5]];
+    let mut scene = Scene::stopped_by(&storage, &results, &steps);
+    scene.roll_back(&[(3, true), (4, true)]);
+
+    // The first minion uses up the budget, so the second one gets no turn.
+    let jid = scene.open_step(&[1, 2, 3]);
+    scene.answer(jid, &[(1, false)]);
+    assert!(scene.replica.tables.unfinished_minions(scene.id).iter().eq([3]));
+    scene.answer(jid, &[(3, true)]);
+
+    let jid = scene.open_step(&[4, 5]);
+    scene.answer(jid, &[(5, true), (4, true)]);
+
+    assert_eq!(scene.view().summary.status, RolloutStatus::RollbackFailed);
+    assert_eq!(scene.states(), [NotRolledBack, NotRolledBack, RolledBack, RolledBack, RolledBack]);
 }
 
 #[test]
@@ -193,11 +331,11 @@ fn the_records_of_rollouts_are_bounded() {
     for minion in 2..=256 {
         start_on(minion).unwrap();
     }
-    assert_refused(start_on(257), "256 rollouts are in progress or still hold minions");
+    assert_refused(start_on(257), "256 rollouts are in progress or keep minions frozen");
 
-    // A rollout that has been dismissed makes room.
+    // A rollout that has been unfrozen makes room.
     scene.replica.run(control(scene.id, RolloutControl::Kill)).unwrap();
-    scene.replica.run(control(scene.id, RolloutControl::Dismiss)).unwrap();
+    scene.replica.run(control(scene.id, RolloutControl::Unfreeze)).unwrap();
     scene.replica.run(start(JobId::mint(scene.replica.now, 3), &[257])).unwrap();
     assert_eq!(scene.replica.tables.rollout_status(scene.id), None);
 }

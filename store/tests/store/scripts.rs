@@ -91,7 +91,7 @@ impl ScriptRunner {
     fn format_reply(&self, reply: &Reply) -> String {
         match reply {
             Reply::Claimed(verdicts) => format!("claimed {verdicts:?}"),
-            Reply::Done | Reply::Freezes(_) => "done".into(),
+            Reply::Done | Reply::Freezes(_) | Reply::OpenWork(_) => "done".into(),
             Reply::Keys(keys) => {
                 format!("keys [{}]", keys.iter().map(format_key).collect::<Vec<_>>().join(", "))
             }
@@ -173,13 +173,13 @@ impl ScriptRunner {
             Effect::Settings { changed } => {
                 format!("settings {}", Value::Object(Map::from_iter(changed.iter().cloned())))
             }
-            Effect::Files { tree, environment, commit } => {
+            Effect::Files { tree, environment, commit, .. } => {
                 let commit = commit.as_ref().map_or_else(|| "nothing".into(), |id| id.short());
                 format!("{tree}/{environment} at {commit}")
             }
             Effect::Freeze { change, freeze, minions, .. } => {
                 let names = self.replicas[0].tables.sorted_names(minions);
-                format!("freeze of {} {} for {}", freeze.by, change.as_str(), name_some(&names))
+                format!("freeze of {} {} for {}", freeze.owner, change.as_str(), name_some(&names))
             }
             Effect::Event(event) => format!("event {} from {}", event.tag, event.origin),
             Effect::Automation { id } => format!("automation {id}"),
@@ -308,7 +308,11 @@ impl ScriptRunner {
                 let action = if verb == "freeze" {
                     let seconds = args.take_key("for").map(str::parse::<u64>).transpose()?;
                     let reason = args.take_key("reason").unwrap_or("repair").into();
-                    FreezeAction::Freeze { reason, duration_ms: seconds.map(|count| count * 1000) }
+                    FreezeAction::Freeze {
+                        reason,
+                        duration_ms: seconds.map(|count| count * 1000),
+                        automatic: false,
+                    }
                 } else {
                     FreezeAction::Unfreeze { force: args.take_key("force").is_some() }
                 };
@@ -513,7 +517,7 @@ impl ScriptRunner {
         let tree = TreeKind::Files;
         let environment = Environment::new(next_arg(args)?)?;
         let record = self.replicas[0].tables.environment(tree, &environment);
-        let previous = record.map(|record| record.current.version);
+        let previous = record.map(|record| record.newest().version);
 
         let commit = ObjectId([1; 20]);
         let mut sources = Vec::new();
@@ -679,8 +683,8 @@ impl ScriptRunner {
             "freezes" => lines.extend(tables.freezes(None).iter().map(|view| {
                 let until = view.freeze.until.map(|until| until.since(self.start_time).as_secs());
                 let until = until.map(|seconds| format!(" until +{seconds}s")).unwrap_or_default();
-                let Freeze { by, reason, .. } = &view.freeze;
-                format!("{} by {by}{until}: {reason}", view.minions_text())
+                let Freeze { owner, reason, .. } = &view.freeze;
+                format!("{} by {owner}{until}: {reason}", view.scope_text())
             })),
 
             "rules" => lines.extend(tables.automations().iter().map(|row| {

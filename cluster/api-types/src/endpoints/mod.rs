@@ -30,8 +30,9 @@ use crate::drill::{DrillRequest, DrillView};
 use crate::drill_reports::ReportSummary;
 use crate::event::{CreateWebhookRequest, EventHistory, EventReceipt, SendEventRequest};
 use crate::files::{
-    EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, PushResult, RemoveSources,
-    ResumeRequest, RollbackRequest,
+    EnvironmentView, FileChange, FileView, FreezeFilesRequest, FreezeFilesResult, PromoteRequest,
+    ProtectRequest, PushNeeds, PushOffer, PushResult, RemoveSources, RollbackPreview,
+    RollbackRequest, RollbackResult, UnfreezeFilesRequest,
 };
 use crate::freeze::{FreezeRequest, UnfreezeRequest};
 use crate::gateway::{
@@ -46,19 +47,21 @@ use crate::member::{
     TransferRequest, TransferResponse,
 };
 use crate::moves::{MoveRequest, MoveResponse};
+use crate::obstacle::{ObstacleQuery, ObstacleReport};
 use crate::orchestration::OrchestrationPage;
 use crate::pillar::{PillarReport, PillarView, SecretName, SetSecret};
 use crate::query::{
     AuditQuery, BinaryQuery, DiffQuery, EnvironmentQuery, EventHistoryQuery, EventStreamQuery,
     FileListQuery, FileQuery, ForecastQuery, GroupQuery, HostGraphQuery, HostQuery,
-    JobHistoryQuery, JobListQuery, MineQuery, OperationQuery, OrchestrationListQuery,
-    OrchestrationQuery, PillarQuery, PushQuery, ReactionsQuery, ReadinessQuery, ReturnsQuery,
-    RolloutListQuery, RolloutQuery, TopQuery,
+    HostRevisionsQuery, JobHistoryQuery, JobListQuery, MineQuery, OperationQuery,
+    OrchestrationListQuery, OrchestrationQuery, PillarQuery, PushQuery, ReactionsQuery,
+    ReadinessQuery, ReturnsQuery, RollbackQuery, RolloutListQuery, RolloutQuery, TopQuery,
 };
 use crate::reactor::{
     AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
     RetryReactionRequest, TryRuleRequest,
 };
+use crate::revisions::{HostRevisionsPage, RevisionSummary};
 use crate::statistics::{GroupStatistics, HostStatistics, Ranking};
 use crate::{
     Answer, AuditPage, ClusterStatus, ClusterWarning, DeviceLogin, DevicePoll, DevicePollRequest,
@@ -80,7 +83,6 @@ use saltern_model::enrolment::{Enrolment, EnrolmentRequest};
 use saltern_model::environment::FileRevision;
 use saltern_model::event::Event;
 use saltern_model::freeze::{FreezeView, UnfreezeResult};
-use saltern_model::hold::HoldView;
 use saltern_model::host::{GrainChange, StateRun};
 use saltern_model::label::LabelChange;
 use saltern_model::rollout::{RolloutPreview, RolloutRequest, RolloutSummary, RolloutView};
@@ -239,6 +241,10 @@ declare! {
     ListGrainChanges { id: MinionId } = GET "/v1/hosts/{id}/grain-changes"
         -> Answer<Vec<GrainChange>>;
 
+    /// List the last good revisions of hosts, or the hosts that lack a revision.
+    ListHostRevisions = GET "/v1/host-revisions" query(HostRevisionsQuery)
+        -> Answer<HostRevisionsPage>;
+
     /// Download the list of hosts as CSV.
     DownloadInventoryCsv = GET "/v1/inventory.csv" query(HostQuery) -> Download<Csv>;
 
@@ -311,9 +317,9 @@ declare! {
     /// Delete a saved command.
     DeleteCommand { name: String } = DELETE "/v1/commands/{name}" -> Answer<String>;
 
-    // Freezes, holds and maintenance windows
+    // Freezes and maintenance windows
 
-    /// List the frozen minions.
+    /// List the freezes of minions, of environments and of the cluster.
     ListFreezes = GET "/v1/freezes" -> Answer<Vec<FreezeView>>;
 
     /// Stop state runs on minions.
@@ -322,8 +328,11 @@ declare! {
     /// Allow state runs on minions again.
     UnfreezeMinions = POST "/v1/freezes/lift" body(UnfreezeRequest) -> Answer<UnfreezeResult>;
 
-    /// List the minions that rollouts hold.
-    ListHolds = GET "/v1/holds" -> Answer<Vec<HoldView>>;
+    /// Allow automatic work again after a restore or a recovery.
+    UnfreezeCluster = POST "/v1/freezes/restore/lift" -> Answer<Vec<FreezeView>>;
+
+    /// List everything that keeps minions from running states: freezes, and other obstacles.
+    ListObstacles = GET "/v1/obstacles" query(ObstacleQuery) -> Answer<ObstacleReport>;
 
     /// List the maintenance windows.
     ListWindows = GET "/v1/windows" -> Answer<Vec<WindowView>>;
@@ -369,8 +378,8 @@ declare! {
     /// End a rollout without rolling back.
     KillRollout { jid: JobId } = POST "/v1/rollouts/{jid}/kill" -> Answer<RolloutView>;
 
-    /// Release the minions of a rollout that has ended.
-    DismissRollout { jid: JobId } = POST "/v1/rollouts/{jid}/dismiss" -> Answer<RolloutView>;
+    /// Lift the freeze of a rollout that has ended.
+    UnfreezeRollout { jid: JobId } = POST "/v1/rollouts/{jid}/unfreeze" -> Answer<RolloutView>;
 
     // Adoption, labels, pillar and secrets
 
@@ -410,6 +419,10 @@ declare! {
     /// List the usable revisions of an environment.
     ListRevisions = GET "/v1/files/log" query(EnvironmentQuery) -> Answer<Vec<FileRevision>>;
 
+    /// List the usable revisions of an environment with their hosts and changed files.
+    SummarizeRevisions = GET "/v1/files/summaries" query(EnvironmentQuery)
+        -> Answer<Vec<RevisionSummary>>;
+
     /// List the files in a revision.
     ListFiles = GET "/v1/files/list" query(FileListQuery) -> Answer<Vec<FileView>>;
 
@@ -428,14 +441,27 @@ declare! {
     /// Push a directory.
     PushFiles = POST "/v1/files/push" query(PushQuery) body(Upload) -> SlowAnswer<PushResult>;
 
+    /// Protect an environment, or end its protection.
+    ProtectFiles = POST "/v1/files/protect" body(ProtectRequest) -> Answer<ProtectRequest>;
+
+    /// Make a staged revision current.
+    PromoteFiles = POST "/v1/files/promote" body(PromoteRequest) -> Answer<PushResult>;
+
     /// Remove an environment or some of its sources.
     RemoveFiles = POST "/v1/files/remove" body(RemoveSources) -> Answer<PushResult>;
 
-    /// Restore an earlier revision.
-    RollBackFiles = POST "/v1/files/rollback" body(RollbackRequest) -> Answer<PushResult>;
+    /// Show which revision a rollback would restore, and what it would pause.
+    PreviewRollback = GET "/v1/files/rollback" query(RollbackQuery) -> Answer<RollbackPreview>;
 
-    /// Take changes again after a rollback.
-    ResumeFiles = POST "/v1/files/resume" body(ResumeRequest) -> Answer<ResumeRequest>;
+    /// Restore an earlier revision.
+    RollBackFiles = POST "/v1/files/rollback" body(RollbackRequest) -> Answer<RollbackResult>;
+
+    /// Freeze an environment against new revisions.
+    FreezeFiles = POST "/v1/files/freeze" body(FreezeFilesRequest) -> Answer<FreezeFilesResult>;
+
+    /// Let a frozen environment take changes again.
+    UnfreezeFiles = POST "/v1/files/unfreeze" body(UnfreezeFilesRequest)
+        -> Answer<UnfreezeFilesRequest>;
 
     /// Reread watched directories, fetch git remotes and report any problems.
     UpdateFiles = POST "/v1/files/update" -> SlowAnswer<Vec<String>>;

@@ -13,17 +13,24 @@ use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
 use saltern_api_types::ApiErrorCode;
 use saltern_api_types::files::{
-    EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, PushResult, RemoveSources,
-    ResumeRequest, RollbackRequest,
+    EnvironmentView, FileChange, FileView, FreezeFilesRequest, FreezeFilesResult, PromoteRequest,
+    ProtectRequest, PushNeeds, PushOffer, PushResult, RemoveSources, RollbackPreview,
+    RollbackRequest, RollbackResult, UnfreezeFilesRequest,
 };
-use saltern_api_types::query::{DiffQuery, EnvironmentQuery, FileListQuery, FileQuery, PushQuery};
+use saltern_api_types::query::{
+    DiffQuery, EnvironmentQuery, FileListQuery, FileQuery, PushQuery, RollbackQuery,
+};
 use saltern_model::access::{Grant, Role};
 use saltern_model::environment::{EnvironmentRecord, FileRevision};
+use saltern_model::freeze::FreezeScope;
+use saltern_model::open_work::OpenWorkList;
 use saltern_sources::browse::Browser;
 use saltern_sources::upload::{self, Upload};
 use saltern_sources::{Pusher, Sources};
+use saltern_store::command::Reply;
 use saltern_system::panic;
 use saltern_wire::files::{Environment, Root, TreeKind};
+use saltern_wire::{RequestId, cast};
 use std::sync::Arc;
 use tokio::io::AsyncRead;
 use tokio_util::io::{ReaderStream, StreamReader};
@@ -41,18 +48,26 @@ pub async fn environments(
     let survey = api.files.survey().await;
     let masters = api.master_list().map(|master_list| master_list.masters).unwrap_or_default();
 
-    let view = |EnvironmentRecord { tree, name, current, stale, hidden, held, .. }| {
+    let now = api.consensus.now();
+    let view = |record: EnvironmentRecord| {
+        let protected = record.protected;
+        let staged = record.staged.first().cloned();
+        let staged_for_ms = record.staged.last().map(|first| cast::millis(now.since(first.time)));
+        let EnvironmentRecord { tree, name, current, stale, hidden, freeze, .. } = record;
         let holders = masters
             .iter()
             .filter(|master| survey.holds(master.id, tree, current.commit) == Some(true));
         EnvironmentView {
             tree,
             name,
+            protected,
+            staged,
+            staged_for_ms,
             masters: holders.map(|master| master.name.clone()).collect(),
             current,
             stale,
             hidden,
-            held,
+            freeze,
         }
     };
     Ok(api.answer(records.into_iter().map(view).collect()))
@@ -168,6 +183,48 @@ pub async fn push(
     Ok(api.answer(pushed.await??))
 }
 
+/// Handles `POST /v1/files/protect`: protects an environment or ends its protection, and returns
+/// the request.
+///
+/// Fails if the environment does not exist or has changed, or if the change cannot be committed.
+pub async fn protect(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<ProtectRequest>,
+) -> ApiResult<ProtectRequest> {
+    let request_id = request_id.bind(&api, &operator, "files.protect", &request)?;
+    api.files.protect(operator.actor(), request.clone(), request_id).await?;
+    Ok(api.answer(request))
+}
+
+/// Handles `POST /v1/files/promote`: makes a staged revision current, and returns the environment's
+/// current revision.
+///
+/// Fails if the caller may not promote it, if there is no such revision, or if the change cannot be
+/// committed.
+pub async fn promote(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: MayPush,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<PromoteRequest>,
+) -> ApiResult<PushResult> {
+    let request_id = request_id.bind(&api, &operator, "files.promote", &request)?;
+    api.files.promote(operator.actor(), request.clone(), request_id).await?;
+
+    let PromoteRequest { tree, environment, .. } = request;
+    let record = api.consensus.tables().environment(tree, &environment);
+    Ok(api.answer(PushResult {
+        tree,
+        environment,
+        commit: record.map(|record| record.current.commit),
+        is_staged: false,
+        changed: true,
+        warnings: Vec::new(),
+    }))
+}
+
 /// Handles `POST /v1/files/remove`: removes the files that the given sources contribute to an
 /// environment.
 ///
@@ -184,8 +241,27 @@ pub async fn remove(
     Ok(api.answer(api.sources().remove(&pusher, request, request_id).await?))
 }
 
-/// Handles `POST /v1/files/rollback`: makes an earlier revision current again, and holds the
-/// environment there.
+/// Handles `GET /v1/files/rollback`: returns the revision that a rollback would restore now, and
+/// the open work that it would pause or name.
+///
+/// Fails if there is no such environment or revision.
+pub async fn preview_rollback(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    Query(RollbackQuery { tree, environment, to }): Query<RollbackQuery>,
+    _: Fresh,
+) -> ApiResult<RollbackPreview> {
+    api.read(move |api, tables| {
+        let (restored, rule) = api.sources().rollback_target(tree, &environment, to.as_deref())?;
+        let work = tables.open_work(tree, &environment, restored.commit, &operator.actor())?;
+        let open_work = tables.describe_open_work(&work, &operator.scope, operator.token)?;
+        Ok(RollbackPreview { restored, rule, open_work })
+    })
+    .await
+}
+
+/// Handles `POST /v1/files/rollback`: makes an earlier revision current again, freezes the
+/// environment there, and pauses the open work that has another revision.
 ///
 /// Fails if the caller may not roll the environment back, if there is no such revision, or if the
 /// change cannot be committed.
@@ -195,26 +271,69 @@ pub async fn roll_back(
     MayPush(pusher): MayPush,
     request_id: ClientRequestId,
     JsonBody(request): JsonBody<RollbackRequest>,
-) -> ApiResult<PushResult> {
+) -> ApiResult<RollbackResult> {
     let request_id = request_id.bind(&api, &operator, "files.rollback", &request)?;
-    Ok(api.answer(api.sources().roll_back(&pusher, request, request_id).await?))
+    let published = api.sources().roll_back(&pusher, request, request_id).await?;
+    let open_work = open_work_of(&api, &operator, request_id)?;
+    Ok(api.answer(RollbackResult { published, open_work }))
 }
 
-/// Handles `POST /v1/files/resume`: lets an environment take changes again after a rollback, and
-/// returns the request.
+/// Describes the work that the committed rollback or freeze `request_id` has found. It comes from
+/// the stored reply, so a retry names the same work.
+fn open_work_of(
+    api: &Api,
+    operator: &Operator,
+    request_id: RequestId,
+) -> Result<OpenWorkList, HttpError> {
+    let tables = api.consensus.tables();
+    let Some((_, applied)) = tables.stored_reply(request_id)? else {
+        let message = "the environment is frozen, but this master cannot tell yet which work was \
+                       paused; repeat the request with the same id";
+        return Err(HttpError::new(ApiErrorCode::Unknown, message));
+    };
+
+    let work = if let Reply::OpenWork(work) = applied? { work } else { Vec::new() };
+    Ok(tables.describe_open_work(&work, &operator.scope, operator.token)?)
+}
+
+/// Handles `POST /v1/files/freeze`: freezes an environment against new revisions, and pauses the
+/// open work that could start hosts with it.
 ///
-/// Fails if the caller may not roll the environment back, if it is not held, or if the change
-/// cannot be committed.
-pub async fn resume(
+/// Fails if the caller may not roll the environment back, if it does not exist, if the reason is
+/// invalid, or if the change cannot be committed.
+pub async fn freeze(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: MayPush,
     request_id: ClientRequestId,
-    JsonBody(request): JsonBody<ResumeRequest>,
-) -> ApiResult<ResumeRequest> {
-    let request_id = request_id.bind(&api, &operator, "files.resume", &request)?;
+    JsonBody(request): JsonBody<FreezeFilesRequest>,
+) -> ApiResult<FreezeFilesResult> {
+    let request_id = request_id.bind(&api, &operator, "files.freeze", &request)?;
+    let FreezeFilesRequest { tree, environment, reason } = request;
+    api.files.freeze(operator.actor(), tree, environment.clone(), reason, request_id).await?;
+
+    let scope = FreezeScope::Environment { tree, name: environment };
+    let mut freezes = api.consensus.tables().freezes(Some(&roaring::RoaringBitmap::new()));
+    freezes.retain(|view| view.scope == scope);
+    let open_work = open_work_of(&api, &operator, request_id)?;
+    Ok(api.answer(FreezeFilesResult { freezes, open_work }))
+}
+
+/// Handles `POST /v1/files/unfreeze`: lets a frozen environment take changes again, and returns the
+/// request.
+///
+/// Fails if the caller may not roll the environment back, if it is not frozen, or if the change
+/// cannot be committed.
+pub async fn unfreeze(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: MayPush,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<UnfreezeFilesRequest>,
+) -> ApiResult<UnfreezeFilesRequest> {
+    let request_id = request_id.bind(&api, &operator, "files.unfreeze", &request)?;
     api.files
-        .resume(operator.actor(), request.tree, request.environment.clone(), request_id)
+        .unfreeze(operator.actor(), request.tree, request.environment.clone(), request_id)
         .await?;
     Ok(api.answer(request))
 }
@@ -268,7 +387,7 @@ impl Api {
     }
 
     /// Returns a read-only view of an environment, with the permissions of `operator`.
-    fn browser(
+    pub(super) fn browser(
         &self,
         operator: &Operator,
         tree: TreeKind,

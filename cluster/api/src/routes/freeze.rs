@@ -1,4 +1,4 @@
-//! Routes that freeze and unfreeze minions, and list the freezes and the holds of rollouts.
+//! Routes that freeze and unfreeze minions, unfreeze the cluster, and list the freezes.
 
 use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator};
@@ -12,7 +12,6 @@ use saltern_delivery::submit::no_match;
 use saltern_model::access::Denied;
 use saltern_model::audit::truncate_audit_text;
 use saltern_model::freeze::{FreezeView, UnfreezeResult, name_some};
-use saltern_model::hold::HoldView;
 use saltern_store::command::{Command, CommandError, FreezeAction, FreezeCommand, Reply};
 use saltern_wire::RequestId;
 use saltern_wire::freeze::permission;
@@ -50,14 +49,22 @@ impl FromRequestParts<Arc<Api>> for MayFreeze {
     }
 }
 
-/// Handles `GET /v1/holds`: returns the holds of rollouts, oldest first, with those of their
-/// minions that the operator may read.
-pub async fn holds(
+/// Handles `POST /v1/freezes/restore/lift`: lifts the freeze that a restore or a recovery has put
+/// on the cluster, and returns the freezes that remain.
+///
+/// Fails if there is no such freeze, or if the command cannot be committed.
+pub async fn unfreeze_cluster(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    _: Fresh,
-) -> ApiResult<Vec<HoldView>> {
-    api.read(move |_, tables| Ok(tables.holds(operator.readable_ordinals(tables).as_ref()))).await
+    request_id: ClientRequestId,
+) -> ApiResult<Vec<FreezeView>> {
+    let request_id = request_id.bind(&api, &operator, "cluster.unfreeze", &"restore")?;
+    let action = FreezeAction::UnfreezeCluster;
+    let command = FreezeCommand { minions: Default::default(), target: String::new(), action };
+    api.propose(&operator, Command::Freeze(command), request_id).await?.applied?;
+
+    let tables = api.consensus.tables();
+    Ok(api.answer(tables.freezes(operator.readable_ordinals(tables).as_ref())))
 }
 
 /// Handles `GET /v1/freezes`: returns the freezes, oldest first, with those of their minions that
@@ -82,8 +89,8 @@ pub async fn freeze(
     JsonBody(request): JsonBody<FreezeRequest>,
 ) -> ApiResult<Vec<FreezeView>> {
     let request_id = request_id.bind(&api, &operator, "minion.freeze", &request)?;
-    let FreezeRequest { target, reason, duration_ms } = request;
-    let action = FreezeAction::Freeze { reason, duration_ms };
+    let FreezeRequest { target, reason, duration_ms, automatic } = request;
+    let action = FreezeAction::Freeze { reason, duration_ms, automatic };
     let result = decide(&api, &operator, &target, action, request_id).await?;
     Ok(api.answer(result.remaining))
 }

@@ -294,6 +294,7 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
         | Reply::Claimed(_)
         | Reply::Revoked(_)
         | Reply::Freezes(_)
+        | Reply::OpenWork(_)
         | Reply::Token { .. } => Err(HttpError::new(
             ApiErrorCode::Conflict,
             "this request id was already used for a different write; retry with a new request id",

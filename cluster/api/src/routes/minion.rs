@@ -1,6 +1,7 @@
 //! Routes that show the accepted minions and the master that each is connected to.
 
 use super::host::HostReader;
+use super::revisions::KnownRevisions;
 use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart};
 use crate::routes::extract::Fresh;
@@ -71,6 +72,7 @@ pub async fn show(
         view.coverage = Some(api.presence.coverage().into());
         view.last_job =
             tables.newest_jobs_of(&only_this_minion, JOBS_SCANNED_MAX)?.remove(&ordinal);
+        view.last_good = Some(KnownRevisions::of(tables).views(tables.last_good(ordinal)?));
 
         // The facts are the grains and the version that the minion last reported.
         if let Some(facts) = tables.facts(&id)? {
@@ -134,7 +136,6 @@ pub fn minion_view(
         masters: stock_reports.keys().map(|master| master_name(master_list, *master)).collect(),
         cloned: api.consensus.tables().cloned_since(&id),
         freezes: api.consensus.tables().freezes_of(ordinal),
-        hold: api.consensus.tables().hold_of(ordinal),
         // An unreadable row makes the store report itself as broken, so it is not hidden here.
         events_throttled: api.consensus.tables().events_throttled(ordinal).unwrap_or_default(),
         storage_error: whereabouts.trouble,
@@ -151,6 +152,7 @@ pub fn minion_view(
         round_trip_us: whereabouts.round_trip_us,
         conditions: Vec::new(),
         last_job: None,
+        last_good: None,
         grains: None,
         coverage: None,
     }

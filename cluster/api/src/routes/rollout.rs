@@ -107,7 +107,7 @@ pub async fn preview(
 
 /// Handles `POST /v1/rollouts`: starts a rollout, and returns it.
 ///
-/// Fails if the request is invalid or not permitted, if another rollout holds one of the minions,
+/// Fails if the request is invalid or not permitted, if another rollout has frozen a minion,
 /// or if the command cannot be committed.
 pub async fn start(
     State(api): State<Arc<Api>>,
@@ -150,7 +150,7 @@ macro_rules! control_handlers {
     )*};
 }
 
-control_handlers!(pause: Pause, resume: Resume, kill: Kill, dismiss: Dismiss);
+control_handlers!(pause: Pause, resume: Resume, kill: Kill, unfreeze: Unfreeze);
 
 /// Commits `control` for the rollout `id`, and returns the rollout as it is afterwards.
 ///

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// those of `base`.
 const HIDDEN_WARNINGS_MAX: usize = 5;
 
-/// The maximum number of automations that get a warning. A restore pauses them all at once.
+/// The maximum number of automations that get a warning.
 const RULE_WARNINGS_MAX: usize = 5;
 
 /// The remedy for a rule or a returner that an operator has paused.
@@ -76,6 +76,17 @@ pub(super) fn collect(
 
     let automations = api.consensus.tables().automations();
     let now = api.consensus.now();
+    warnings.extend(api.consensus.tables().cluster_freeze().map(|freeze| ClusterWarning {
+        check: "freezes".into(),
+        subject: "cluster".into(),
+        text: format!(
+            "a restore or recovery has frozen rules, schedules, returners, peer calls and \
+             automatic state runs since {}",
+            freeze.since
+        ),
+        remedy: format!("unless this is a practice restore: {}", freeze.owner.remedy()),
+        is_error: false,
+    }));
     warnings.extend(rule_warnings(&automations, now));
     let windows = api.consensus.tables().windows();
     warnings.extend(window_warnings(&windows, &automations, settings.event_retention(), now));
@@ -171,9 +182,9 @@ fn orchestration_warnings(open: &[OrchestrationSummary], now: LogicalTime) -> Ve
 fn rollout_warning(rollout: &RolloutSummary) -> Option<ClusterWarning> {
     let mut text = format!("the rollout has the status \"{}\"", rollout.status);
     let mut remedy = format!("review it with `saltern rollout show {}`", rollout.id);
-    if rollout.needs_dismissal() {
-        let held = plural(rollout.held, "minion");
-        text += &format!(", and keeps automatic state runs off {held}");
+    if rollout.needs_unfreezing() {
+        let frozen = plural(rollout.frozen, "minion");
+        text += &format!(", and keeps automatic state runs off {frozen}");
         remedy += ", fix or revert the change";
     }
 
@@ -285,9 +296,6 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
         let (remedy, is_error) = match pause.reason {
             PauseReason::Operator(_) => (if_paused, false),
             PauseReason::Loop => ("fix the loop as runbook/reactor.md describes", true),
-            PauseReason::Restored => {
-                ("unless this is a practice restore, run `saltern automation resume --all`", true)
-            }
         };
         let text = format!("the {noun} was {} at {}", pause_text(&pause.reason), pause.since);
         return Some(warning(text, remedy, is_error));
@@ -373,14 +381,13 @@ mod tests {
     fn rules_that_no_operator_paused_are_errors_and_are_listed_first() {
         let paused = |reason| automation("paused", json!({"since": 0, "reason": reason}));
         let mut rules = vec![paused(json!({"operator": "alice"})); RULE_WARNINGS_MAX];
-        rules.extend([paused(json!("loop")), paused(json!("restored"))]);
+        rules.extend([paused(json!("loop")), paused(json!("loop"))]);
 
         let warnings = rule_warnings(&rules, LogicalTime::ZERO);
 
         let errors: Vec<bool> = warnings.iter().map(|warning| warning.is_error).collect();
         assert_eq!(errors, [true, true, false, false, false, false]);
         assert!(warnings[0].text.contains("paused because of a loop"));
-        assert!(warnings[1].remedy.contains("saltern automation resume --all"));
         assert_eq!(warnings[5].text, "further automations are paused or failing (2 more)");
     }
 }

@@ -6,7 +6,7 @@
 //! leader asks for that position and continues there.
 //!
 //! **Invariant.** The cursor passes a selected event only after the destination has stored the
-//! event or its stub, or after retention has deleted the event.
+//! event or its stub, after retention has deleted the event, or at a restore.
 
 use super::feed::{read_entries, skip_gap};
 use super::step::without_event;
@@ -178,6 +178,21 @@ impl ReturnerKind {
         Ok(reading)
     }
 
+    /// Returns the gap between `after` and the restore at which `row` began. It has no record if
+    /// the destination, whose last record is `stored`, has got that from a former leader.
+    fn gap_of_restore(
+        &self,
+        context: &Context,
+        row: &Automation,
+        after: Cursor,
+        stored: Option<Cursor>,
+    ) -> Reading {
+        let gap = Cursor { revision: row.began.revision, position: 0 };
+        let record = self.gap_record(context, after, gap).filter(|_| stored < Some(gap));
+        let records = Vec::from_iter(record);
+        Reading { records, end: self.written_upto, gap: Some(gap), is_last: false }
+    }
+
     /// Returns the event that tells the destination's readers that the events after `after`, up to
     /// `gap`, are missing. Returns `None` if the returner gets no events.
     fn gap_record(&self, context: &Context, after: Cursor, gap: Cursor) -> Option<Record> {
@@ -205,7 +220,10 @@ impl ReturnerKind {
         // A former leader may have written a batch without its step. This makes up for that step.
         round.totals.last_written = round.totals.last_written.max(connection.position);
 
-        let reading = self.read(context).map_err(|Blocked(reason)| reason)?;
+        let reading = match row.gap_after {
+            Some(after) => self.gap_of_restore(context, row, after, connection.position),
+            None => self.read(context).map_err(|Blocked(reason)| reason)?,
+        };
         if planted::is(Planted::FailedBatchSkipped) {
             self.written_upto = reading.end;
         }

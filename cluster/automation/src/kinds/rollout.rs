@@ -197,7 +197,7 @@ async fn open_job(
     }
 
     let origin = JobOrigin::Rollout { workflow, rollout, purpose, grant: &grant };
-    match context.jobs.prepare(origin, JobSpec::of_rollout(&rollout.spec, purpose, minions)).await {
+    match context.jobs.prepare(origin, JobSpec::of_rollout(rollout, purpose, minions)).await {
         Ok(prepared) => Ok(Some(RolloutAction::OpenJob(Some(prepared.into_signed())))),
         Err(error) if matches!(error.code, ApiErrorCode::Invalid | ApiErrorCode::NotFound) => {
             Ok(Some(RolloutAction::Fail(error.message)))

@@ -297,7 +297,8 @@ pub(crate) async fn plan_run(
                     occurrence.busy_minions = prepared.left_out().len();
                     if catalog::has(&request.function, Flag::ReturnsStates) {
                         let selected = targets | prepared.left_out();
-                        occurrence.held_minions = selected.intersection_len(&tables.held());
+                        let frozen = tables.frozen_for_automatic_runs();
+                        occurrence.frozen_minions = selected.intersection_len(&frozen);
                     }
                     if targets.is_empty() { None } else { Some(prepared.into_action()) }
                 }

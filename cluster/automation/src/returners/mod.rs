@@ -102,7 +102,7 @@ pub struct Setup {
     pub cluster: ClusterId,
     /// The cluster's generation. Event ids of different generations are unrelated.
     pub generation: u64,
-    /// The position at which the returner was defined, or was resumed after a restore.
+    /// The position at which the returner was defined, or at which the cluster was restored.
     pub began: Cursor,
     /// The name of the master that writes.
     pub master: String,

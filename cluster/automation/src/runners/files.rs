@@ -4,7 +4,6 @@ use super::Caller;
 use super::arguments::Arguments;
 use saltern_api_types::files::FileView;
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_model::rollback::hold_notice;
 use saltern_sources::browse::Browser;
 use saltern_sources::{Followers, Pusher};
 use saltern_store::Tables;
@@ -76,8 +75,8 @@ async fn read_entries(browser: &Browser<'_>) -> Result<Vec<FileView>, ApiError> 
 pub(super) async fn update(followers: &Followers, tables: &Tables) -> Result<Value, String> {
     let mut problems = followers.update().await;
     for record in tables.environments() {
-        if record.held && record.current.sources.iter().any(|source| source.kind.is_configured()) {
-            problems.push(hold_notice(record.tree, &record.name, &record.current));
+        if record.current.sources.iter().any(|source| source.kind.is_configured()) {
+            problems.extend(record.freeze_notice());
         }
     }
     if problems.is_empty() { Ok(true.into()) } else { Err(problems.join("\n")) }

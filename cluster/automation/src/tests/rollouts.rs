@@ -98,7 +98,7 @@ pub(super) fn publish(world: &World, number: u8) {
     let advance = Advance {
         tree: TreeKind::Files,
         environment: Environment::base(),
-        previous: current.map(|record| record.current.version),
+        previous: current.map(|record| record.newest().version),
         commit: commit(number),
         sources: vec![source],
         subject: format!("change {number}"),
@@ -210,7 +210,11 @@ impl Fleet {
     }
 
     fn freeze(&self, minions: &[u32]) {
-        let action = FreezeAction::Freeze { reason: "disk swap".into(), duration_ms: None };
+        let action = FreezeAction::Freeze {
+            reason: "disk swap".into(),
+            duration_ms: None,
+            automatic: false,
+        };
         let minions = minions.iter().copied().collect();
         self.apply(Command::Freeze(FreezeCommand { minions, target: "*".into(), action })).unwrap();
     }
@@ -328,14 +332,14 @@ fn assert_has(text: &str, expected: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waves_soak_and_wait_for_approval_and_the_hold_ends_with_the_last_check() {
+async fn waves_soak_and_wait_for_approval_and_the_freeze_ends_with_the_last_check() {
     let fleet = Fleet::new().await;
     let options = json!({
         "waves": ["1", "100%"], "budget": "3", "healthy_for_ms": 1500, "soak_ms": 10_000,
         "approve": true,
     });
     let run = fleet.start(options).await;
-    assert_eq!((run.offered(), run.view().summary.held), (vec![1], 8));
+    assert_eq!((run.offered(), run.view().summary.frozen), (vec![1], 8));
     assert_eq!(run.job().keywords[HEALTH_KEYWORD], 1.5);
 
     run.finish_job().await;
@@ -358,9 +362,9 @@ async fn waves_soak_and_wait_for_approval_and_the_hold_ends_with_the_last_check(
 
     run.finish_job().await;
     fleet.pass(10).await;
-    assert_eq!((run.offered().len(), run.view().summary.held), (8, 8));
+    assert_eq!((run.offered().len(), run.view().summary.frozen), (8, 8));
     run.finish_job().await;
-    assert_eq!((run.states(), run.view().summary.held), (vec![Healthy; 8], 0));
+    assert_eq!((run.states(), run.view().summary.frozen), (vec![Healthy; 8], 0));
     assert_has(&run.view().notices[0], "web-1 has no health checks");
     let expected = ["started", "wave", "awaiting_approval", "approved", "wave", "succeeded"];
     assert_eq!(run.changes(), expected);
@@ -389,13 +393,13 @@ async fn one_budget_counts_failed_and_unfinished_minions_across_waves() {
         view.waves[0].minions[0].detail.as_deref(),
         Some("health_checks: port 80 is closed")
     );
-    assert_eq!(view.summary.held, 8);
+    assert_eq!(view.summary.frozen, 8);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_canary_stops_the_rollout_below_its_budget_and_is_rolled_back() {
     let fleet = Fleet::new().await;
-    let options = json!({ "waves": ["1", "100%"], "budget": "3", "back_to": "previous" });
+    let options = json!({ "waves": ["1", "100%"], "budget": "3", "back_to": "0101" });
     let run = fleet.start(options).await;
 
     // No time passes, so no leader has a part in the stop.
@@ -408,6 +412,20 @@ async fn a_failed_canary_stops_the_rollout_below_its_budget_and_is_rolled_back()
     assert_eq!(run.states()[..2], [RolledBack, Pending]);
     assert_eq!(run.wave_statuses(), [WaveStatus::Stopped, WaveStatus::Pending]);
     assert_eq!(run.changes(), ["started", "wave", "stopping", "rolling_back", "rolled_back"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_preview_says_what_a_rollback_cannot_take_back() {
+    let fleet = Fleet::new().await;
+    let notices = async |options: Value| {
+        let preview =
+            fleet.driver.automations.preview_rollout(admin("ann"), fleet.request(options));
+        preview.await.unwrap().notices.join("\n")
+    };
+
+    assert_has(&notices(json!({})).await, "because no good run of the plan's states is recorded");
+    assert_has(&notices(json!({ "back_to": "0101" })).await, "the plan's pillar= argument");
+    assert!(!notices(json!({ "no_rollback": true })).await.contains("roll"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -486,7 +504,7 @@ async fn a_concurrency_below_the_budget_is_not_used_up_by_failed_or_lost_minions
 async fn a_concurrency_above_the_budget_bounds_the_broken_minions_and_paces_the_rollback() {
     let fleet = Fleet::new().await;
     let options =
-        json!({ "waves": ["100%"], "budget": "2", "concurrency": "50%", "back_to": "previous" });
+        json!({ "waves": ["100%"], "budget": "2", "concurrency": "50%", "back_to": "0101" });
     let request = fleet.request(options.clone());
     let preview = fleet.driver.automations.preview_rollout(admin("ann"), request).await.unwrap();
     assert_has(&preview.notices.join("\n"), "so up to 4 minions can fail");
@@ -547,7 +565,7 @@ async fn a_failure_without_a_turn_takes_back_a_turn_that_was_already_offered() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_check_after_a_wave_stops_the_rollout_below_its_budget() {
     let fleet = Fleet::new().await;
-    let options = json!({ "waves": ["2", "100%"], "budget": "5", "back_to": "previous" });
+    let options = json!({ "waves": ["2", "100%"], "budget": "5", "back_to": "0101" });
     let run = fleet.start(options).await;
     run.finish_job().await;
 
@@ -610,7 +628,7 @@ async fn a_freeze_takes_an_offered_turn_at_once_and_is_not_checked() {
 #[tokio::test(start_paused = true)]
 async fn a_rollback_skips_and_names_a_frozen_minion_and_leaves_its_freeze() {
     let fleet = Fleet::new().await;
-    let run = fleet.start(json!({ "waves": ["100%"], "back_to": "previous" })).await;
+    let run = fleet.start(json!({ "waves": ["100%"], "back_to": "0101" })).await;
     run.answer(1, true);
     fleet.freeze(&[1]);
     run.answer(2, false);
@@ -623,7 +641,7 @@ async fn a_rollback_skips_and_names_a_frozen_minion_and_leaves_its_freeze() {
     let detail = view.waves[0].minions[0].detail.as_deref();
     assert_eq!(detail, Some("was frozen at its turn in the rollback"));
 
-    run.control(RolloutControl::Dismiss).unwrap();
+    run.control(RolloutControl::Unfreeze).unwrap();
     assert!(run.tables().frozen().contains(1));
 }
 
@@ -645,7 +663,7 @@ async fn a_kill_takes_offered_turns_at_once_and_keeps_the_results_that_follow() 
 #[tokio::test(start_paused = true)]
 async fn a_failure_after_the_soak_rolls_the_changed_minions_back_under_a_new_leader() {
     let mut fleet = Fleet::new().await;
-    let options = json!({ "waves": ["3", "100%"], "back_to": "previous" });
+    let options = json!({ "waves": ["3", "100%"], "back_to": "0101" });
     let id = fleet.start(options).await.id;
     (fleet.driver, fleet.presence) = lead(&fleet.world);
     let run = Run { fleet: &fleet, id };
@@ -664,9 +682,9 @@ async fn a_failure_after_the_soak_rolls_the_changed_minions_back_under_a_new_lea
     assert_eq!(run.states()[..4], [RolledBack, RolledBack, RolledBack, Pending]);
     assert_eq!(run.changes(), ["started", "wave", "stopping", "rolling_back", "rolled_back"]);
 
-    let held = fleet.refusal(admin("ann"), json!({})).await;
-    assert_has(&held, "saltern rollout dismiss");
-    run.control(RolloutControl::Dismiss).unwrap();
+    let frozen = fleet.refusal(admin("ann"), json!({})).await;
+    assert_has(&frozen, "saltern unfreeze --rollout");
+    run.control(RolloutControl::Unfreeze).unwrap();
     let repeated = fleet.refusal(admin("ann"), json!({})).await;
     assert_has(&repeated, "cannot be rolled out again, because rollout");
 }
@@ -674,7 +692,7 @@ async fn a_failure_after_the_soak_rolls_the_changed_minions_back_under_a_new_lea
 #[tokio::test(start_paused = true)]
 async fn a_rollback_that_breaks_healthy_minions_stops_too() {
     let fleet = Fleet::new().await;
-    let run = fleet.start(json!({ "waves": ["100%"], "back_to": "previous" })).await;
+    let run = fleet.start(json!({ "waves": ["100%"], "back_to": "0101" })).await;
     run.answer(1, true);
     run.answer(2, true);
     run.answer(3, false);
@@ -740,9 +758,9 @@ async fn a_running_minion_whose_key_is_deleted_counts_as_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn operators_pause_resume_kill_and_dismiss_a_rollout() {
+async fn operators_pause_resume_kill_and_unfreeze_a_rollout() {
     let fleet = Fleet::new().await;
-    let run = fleet.start(json!({ "waves": ["100%"], "back_to": "previous" })).await;
+    let run = fleet.start(json!({ "waves": ["100%"], "back_to": "0101" })).await;
     run.control(RolloutControl::Pause).unwrap();
     run.answer(1, true);
     fleet.pass(2).await;
@@ -750,7 +768,7 @@ async fn operators_pause_resume_kill_and_dismiss_a_rollout() {
 
     run.control(RolloutControl::Resume).unwrap();
     run.accept(2);
-    assert_has(&run.control(RolloutControl::Dismiss).unwrap_err(), "wait for it to end");
+    assert_has(&run.control(RolloutControl::Unfreeze).unwrap_err(), "wait for it to end");
 
     // Killing the wave's job kills the rollout, and the running minion still gets its result.
     let jid = run.job().jid;
@@ -762,8 +780,8 @@ async fn operators_pause_resume_kill_and_dismiss_a_rollout() {
     assert_eq!(run.states()[..3], [Healthy, Healthy, Pending]);
     assert_has(&run.control(RolloutControl::Resume).unwrap_err(), "start another rollout");
 
-    run.control(RolloutControl::Dismiss).unwrap();
-    assert_eq!(run.view().summary.held, 0);
+    run.control(RolloutControl::Unfreeze).unwrap();
+    assert_eq!(run.view().summary.frozen, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -772,7 +790,7 @@ async fn a_rollout_needs_the_permissions_for_all_its_work_and_ends_with_its_toke
     let functions = ["state.apply_plan", "state.check", "cmd.run"];
     let actor = fleet.token(json!({ "functions": functions, "targets": ["web-*"] }));
 
-    let refusal = fleet.refusal(actor.clone(), json!({ "back_to": "previous" })).await;
+    let refusal = fleet.refusal(actor.clone(), json!({ "back_to": "0101" })).await;
     assert_has(&refusal, "state.apply");
     let refusal = fleet.refusal(actor.clone(), json!({ "check_url": "http://a.test/" })).await;
     assert_has(&refusal, "http://a.test");
@@ -789,7 +807,7 @@ async fn a_rollout_needs_the_permissions_for_all_its_work_and_ends_with_its_toke
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plan_whose_pillar_can_run_commands_is_refused_before_it_holds_a_minion() {
+async fn a_plan_whose_pillar_can_run_commands_is_refused_before_it_freezes_a_minion() {
     let fleet = Fleet::new().await;
     let functions = ["state.apply_plan", "state.check"];
     let actor = fleet.token(json!({ "functions": functions, "targets": ["web-*"] }));
@@ -802,7 +820,7 @@ async fn a_rollout_waits_for_its_window_and_keeps_its_plan_and_revisions_meanwhi
     let config = json!({ "windows": { "leap": { "cron": "0 0 29 2 *", "seconds": 20 } } });
     let fleet =
         Fleet::with(&config, Settings { keep_jobs_seconds: 60, ..Settings::default() }).await;
-    let run = fleet.start(json!({ "window": "leap", "back_to": "previous" })).await;
+    let run = fleet.start(json!({ "window": "leap", "back_to": "0101" })).await;
 
     for number in 3..30 {
         publish(&fleet.world, number);
@@ -814,12 +832,31 @@ async fn a_rollout_waits_for_its_window_and_keeps_its_plan_and_revisions_meanwhi
     let base = run.tables().environment(TreeKind::Files, &Environment::base()).unwrap();
     assert!(base.revisions().any(|revision| revision.commit == commit(1)));
 
-    // The record stays for as long as the hold, and then for as long as jobs do.
+    // The record stays for as long as the freeze, and then for as long as jobs do.
     run.control(RolloutControl::Kill).unwrap();
     fleet.pass(100).await;
-    run.control(RolloutControl::Dismiss).unwrap();
+    assert!(run.tables().is_usable(TreeKind::Files, commit(1)));
+    run.control(RolloutControl::Unfreeze).unwrap();
     fleet.pass(100).await;
-    assert_has(&run.control(RolloutControl::Dismiss).unwrap_err(), "no rollout has the id");
+    assert_has(&run.control(RolloutControl::Unfreeze).unwrap_err(), "no rollout has the id");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_revision_remembers_when_it_was_replaced_after_the_next_ones_are_gone() {
+    let fleet = Fleet::new().await;
+    publish(&fleet.world, 3);
+    fleet.pass(5).await;
+    publish(&fleet.world, 4);
+    let run = fleet.start(json!({ "back_to": "0303" })).await;
+    let key = (TreeKind::Files, Environment::base(), commit(3));
+    let periods = run.tables().current_periods()[&key].clone();
+
+    for number in 5..30 {
+        publish(&fleet.world, number);
+    }
+
+    assert!(!run.tables().is_usable(TreeKind::Files, commit(4)));
+    assert_eq!(run.tables().current_periods()[&key], periods);
 }
 
 #[tokio::test(start_paused = true)]
@@ -867,6 +904,139 @@ async fn a_plan_without_its_output_is_an_error_and_not_a_minion_without_changes(
     let report = changes(tables, &fleet.presence, plan, &ReadScope::default()).unwrap().unwrap();
     assert!(report.unchanged.is_empty(), "{report:?}");
     assert!(report.errors["dropped"].iter().eq([&web(2)]), "{report:?}");
+}
+
+/// Protects `base`, stages the commit 3, and returns the options of a rollout of it in one wave.
+async fn stage_and_plan(fleet: &Fleet) -> Value {
+    let tree = TreeKind::Files;
+    let environment = Environment::base();
+    let protect = FilesCommand::Protect { tree, environment, protected: true, newest: None };
+    fleet.apply(Command::Files(protect)).unwrap();
+    publish(&fleet.world, 3);
+    plan_staged(fleet, 1).await
+}
+
+/// Plans the staged revisions for one minion, and returns the options of a rollout in one wave.
+async fn plan_staged(fleet: &Fleet, number: u32) -> Value {
+    let submit = json!({
+        "target": { "expression": format!("web-{number}") },
+        "function": "state.plan",
+        "keywords": { "staged": "own" },
+    });
+    let submit = serde_json::from_value(submit).unwrap();
+    let request = RequestId::from_bytes([fleet.requests.fetch_add(1, Ordering::SeqCst); 16]);
+    let submitted = fleet.world.jobs.submit(submit, "ann", request).await;
+    let jid = submitted.unwrap().0.jid;
+    let change = json!({ "file_|-a_|-a_|-managed": { "result": null, "changes": {} } });
+    record(&fleet.world, jid, number, true, change);
+
+    let plan = PlanId { jid, within: None };
+    json!({ "plan": plan, "waves": ["100%"], "soak_ms": 0 })
+}
+
+fn current_commit(fleet: &Fleet) -> ObjectId {
+    fleet.world.replica.tables().revisions().files[&Environment::base()]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_promotes_its_own_staged_revision_when_it_succeeds() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(stage_and_plan(&fleet).await).await;
+    assert_has(&run.view().notices.concat(), "if the rollout succeeds, it promotes revision 0303");
+    publish(&fleet.world, 4);
+
+    run.finish_job().await;
+    assert_eq!(current_commit(&fleet), commit(2));
+    run.finish_job().await;
+
+    assert_eq!((run.status(), current_commit(&fleet)), (RolloutStatus::Succeeded, commit(3)));
+    assert_has(&run.view().notices.concat(), "the rollout has promoted revision 0303");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_that_fails_promotes_nothing() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(stage_and_plan(&fleet).await).await;
+
+    run.answer(1, false);
+
+    assert_eq!(current_commit(&fleet), commit(2));
+    assert_has(&run.view().notices.concat(), "so it does not promote revision 0303");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_last_of_two_rollouts_promotes_their_revision() {
+    let fleet = Fleet::new().await;
+    let first = fleet.start(stage_and_plan(&fleet).await).await;
+    let second = fleet.start(plan_staged(&fleet, 2).await).await;
+
+    second.finish_wave().await;
+    assert_eq!((second.status(), current_commit(&fleet)), (RolloutStatus::Succeeded, commit(2)));
+    assert_has(&second.view().notices.concat(), &format!("rollout {} is also testing", first.id));
+
+    first.finish_wave().await;
+    assert_eq!(current_commit(&fleet), commit(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revision_that_has_failed_is_promoted_only_after_passing_on_the_same_minion() {
+    let fleet = Fleet::new().await;
+    let failed = fleet.start(stage_and_plan(&fleet).await).await;
+    failed.answer(1, false);
+
+    let elsewhere = fleet.start(plan_staged(&fleet, 2).await).await;
+    elsewhere.finish_wave().await;
+    assert_eq!((elsewhere.status(), current_commit(&fleet)), (RolloutStatus::Succeeded, commit(2)));
+    assert_has(&elsewhere.view().notices.concat(), &format!("failed in rollout {}", failed.id));
+
+    failed.control(RolloutControl::Unfreeze).unwrap();
+    fleet.start(plan_staged(&fleet, 1).await).await.finish_wave().await;
+    assert_eq!(current_commit(&fleet), commit(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_staged_revision_of_a_frozen_environment_is_neither_planned_nor_rolled_out() {
+    let fleet = Fleet::new().await;
+    let earlier = stage_and_plan(&fleet).await;
+    let environment = Environment::base();
+    let freeze = FilesCommand::Freeze { tree: TreeKind::Files, environment, reason: "bad".into() };
+    fleet.apply(Command::Files(freeze)).unwrap();
+
+    assert_has(&fleet.refusal(admin("ann"), earlier).await, "files/base is frozen at revision");
+
+    let plan = fleet.request(plan_staged(&fleet, 1).await).plan;
+    let tables = fleet.world.replica.tables();
+    let job = tables.job(&plan.jid).unwrap().unwrap().job;
+    assert_has(&tables.job_notices(&job, None).concat(), "waits for the end of its freeze");
+    assert_eq!(job.revisions.unwrap().files[&Environment::base()], commit(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_promotes_nothing_without_the_permission_of_its_starter() {
+    let fleet = Fleet::new().await;
+    let actor = fleet.token(json!({ "functions": ["state.*"], "targets": ["web-*"] }));
+    let run = fleet.try_start(actor, stage_and_plan(&fleet).await).await.unwrap();
+    assert_has(&run.view().notices.concat(), "will not promote revision 0303");
+
+    run.finish_wave().await;
+
+    assert_eq!((run.status(), current_commit(&fleet)), (RolloutStatus::Succeeded, commit(2)));
+    assert_has(&run.view().notices.concat(), "its starter is not allowed to promote in files/base");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_does_not_replace_a_revision_that_was_promoted_meanwhile() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(stage_and_plan(&fleet).await).await;
+    publish(&fleet.world, 4);
+    let environment = Environment::base();
+    let promote = FilesCommand::Promote { tree: TreeKind::Files, environment, version: None };
+    fleet.apply(Command::Files(promote)).unwrap();
+
+    run.finish_wave().await;
+
+    assert_eq!(current_commit(&fleet), commit(4));
+    assert_has(&run.view().notices.concat(), "a newer revision of files/base is current");
 }
 
 #[tokio::test(start_paused = true)]

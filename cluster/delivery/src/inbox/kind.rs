@@ -175,6 +175,7 @@ impl BatchKind for Deliveries {
             | Reply::Claimed(_)
             | Reply::Revoked(_)
             | Reply::Freezes(_)
+            | Reply::OpenWork(_)
             | Reply::Token { .. } => {
                 return None;
             }

@@ -110,7 +110,7 @@ struct PublishTask {
     newest_job: Option<JobId>,
     /// The sequence number of the last keepalive that was broadcast.
     sequence: u64,
-    /// The minions that the last keepalive named as neither frozen nor held.
+    /// The minions that the last keepalive named as not frozen in any way.
     announced: Unrestricted,
     /// Whether this master had a quorum at the last check.
     has_quorum: bool,
@@ -629,10 +629,10 @@ impl PublishTask {
         })
     }
 
-    /// Returns minions that are neither frozen nor held.
+    /// Returns minions that are not frozen in any way.
     fn unrestricted(&self) -> Unrestricted {
         let tables = self.replica.tables();
-        Unrestricted::without(tables.frozen().into_iter().chain(tables.held()))
+        Unrestricted::without(tables.frozen().into_iter().chain(tables.frozen_for_automatic_runs()))
     }
 
     /// Sends a keepalive through the sessions of `minions`. A session whose queue is nearly full

@@ -78,6 +78,7 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
             values * size_of::<f64>()
                 + report.schemas.len() * saltern_wire::limits::SCHEMA_BYTES_MAX
         }
+        Call::LastGood(_) => return super::last_good::COST,
         Call::Files(call) => super::files::weight(call),
         Call::Pillar(_) => PILLAR_COST_BYTES,
         Call::Peer(_) => JOB_BYTES_MAX,
@@ -193,6 +194,7 @@ pub(crate) async fn execute_call(
             let _reservation = quota::admit_essential(shared, caller.ordinal, bytes)?;
             Ok((CallResponse::Done, report_answers(shared, caller, answers).await?))
         }
+        Call::LastGood(report) => super::last_good::report(shared, caller, *report).await,
         Call::MineReport(reports) => {
             check_reports(&reports)?;
             let _reservation = quota::admit_mine(shared, caller.ordinal, &reports)?;
@@ -254,6 +256,10 @@ async fn claim_slot(
     caller: &Caller<'_>,
     jid: JobId,
 ) -> Result<(CallResponse, LogIndex), CallError> {
+    // A claim from the queue would be a log entry without effect.
+    if shared.replica.tables().is_queued(&jid, caller.ordinal) {
+        return Err(no_slot_error(jid));
+    }
     let _reservation = quota::admit_essential(shared, caller.ordinal, ACCEPTANCE_BYTES)?;
     let accepted_at = shared.inbox.accept(caller.inbox_caller(), vec![jid]).await?;
 
@@ -265,8 +271,18 @@ async fn claim_slot(
 
     let verdict = tables
         .slot_verdict(&jid, caller.ordinal)
-        .map_err(|error| unreadable_table_error(&error))?;
+        .map_err(|error| unreadable_table_error(&error))?
+        .ok_or_else(|| no_slot_error(jid))?;
     Ok((CallResponse::Slot(verdict), accepted_at))
+}
+
+/// Returns the error for a claim that has no verdict yet, as after the freeze of an environment has
+/// withdrawn the offer. A denial would be final, but after `Invalid` a minion repeats its claim
+/// without delaying its other calls.
+fn no_slot_error(jid: JobId) -> CallError {
+    CallError::Invalid(format!(
+        "the minion has no slot in job {jid} now; see `saltern job why {jid}`"
+    ))
 }
 
 /// Fails with `Invalid` if a call has more than [`ITEMS_MAX`] items. `what` names the items in the
@@ -427,8 +443,8 @@ async fn report_answers(
     propose_report(shared, caller, Command::Minion(command)).await
 }
 
-/// Commits `command`, which carries the caller's grains or answers, and returns its log index.
-async fn propose_report(
+/// Commits `command`, which carries a report of the caller, and returns its log index.
+pub(super) async fn propose_report(
     shared: &SessionsState,
     caller: &Caller<'_>,
     command: Command,

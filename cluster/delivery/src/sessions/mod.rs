@@ -43,6 +43,7 @@ mod files;
 pub mod flow_control;
 mod freshness;
 pub mod key_status;
+mod last_good;
 pub mod limits;
 mod mine;
 pub mod moves;
@@ -219,6 +220,8 @@ pub struct SessionsState {
     event_rates: events::EventRates,
     /// The rate limits for reports of scheduled runs. They have the same size as those for events.
     run_rates: events::EventRates,
+    /// The rate limits for reports of last good revisions, also of that size.
+    last_good_rates: events::EventRates,
     /// The writes of minions that count against their quotas and are not applied yet.
     quotas: Quotas,
     /// The rate limits for the writes that minions still make over their quotas.
@@ -317,6 +320,7 @@ impl Sessions {
             value_memory: values::ValueMemory::new(),
             event_rates: events::EventRates::default(),
             run_rates: events::EventRates::default(),
+            last_good_rates: events::EventRates::default(),
             quotas: Quotas::default(),
             over_quota_rates: events::EventRates::default(),
             replica,

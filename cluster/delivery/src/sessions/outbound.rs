@@ -43,7 +43,6 @@ impl Outbound {
                         | CallResponse::Plan(_)
                         | CallResponse::Peer(_)
                         | CallResponse::Freezes(_)
-                        | CallResponse::Held(..)
                         | CallResponse::Files(_)
                         | CallResponse::Run(_)
                         | CallResponse::Slot(_),

@@ -945,6 +945,7 @@ pub(super) async fn execute_call_in_order(
         | Call::Events(_)
         | Call::CheckEventTag(_)
         | Call::ScheduledRun { .. }
+        | Call::LastGood(_)
         | Call::Statistics(_)
         | Call::Files(_)
         | Call::Peer(_)

@@ -14,9 +14,11 @@ use crate::submit::{JobOrigin, JobSpec, Jobs};
 use saltern_model::freeze::NAMED_MAX;
 use saltern_store::Tables;
 use saltern_system::lock::Mutex;
+use saltern_wire::freeze::{Blocks, FreezeOwner, MinionFreezes};
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{HASH_KEY, PlanId, STARTUP_KEYWORD, StartupStates};
 use saltern_wire::session::{CallError, CallResponse};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogIndex, Map, Ordinal, RequestId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -68,12 +70,11 @@ impl Sessions {
     }
 }
 
-/// Returns the oldest few freezes that cover the calling minion or, if there are none, a rollout's
-/// hold on it. `at_start` is whether a run is about to start.
+/// Returns the strictest few freezes that cover the calling minion. `at_start` is whether a run is
+/// about to start.
 ///
 /// The answer comes from this master's tables, so that a committed job needs no quorum to run. It
-/// includes every freeze and hold that is older than a job which this master has delivered (ADR
-/// 71).
+/// includes every freeze that is older than a job which this master has delivered (ADR 71).
 pub(super) async fn freezes(
     shared: &SessionsState,
     caller: &Caller<'_>,
@@ -85,22 +86,20 @@ pub(super) async fn freezes(
 
     let revision = shared.replica.revision();
     let mut freezes = shared.replica.tables().freezes_of(caller.ordinal);
-    if freezes.is_empty()
-        && let Some(hold) = shared.replica.tables().hold_of(caller.ordinal)
-    {
-        return (CallResponse::Held(hold, shared.replica.now()), revision);
+    if planted::is(Planted::RestoreFreezeSkipsMinions) {
+        freezes.retain(|freeze| freeze.owner != FreezeOwner::Restore);
     }
-
+    freezes.sort_by_key(|freeze| {
+        (freeze.blocks != Blocks::AllRuns, freeze.owner != FreezeOwner::Restore)
+    });
     freezes.truncate(NAMED_MAX);
-    (CallResponse::Freezes(freezes), revision)
+    (CallResponse::Freezes(MinionFreezes { freezes, now: shared.replica.now() }), revision)
 }
 
 /// Returns whether [`freezes`] would let the calling minion start any run, without catching up.
 pub(super) fn is_unrestricted(shared: &SessionsState, caller: &Caller<'_>) -> bool {
     let tables = shared.replica.tables();
-    shared.replica.quorum().fresh
-        && tables.freezes_of(caller.ordinal).is_empty()
-        && tables.hold_of(caller.ordinal).is_none()
+    shared.replica.quorum().fresh && tables.freezes_of(caller.ordinal).is_empty()
 }
 
 /// Returns the hashes of the states that the calling minion reported in the dry run that made the
@@ -171,6 +170,9 @@ fn read_plan_hashes(
 /// Submits the `startup_states` job for the calling minion, unless it was already submitted for
 /// this start of the agent. The number `agent` identifies that start.
 ///
+/// While the freeze of a restore stands, responds with it instead, and the minion asks again later.
+/// `Busy` would also hold up the minion's other calls.
+///
 /// Fails with `Busy` if the master cannot take the job now. Fails with `Invalid` if an earlier
 /// startup job is still open or very recent, or if the submission is refused.
 pub(super) async fn startup(
@@ -188,6 +190,11 @@ pub(super) async fn startup(
     let Some(request) = unused_request(tables, caller, agent)? else {
         return Ok((CallResponse::Done, shared.replica.revision()));
     };
+
+    if let Some(freeze) = tables.cluster_freeze() {
+        let answer = MinionFreezes { freezes: vec![freeze], now: shared.replica.now() };
+        return Ok((CallResponse::Freezes(answer), shared.replica.revision()));
+    }
 
     // When a whole fleet starts at once, leave half of the open-job limit for operators' jobs.
     if tables.open_jobs().len() > tables.settings().open_jobs_max as usize / 2 {

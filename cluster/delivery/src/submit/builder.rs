@@ -7,7 +7,7 @@
 use super::origin::{JobOrigin, Provenance, RevisionSource};
 use super::plan::{self, PlanProperties};
 use super::spec::{Batching, JobSpec, Minions, check_user};
-use super::{Jobs, batch, no_match};
+use super::{Jobs, batch, no_match, staged};
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_model::access::Actor;
@@ -22,6 +22,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::decoder::memory_of;
 use saltern_wire::excerpt::Excerpt;
 use saltern_wire::fetch::Revisions;
+use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
 use saltern_wire::limits::JOB_BYTES_MAX;
@@ -29,6 +30,7 @@ use saltern_wire::pillar::PillarVersion;
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::sealed_call::texts_of;
 use saltern_wire::sensitive::{self, Sensitive};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::value::MASK;
 use saltern_wire::{JobId, LogicalTime, Map};
 
@@ -244,7 +246,18 @@ impl Jobs {
             None => Vec::new(),
         };
 
-        let mut revisions = choose_revisions(tables, &provenance.revisions, &call)?;
+        let mut revisions = choose_revisions(tables, &provenance.revisions, &mut call)?;
+        if let Some(revisions) = &revisions {
+            staged::refuse_for_automation(tables, origin, &call.function, revisions)?;
+        }
+        if planted::is(Planted::StagedRevisionServed)
+            && matches!(provenance.revisions, RevisionSource::Current)
+            && let Some(revisions) = &mut revisions
+        {
+            for tree in [TreeKind::Files, TreeKind::Pillar] {
+                tables.select_staged(revisions, tree, &Environment::base());
+            }
+        }
         if !unchecked.is_empty() {
             // The revisions carry the warning, also if only the target has needed the pillar.
             revisions.get_or_insert_with(|| tables.revisions());
@@ -395,13 +408,14 @@ fn follow_plan(
     Ok(planned)
 }
 
-/// Returns the revisions of files and pillar for `call`, or `None` if the job pins none.
+/// Returns the revisions of files and pillar for `call`, or `None` if the job pins none. Leaves in
+/// the argument `staged` of a plan only the environments that have a staged revision.
 ///
 /// Fails if `call` makes a plan at a revision that cannot be selected.
 fn choose_revisions(
     tables: &Tables,
     source: &RevisionSource<'_>,
-    call: &Invocation,
+    call: &mut Invocation,
 ) -> Result<Option<Revisions>, ApiError> {
     let mut revisions = match source {
         RevisionSource::Fixed(revisions) => return Ok(revisions.as_deref().cloned()),
@@ -415,10 +429,15 @@ fn choose_revisions(
         RevisionSource::Inherited(revisions) => Revisions::clone(revisions),
     };
 
-    if let Some((environment, commit)) = plan::selected_revision(tables, call)? {
-        revisions.files.insert(environment, commit);
+    let selected = plan::selected_revision(tables, call)?;
+    if let Some((environment, commit)) = &selected {
+        revisions.files.insert(environment.clone(), *commit);
+        tables.allow_undoing_staged(&mut revisions);
         tables.mark_as_rollback(&mut revisions);
     }
+
+    let at = selected.as_ref().map(|(environment, _)| environment);
+    staged::select(tables, call, at, &mut revisions)?;
     Ok(Some(revisions))
 }
 

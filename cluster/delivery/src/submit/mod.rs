@@ -21,6 +21,7 @@ mod origin;
 mod plan;
 mod resolve;
 mod spec;
+mod staged;
 #[cfg(test)]
 mod tests;
 
@@ -308,6 +309,7 @@ impl Jobs {
                 | Reply::Claimed(_)
                 | Reply::Revoked(_)
                 | Reply::Freezes(_)
+                | Reply::OpenWork(_)
                 | Reply::Token { .. },
             )
             | Err(_) => None,
@@ -362,6 +364,7 @@ impl Jobs {
                 | Reply::Claimed(_)
                 | Reply::Revoked(_)
                 | Reply::Freezes(_)
+                | Reply::OpenWork(_)
                 | Reply::Token { .. },
             ) => {
                 let message = format!(

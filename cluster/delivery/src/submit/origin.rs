@@ -315,10 +315,12 @@ impl RevisionSource<'_> {
 
     /// Returns the revisions of the job of `rollout` that has this `purpose`.
     fn of_rollout(tables: &Tables, rollout: &Rollout, purpose: JobPurpose) -> Self {
-        let mut revisions = rollout.spec.revisions_for(purpose);
-        if purpose == JobPurpose::Rollback {
-            tables.mark_as_rollback(&mut revisions);
-        }
+        let Some(step) = rollout.step_for(purpose) else {
+            return Self::fixed(Some(rollout.spec.revisions.clone()));
+        };
+
+        let mut revisions = rollout.spec.rollback_revisions(step);
+        tables.mark_as_rollback(&mut revisions);
         Self::fixed(Some(revisions))
     }
 }

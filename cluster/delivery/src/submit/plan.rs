@@ -95,7 +95,7 @@ pub(super) fn fill_in_from_plan(
     *targets &= plan.expected;
 
     // The plan pins one Git commit for each environment. A commit is usable while the cluster
-    // stores it as a current or earlier revision.
+    // stores it as a staged, current or earlier revision.
     //
     // Drop the commits that are no longer usable, except in the plan's own environment. Otherwise
     // frequent commits to one branch would invalidate unrelated plans. A minion that does need the
@@ -109,10 +109,10 @@ pub(super) fn fill_in_from_plan(
     for (tree, key, commits) in trees {
         let own_environment = call.keywords.get(key).and_then(Value::as_str).unwrap_or("base");
         commits.retain(|name, commit| {
-            let environment = tables.environment(tree, name).into_iter();
-            let mut usable =
-                environment.flat_map(|stored| stored.earlier.into_iter().chain([stored.current]));
-            name.as_str() == own_environment || usable.any(|revision| revision.commit == *commit)
+            let is_usable = tables
+                .environment(tree, name)
+                .is_some_and(|stored| stored.revisions().any(|usable| usable.commit == *commit));
+            name.as_str() == own_environment || is_usable
         });
     }
 

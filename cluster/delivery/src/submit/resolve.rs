@@ -13,6 +13,7 @@ use super::Jobs;
 use crate::target::selection_api_error;
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_consensus::admission::semaphore::{Permit, QueueFull};
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_model::access::{Actor, Grant, ReadScope, Role};
 use saltern_render::Pillars;
@@ -51,6 +52,17 @@ impl Jobs {
     /// Returns the permissions of `actor` as this master knows them.
     pub fn grant_of(&self, actor: &Actor) -> Grant {
         Caller::of(self.replica.tables(), Some(actor)).grant
+    }
+
+    /// Returns the minions about whose pillar `actor` may learn, or `None` if there are none.
+    pub fn pillar_scope_of(&self, actor: &Actor) -> Option<ReadScope> {
+        pillar_scope(&actor.name, &self.grant_of(actor)).ok()
+    }
+
+    /// Waits for the turn of `caller` to render the pillars of many minions, which lasts until the
+    /// permit is dropped. Fails if too many of its requests are already waiting.
+    pub async fn pillar_turn(&self, caller: &str) -> Result<Permit<String>, QueueFull> {
+        self.pillar_targets.acquire(caller.to_owned()).await
     }
 
     /// Enables targets that match on pillar data.
@@ -107,7 +119,7 @@ impl Jobs {
     ) -> Result<Resolved, ApiError> {
         // The compiled target stays in memory while pillars are rendered, so only a few may exist
         // at a time.
-        let permit = self.pillar_targets.acquire(request.caller.clone()).await;
+        let permit = self.pillar_turn(&request.caller).await;
         let _permit = permit.map_err(|full| {
             ApiError::new(
                 ApiErrorCode::Busy,

@@ -6,7 +6,7 @@ use super::{TTL_MS_MAX, batch};
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_model::batch::BatchPolicy;
-use saltern_model::rollout::RolloutSpec;
+use saltern_model::rollout::Rollout;
 use saltern_model::rollout::view::JobPurpose;
 use saltern_wire::batch::Batch;
 use saltern_wire::function::Invocation;
@@ -100,14 +100,16 @@ impl JobSpec {
         Self::on_minions(call, minions, Target::new(TargetKind::List, names.join(",")))
     }
 
-    /// Creates the job of `rollout` that has this `purpose`, for the ordinals `minions`.
-    pub fn of_rollout(rollout: &RolloutSpec, purpose: JobPurpose, minions: RoaringBitmap) -> Self {
+    /// Creates the next job of `rollout`, which has this `purpose`, for the ordinals `minions`.
+    pub fn of_rollout(rollout: &Rollout, purpose: JobPurpose, minions: RoaringBitmap) -> Self {
+        let policy = rollout.spec.batch_policy(purpose);
+
         // The leader decides when a minion has failed to answer. A short expiry would also fail
         // every minion during an outage of the masters.
         Self {
             ttl_ms: Some(TTL_MS_MAX),
-            batching: rollout.batch_policy(purpose).map_or(Batching::AllAtOnce, Batching::Fixed),
-            ..Self::on_minions(rollout.call(purpose), minions, rollout.target.clone())
+            batching: policy.map_or(Batching::AllAtOnce, Batching::Fixed),
+            ..Self::on_minions(rollout.call(purpose), minions, rollout.spec.target.clone())
         }
     }
 

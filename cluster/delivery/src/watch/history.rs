@@ -482,7 +482,7 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
         }
         (Progress::Superseded, _) => None,
         (Progress::LeftOut, _) => {
-            Some(format!("once the hold has ended or the highstate is enabled, {again}"))
+            Some(format!("once the freeze has ended or the highstate is enabled, {again}"))
         }
         (Progress::Cancelled | Progress::Skipped | Progress::Killed, _) => Some(again),
     }

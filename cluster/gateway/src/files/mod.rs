@@ -10,7 +10,7 @@ mod upload;
 
 use crate::context::{Context, Minion, parse};
 use crate::memo::Memo;
-use crate::pinning;
+use crate::pinning::{self, RunningJob};
 use content::{Downloads, File, Hashes};
 use index::{Index, Indexes};
 use lru::LruCache;
@@ -107,8 +107,8 @@ impl FileService {
     /// Answers the request `cmd`, which is one of [`COMMANDS`].
     ///
     /// A missing file or environment gets Salt's empty answer. Fails with `Invalid` if the request
-    /// is malformed or an upload is refused, and with a temporary error if this master cannot read
-    /// the revision.
+    /// is malformed, an upload is refused or the freeze of a restore stops the request. Fails with
+    /// a temporary error if this master cannot read the revision.
     pub(crate) async fn handle(
         &self,
         context: &Context,
@@ -122,6 +122,7 @@ impl FileService {
 
         let request: ReadRequest = parse(fields)?;
         let (revisions, is_pinned) = self.revisions_for(context, minion).await?;
+        require_job_after_restore(context, minion, cmd, is_pinned)?;
         match cmd {
             "_file_envs" => return Ok(environments(&revisions).collect()),
             "_master_opts" => return Ok(packed::from_json(&options(&revisions).into())),
@@ -223,6 +224,33 @@ impl FileService {
             _ => Err(CallError::Invalid(format!("{cmd:.80} is not a request for files"))),
         }
     }
+}
+
+/// Fails with `Invalid` if the freeze of a restore stands, and the request `cmd` belongs to no job.
+/// The minion's own schedules, its `startup_states` and its `salt-call` would otherwise apply the
+/// backup's states (ADR 130). `is_pinned` is whether a job has pinned the minion's files.
+fn require_job_after_restore(
+    context: &Context,
+    minion: &Minion,
+    cmd: &str,
+    is_pinned: bool,
+) -> Result<(), CallError> {
+    let Some(freeze) = context.tables().cluster_freeze() else { return Ok(()) };
+
+    // A state run begins by asking for the options. It must not pass for a script that runs now.
+    let is_of_job = if cmd == "_master_opts" {
+        pinning::running_jobs(context, minion)?.iter().any(RunningJob::reads_top_file)
+    } else {
+        is_pinned
+    };
+    if is_of_job {
+        return Ok(());
+    }
+
+    Err(CallError::Invalid(format!(
+        "the request belongs to no job, and this minion is {freeze}; {}",
+        freeze.owner.remedy()
+    )))
 }
 
 /// Returns the names of the state tree's environments. `base` always exists, and comes first.

@@ -14,6 +14,7 @@ use super::{fetch, new_request};
 use crate::context::{Context, Minion, unreadable};
 use crate::pinning::{self, RunningJob};
 use lru::LruCache;
+use saltern_render::has_reported_grains;
 use saltern_sls::secrets::Secrets;
 use saltern_system::lock::Mutex;
 use saltern_system::panic;
@@ -155,7 +156,13 @@ impl KnownSecrets {
         secrets: &[String],
     ) -> Result<(), MaskError> {
         let tables = context.tables();
-        let Some(facts) = tables.facts(&minion.id).map_err(unreadable)? else { return Ok(()) };
+
+        // No master renders a pillar without grains, so such a minion has not got one.
+        let grains = tables.grains(&minion.id).map_err(unreadable)?;
+        if !has_reported_grains(&grains) {
+            return Ok(());
+        }
+
         let jid = job.as_ref().map(|job| job.jid);
         let (revisions, keywords) = match job {
             Some(job) => (job.revisions, job.call.keywords.into()),
@@ -164,7 +171,7 @@ impl KnownSecrets {
 
         let arguments = ["pillar", "pillarenv", "saltenv"].map(|name| &keywords[name]);
         let period = context.io.clock.monotonic().as_secs() / LEARN_INTERVAL.as_secs();
-        let inputs = json!([revisions.pillar, arguments, facts.facts, secrets, period]);
+        let inputs = json!([revisions.pillar, arguments, grains, secrets, period]);
         let digest = blake3::hash(inputs.to_string().as_bytes());
         if self.of(minion.ordinal).learned_from == Some(digest) {
             return Ok(());
@@ -181,9 +188,15 @@ impl KnownSecrets {
         match fetch(context, minion, request, LEARN_TIMEOUT).await {
             Ok(pillar) => self.remember(minion.ordinal, &pillar),
             Err(CallError::Invalid(_)) => {}
-            Err(CallError::Unknown | CallError::Busy { .. })
+            Err(error @ (CallError::Unknown | CallError::Busy { .. }))
                 if context.consensus.quorum().fresh =>
             {
+                tracing::warn!(
+                    minion = %minion.id,
+                    %error,
+                    "cannot render a stock minion's pillar in time to mask its secrets, so its \
+                     output is withheld; check the pillar with `saltern pillar show`"
+                );
                 return Err(MaskError::SlowPillar);
             }
             Err(error) => return Err(error.into()),

@@ -9,6 +9,7 @@
 //! authenticated minion, whatever the fields of the request say.
 
 mod events;
+mod last_good;
 mod mine;
 mod peers;
 mod returns;

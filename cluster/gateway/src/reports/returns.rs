@@ -137,10 +137,11 @@ pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(),
         mask_listed_jobs(&mut sent.value);
     }
 
+    let is_state_run = catalog::is_in_state_module(&sent.fun);
     let jid = match &sent.schedule {
         Some(name) => open_run(sender, name, &sent).await?,
         None if sent.jid == JID_REQUESTED => {
-            let is_startup = sent.success.is_some() && catalog::is_in_state_module(&sent.fun);
+            let is_startup = sent.success.is_some() && is_state_run;
             let name = if is_startup { STARTUP_STATES } else { SALT_CALL };
             open_run(sender, name, &sent).await?
         }
@@ -149,6 +150,9 @@ pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(),
     mask_credentials(sender.context, jid, &mut sent.value).await?;
 
     let outcome = crate::translate::check_outcome(sender.context, jid, sent.into_outcome())?;
+    if is_state_run {
+        super::last_good::note_return(sender.context, sender.minion, jid, &outcome).await;
+    }
     record(sender.context, sender.minion, jid, &outcome).await
 }
 

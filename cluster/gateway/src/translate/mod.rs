@@ -6,7 +6,7 @@
 //! - `unsupported` refuses the functions and arguments that Salt lacks or would ignore.
 //! - The [`authoriser`] applies what the catalog declares differently for stock minions.
 //! - `arguments` makes Salt bind the arguments in the way in which they were authorized.
-//! - This module keeps state runs off a minion that is frozen, or that a rollout holds.
+//! - This module keeps state runs off a minion that is frozen.
 //!
 //! A blackout, the test mode and `cmd_blacklist_glob` are Salt's own features, and are left to it.
 
@@ -19,8 +19,8 @@ use crate::context::{Context, Minion};
 use saltern_delivery::inbox::unreadable_table_error;
 use saltern_wire::authoriser;
 use saltern_wire::catalog::{self, Flag};
+use saltern_wire::freeze::RunSource;
 use saltern_wire::function::Invocation;
-use saltern_wire::hold::RunSource;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::plan::DEPLOY;
 use saltern_wire::sensitive::SensitiveError;
@@ -166,13 +166,11 @@ fn stopped_run(
     source: RunSource,
     restrictions: CallResponse,
 ) -> Option<Outcome> {
-    if let CallResponse::Held(hold, now) = restrictions {
-        return Some(left_out(hold.note(source, now)?.into()));
+    let CallResponse::Freezes(answer) = restrictions else { return None };
+    match freeze_refusal(minion, "no state was applied", &answer.freezes) {
+        Some(refusal) => Some(outcome(vec![refusal].into(), false)),
+        None => Some(left_out(answer.left_out_note(source)?.into())),
     }
-
-    let CallResponse::Freezes(freezes) = restrictions else { return None };
-    let refusal = freeze_refusal(minion, "no state was applied", &freezes)?;
-    Some(outcome(vec![refusal].into(), false))
 }
 
 /// Returns the outcome of a state run that was left out, with `value` as its reason.

@@ -2,8 +2,7 @@
 
 use super::*;
 use saltern_wire::LogicalTime;
-use saltern_wire::freeze::Freeze;
-use saltern_wire::hold::Hold;
+use saltern_wire::freeze::{Blocks, Freeze, FreezeOwner, MinionFreezes};
 use saltern_wire::state_run::was_not_attempted;
 use serde_json::json;
 
@@ -154,19 +153,24 @@ fn only_what_salt_takes_for_a_dry_run_passes_a_freeze() {
 }
 
 #[test]
-fn a_freeze_fails_every_run_and_a_hold_leaves_out_automatic_ones() {
+fn a_freeze_fails_every_run_or_leaves_out_automatic_ones() {
     let minion = MinionId::new("web").expect("an id");
     let since = LogicalTime::ZERO;
-    let freeze = Freeze { id: 1, by: "root".into(), reason: "disk".into(), since, until: None };
-    let hold = Hold { rollout: JobId::mint(since, 1), by: "root".into(), since };
+    let answer = |all: &[Blocks]| {
+        let freezes = all.iter().map(|blocks| {
+            let owner = FreezeOwner::Operator("root".into());
+            Freeze { id: 1, owner, reason: "disk".into(), blocks: *blocks, since, until: None }
+        });
+        CallResponse::Freezes(MinionFreezes { freezes: freezes.collect(), now: since })
+    };
     let is_left_out = |source, restrictions| {
         let outcome = stopped_run(&minion, source, restrictions)?;
         assert!(was_not_attempted(&outcome) && !outcome.success, "{outcome:?}");
         Some(outcome.is_left_out("state.apply"))
     };
 
-    assert_eq!(is_left_out(RunSource::Automatic, CallResponse::Freezes(Vec::new())), None);
-    assert_eq!(is_left_out(RunSource::Operator, CallResponse::Freezes(vec![freeze])), Some(false));
-    assert_eq!(is_left_out(RunSource::Operator, CallResponse::Held(hold.clone(), since)), None);
-    assert_eq!(is_left_out(RunSource::Automatic, CallResponse::Held(hold, since)), Some(true));
+    assert_eq!(is_left_out(RunSource::Automatic, answer(&[])), None);
+    assert_eq!(is_left_out(RunSource::Operator, answer(&[Blocks::AllRuns])), Some(false));
+    assert_eq!(is_left_out(RunSource::Operator, answer(&[Blocks::AutomaticRuns])), None);
+    assert_eq!(is_left_out(RunSource::Automatic, answer(&[Blocks::AutomaticRuns])), Some(true));
 }

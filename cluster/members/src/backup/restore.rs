@@ -18,7 +18,7 @@
 //! it.
 
 use crate::bootstrap::{self, BootstrapError};
-use crate::new_cluster::NewCluster;
+use crate::new_cluster::{EndedWork, NewCluster};
 use saltern_config::Config;
 use saltern_consensus::pki::credentials::{CredentialsError, MASTER_FILE};
 use saltern_consensus::pki::{Authority, PkiError};
@@ -187,6 +187,8 @@ pub struct Restored {
     pub archive: VerifiedArchive,
     /// The revisions of files and pillar that could not be restored.
     pub files: Losses,
+    /// The jobs, orchestrations and rollouts that the restore has ended.
+    pub ended: EndedWork,
     /// The data directory.
     pub data_dir: PathBuf,
 }
@@ -222,6 +224,7 @@ impl fmt::Display for Restored {
 
         write!(f, "{}", self.files)?;
         writeln!(f, "cancelled       unfinished jobs: {}", count("jobs_open"))?;
+        write!(f, "{}", self.ended)?;
         writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f)?;
 
@@ -240,7 +243,8 @@ impl fmt::Display for Restored {
             )?;
             writeln!(
                 f,
-                "Any automations are paused. Resume them with `saltern automation resume --all`."
+                "Hosts may be ahead of the backup. Publish the newer files and pillar, and \
+                 promote them if they are staged, before you unfreeze the cluster."
             )?;
         }
 
@@ -303,6 +307,7 @@ pub fn restore(
     begin(disk, dir, was_interrupted)?;
     let tables = import(request, Arc::clone(engine), dir)?;
     let files = ExpectedRevisions::of(&tables).gather(dir, &[])?;
+    let ended = EndedWork::of(&tables);
     let new_cluster =
         new_cluster(config, request, &tables, &archive, generation, (entropy, clock))?;
     let cluster = new_cluster.cluster;
@@ -339,6 +344,7 @@ pub fn restore(
         name: credentials.name,
         archive,
         files,
+        ended,
         data_dir: dir.clone(),
     })
 }

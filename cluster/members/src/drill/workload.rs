@@ -55,7 +55,7 @@ pub async fn remove(
 
     let Some(record) = consensus.tables().environment(TreeKind::Files, name) else { return Ok(()) };
     let removed =
-        files.remove(Some(actor), TreeKind::Files, name.clone(), record.current.version, None);
+        files.remove(Some(actor), TreeKind::Files, name.clone(), record.newest().version, None);
     removed.await.map(drop).map_err(RemovalError::Files)
 }
 
@@ -114,7 +114,7 @@ async fn end_rollout(
     if !summary.status.has_ended() && summary.status != RolloutStatus::Stopping {
         commit(consensus, actor, command(RolloutControl::Kill)).await?;
     }
-    commit(consensus, actor, command(RolloutControl::Dismiss)).await
+    commit(consensus, actor, command(RolloutControl::Unfreeze)).await
 }
 
 /// Commits `command` on behalf of `actor`. Fails with the reason if it is not applied.

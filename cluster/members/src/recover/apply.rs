@@ -18,13 +18,14 @@
 
 use super::plan::open;
 use super::{RecoverError, replay};
-use crate::new_cluster::NewCluster;
+use crate::new_cluster::{EndedWork, NewCluster};
 use saltern_config::Config;
 use saltern_consensus::pki::credentials::CredentialsError;
 use saltern_consensus::pki::keyring::RING_FILE;
 use saltern_consensus::pki::{Authority, Credentials};
 use saltern_consensus::raft::{StoredEntry, force_new_cluster};
 use saltern_fileserver::salvage::{ExpectedRevisions, Losses};
+use saltern_repository::RepositoryError;
 use saltern_store::clock::ClockVerdict;
 use saltern_store::kv::Engine;
 use saltern_store::view::CertificateAuthority;
@@ -55,6 +56,8 @@ pub struct Recovered {
     pub last_kept_index: Option<u64>,
     /// The revisions of files and pillar that were lost in the recovery.
     pub files: Losses,
+    /// The jobs, orchestrations and rollouts that the recovery has ended.
+    pub ended: EndedWork,
     /// The data directory.
     pub data_dir: PathBuf,
 }
@@ -73,6 +76,7 @@ impl fmt::Display for Recovered {
         }
 
         write!(f, "{}", self.files)?;
+        write!(f, "{}", self.ended)?;
         writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f)?;
         writeln!(
@@ -106,6 +110,20 @@ pub fn apply(
     root_key: Share,
     copies: &[PathBuf],
     engine: &Arc<dyn Engine>,
+    io: (&dyn Disk, &dyn Entropy, &dyn Clock),
+) -> Result<Recovered, RecoverError> {
+    let salvage = |expected: ExpectedRevisions| expected.gather(&config.data_dir, copies);
+    apply_with(config, confirm, root_key, salvage, engine, io)
+}
+
+/// Does the same as [`apply`], and fails in the same ways, for a master whose repositories need not
+/// be on disk. `salvage` finds out which of the expected revisions are lost.
+pub fn apply_with(
+    config: &Config,
+    confirm: ClusterId,
+    root_key: Share,
+    salvage: impl FnOnce(ExpectedRevisions) -> Result<Losses, RepositoryError>,
+    engine: &Arc<dyn Engine>,
     (disk, entropy, clock): (&dyn Disk, &dyn Entropy, &dyn Clock),
 ) -> Result<Recovered, RecoverError> {
     let (credentials, stores) = open(config, engine, disk)?;
@@ -114,7 +132,7 @@ pub fn apply(
     }
 
     // Check the root key against the CA that the complete log leads to.
-    let ReplayedState { ca, master_list, custody, secrets, files } =
+    let ReplayedState { ca, master_list, custody, secrets, files, ended } =
         replay_log(config, engine, &stores)?;
     if root_key.public_key() != ca.public_key {
         let cluster_fingerprint = ca.public_key.fingerprint();
@@ -167,7 +185,7 @@ pub fn apply(
     // Prepare the new credentials and collect the files. Then append the recovery's entries, unless
     // an earlier run has done so.
     let (new_credentials, proposal) = new_cluster.prepare(config, entropy)?;
-    let files = files.gather(&config.data_dir, copies)?;
+    let files = salvage(files)?;
     if !is_only_voter {
         force_new_cluster::continue_as_sole_voter(
             &stores.log,
@@ -196,6 +214,7 @@ pub fn apply(
         name,
         last_kept_index: last_kept,
         files,
+        ended,
         data_dir: config.data_dir.clone(),
     })
 }
@@ -222,6 +241,7 @@ struct ReplayedState {
     master_list: MasterList,
     custody: Custody,
     files: ExpectedRevisions,
+    ended: EndedWork,
     secrets: Vec<saltern_store::pillar::SealedSecret>,
 }
 
@@ -252,5 +272,6 @@ fn read_replayed_state(tables: &Tables) -> Result<ReplayedState, RecoverError> {
             cause: error.to_string(),
         };
     let master_list = master_list.verify(&ca.public_key).map_err(corrupt)?.into_inner();
-    Ok(ReplayedState { ca, master_list, custody, secrets, files: ExpectedRevisions::of(tables) })
+    let files = ExpectedRevisions::of(tables);
+    Ok(ReplayedState { ca, master_list, custody, secrets, files, ended: EndedWork::of(tables) })
 }

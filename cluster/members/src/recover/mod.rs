@@ -26,7 +26,7 @@ mod replay;
 pub mod revisions;
 pub mod skip;
 
-pub use apply::{Recovered, apply};
+pub use apply::{Recovered, apply, apply_with};
 pub use plan::{RecoveryPlan, SurvivorReport, report};
 
 use saltern_consensus::pki::PkiError;

@@ -312,10 +312,7 @@ impl fmt::Display for RecoveryPlan {
             "cancelled   all unfinished jobs, so that no minion runs a job that a lost master \
              signed"
         )?;
-        writeln!(
-            f,
-            "paused      all automations, until you run `saltern automation resume --all`"
-        )?;
+        writeln!(f, "frozen      all automatic work, until you run `saltern unfreeze --restore`")?;
 
         writeln!(
             f,

@@ -15,6 +15,7 @@ pub(crate) use host::ReactionHost;
 use crate::error::RenderError;
 use crate::handle::Pillars;
 use crate::master::REACTION_TIMEOUT_SECONDS;
+use crate::pillar_rollback::has_retired_ciphertext;
 use crate::worker::{Calls, ReactionTask, WorkerRequest, WorkerTask};
 use host::{FileReference, ReactionFile};
 use saltern_model::access::Grant;
@@ -23,12 +24,13 @@ use saltern_model::automation::{Definition, DefinitionKind};
 use saltern_model::event::Event;
 use saltern_sls::data::{from_json, pack};
 use saltern_sls::reactor::{condition_template, too_many_calls};
-use saltern_wire::files::TreeKind;
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::id::MASTER_ID;
 use saltern_wire::reaction::{REACTION_ACTIONS_MAX, RenderedCall, RenderedFile, Request};
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::{Map, Value};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The runner function that stands for a reaction file in Python. Such a file does its work while
@@ -80,6 +82,27 @@ impl Pillars {
 }
 
 impl Reactions {
+    /// Returns whether this master has sources in `ext_pillar`.
+    pub fn has_external_pillar(&self) -> bool {
+        !self.pillars.config().external.is_empty()
+    }
+
+    /// Returns whether one of the `earlier` revisions of the pillar has an encrypted value that the
+    /// current revision of its environment lacks. Returns true if this master cannot tell.
+    pub async fn has_retired_ciphertext(&self, earlier: BTreeSet<(Environment, ObjectId)>) -> bool {
+        let master = &self.pillars.master;
+        let current = master.tables().current_revisions(TreeKind::Pillar);
+        let repository = Arc::clone(master.files.repository(TreeKind::Pillar));
+
+        let compare = move || {
+            earlier.iter().any(|(environment, commit)| {
+                let current = current.get(environment).copied();
+                has_retired_ciphertext(&repository, *commit, current).unwrap_or(true)
+            })
+        };
+        master.on_thread(&master.reaction_permits, compare).await.unwrap_or(true)
+    }
+
     /// Renders `files` at their current revisions for each of the `events`. Returns, for each
     /// event, the files in order, with globs expanded.
     ///

@@ -120,3 +120,55 @@ async fn a_session_gets_no_pillar_for_an_id_that_belongs_to_another_key() {
 
     assert!(matches!(part, Err(CallError::NotAccepted)), "{part:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_needs_only_the_changes_of_grains_since_its_pillar_was_replaced() {
+    let fixture = Fixture::start().await;
+    let change_grains = async |count: u32| {
+        for number in 0..count {
+            fixture.report_grains(json!({"os": "Debian", "boots": number})).await;
+        }
+    };
+    fixture.push_app("os: {{ grains.os }}").await;
+    change_grains(40).await;
+
+    let master = &fixture.cluster.master;
+    let mut revisions = master.consensus.tables().revisions();
+    revisions.chosen = Some(master.consensus.now());
+    fixture.push_app("broken: true").await;
+    master.consensus.tables().mark_as_rollback(&mut revisions);
+    let job = Job { revisions: Some(revisions), ..master.job_for(fixture.ordinal) };
+    master.open(&job).await;
+
+    change_grains(30).await;
+    assert_eq!(fixture.request(Some(&job), None).await.unwrap(), json!({"os": "Debian"}));
+
+    change_grains(30).await;
+    let message = message(fixture.request(Some(&job), None).await);
+    assert!(message.contains("saltern files rollback --pillar"), "{message}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_changed_or_removed_ciphertext_counts_as_retired() {
+    let fixture = Fixture::start().await;
+    let file = |version: u8, gpg: &str, sops: &str| {
+        format!(
+            "version: {version}\na: -----BEGIN PGP MESSAGE-----{gpg}-----END PGP MESSAGE-----\n\
+             b: ENC[{sops}]\nsops:\n  mac: ENC[{version}]\n"
+        )
+    };
+    let earlier = fixture.push_app(&file(1, "x", "y")).await;
+
+    for (current, is_retired) in [
+        (file(2, "x", "y"), false),
+        (file(3, "new", "y"), true),
+        (file(4, "x", "new"), true),
+        ("version: 5".to_owned(), true),
+    ] {
+        fixture.push_app(&current).await;
+
+        let reactions = fixture.pillars.reactions();
+        let found = reactions.has_retired_ciphertext([(Environment::base(), earlier)].into()).await;
+        assert_eq!(found, is_retired, "{current}");
+    }
+}

@@ -94,12 +94,12 @@ async fn branches(
     let mut branches = BTreeMap::new();
     let records = sources.consensus().tables().environments();
     for record in records.into_iter().filter(|record| record.tree == tree) {
-        let pushed =
-            record.current.sources.into_iter().find(|source| source.kind == SourceKind::Push);
+        let newest = record.newest();
+        let pushed = newest.sources.iter().find(|source| source.kind == SourceKind::Push).cloned();
         if let Some((name, commit)) = pushed.and_then(|source| Some((source.name, source.commit?)))
             && !sources.is_lost(tree, &record.name).await
         {
-            match sources.files.require(tree, record.current.commit).await {
+            match sources.files.require(tree, newest.commit).await {
                 Ok(()) => _ = branches.insert(name, commit),
                 // A branch that has not been replicated to this master yet must not block a push to
                 // another branch.

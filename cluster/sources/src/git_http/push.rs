@@ -210,9 +210,9 @@ impl GitPush<'_> {
     /// configuration.
     fn disables_top_file(&self, environment: &Environment) -> bool {
         let is_configured = |source: &Source| source.kind.is_configured();
-        let current = self.sources.current(self.tree, environment);
+        let newest = self.sources.newest(self.tree, environment);
         self.tree == TreeKind::Pillar
-            && current.is_some_and(|current| current.sources.iter().all(is_configured))
+            && newest.is_some_and(|newest| newest.sources.iter().all(is_configured))
     }
 
     /// Returns the pushed source that `update` replaces. The list is empty if the branch is new.
@@ -245,15 +245,15 @@ impl GitPush<'_> {
         // branch that all masters have lost accepts any push.
         let tip = replaced.first().and_then(|source| source.commit);
         if tip != update.old && tip != update.new && !sources.is_lost(tree, environment).await {
-            let current = sources.current(tree, environment);
+            let newest = sources.newest(tree, environment);
             if update.old.is_none()
-                && let Some(current) = &current
+                && let Some(newest) = &newest
             {
                 // The client may think that the branch is new because this master lacks its files
                 // and did not advertise it. Report that instead of a conflict.
-                sources.files.require(tree, current.commit).await?;
+                sources.files.require(tree, newest.commit).await?;
             }
-            return Err(concurrent_change_error(tree, environment, current.as_ref()));
+            return Err(concurrent_change_error(tree, environment, newest.as_ref()));
         }
 
         Ok(replaced)
@@ -299,8 +299,8 @@ fn require_no_nested_branch(
 ) -> Result<(), ApiError> {
     let is_below = |inner: &str, outer: &str| inner.starts_with(&format!("{outer}/"));
     let records = sources.consensus().tables().environments().into_iter();
-    let all =
-        records.filter(|record| record.tree == tree).flat_map(|record| record.current.sources);
+    let of_tree = records.filter(|record| record.tree == tree);
+    let all = of_tree.flat_map(|record| record.newest().sources.clone());
     let mut pushed = all.filter(|source| source.kind == SourceKind::Push).map(|source| source.name);
     match pushed.find(|other| is_below(other, branch) || is_below(branch, other)) {
         Some(other) => Err(invalid(format!(

@@ -85,7 +85,7 @@ impl Remotes {
         let records = sources.consensus().tables().environments();
         let mut published: BTreeMap<Environment, Vec<Source>> = BTreeMap::new();
         for record in records.iter().filter(|record| record.tree == tree) {
-            let layers = record.current.sources.iter().filter(|source| source.kind == KIND);
+            let layers = record.newest().sources.iter().filter(|source| source.kind == KIND);
             published.insert(record.name.clone(), layers.cloned().collect());
         }
 
@@ -100,7 +100,7 @@ impl Remotes {
             wanted.extend(environments.iter().cloned());
         }
         for record in &records {
-            let has_other_source = record.current.sources.iter().any(|source| source.kind != KIND);
+            let has_other_source = record.newest().sources.iter().any(|source| source.kind != KIND);
             let is_wanted = if record.tree == tree {
                 has_other_source || is_unsure
             } else {
@@ -111,7 +111,7 @@ impl Remotes {
         for environment in &wanted {
             published.entry(environment.clone()).or_default();
         }
-        published.retain(|environment, _| !sources.is_held(tree, environment));
+        published.retain(|environment, _| !sources.is_frozen(tree, environment));
 
         // Build and publish one change per environment. `base` must not wait for any branch.
         let mut published = Vec::from_iter(published);

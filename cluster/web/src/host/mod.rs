@@ -277,7 +277,6 @@ fn problem_list(host: &Host) -> Markup {
     }
 
     let mut warnings: Vec<String> = minion.freezes.iter().map(ToString::to_string).collect();
-    warnings.extend(minion.hold.as_ref().map(ToString::to_string));
     warnings.extend(minion.cloned.map(|_| CLONED.to_owned()));
     warnings.extend(minion.storage_error.clone());
     problems.extend(warnings.iter().map(|warning| (Tone::Warn, html! { (warning) })));
@@ -306,9 +305,14 @@ fn action_links(viewer: &Viewer, host: &Host) -> Markup {
                 a class="button" href=(aimed("/ui/plan")) { "Plan…" }
                 a class="button quiet" href=(aimed("/ui/run")) { "Run…" }
                 a class="button quiet" href=(aimed("/ui/freezes")) {
-                    @if host.minion.freezes.is_empty() { "Freeze…" } @else { "Unfreeze…" }
+                    @if host.minion.freezes.iter().any(|freeze| freeze.owner.is_operator()) {
+                        "Unfreeze…"
+                    } @else {
+                        "Freeze…"
+                    }
                 }
             }
+            a class="button quiet" href=(aimed("/ui/freezes")) { "Obstacles" }
             a class="button quiet" href=(key) { "View key" }
         }
     }

@@ -5,7 +5,7 @@
 //! are gone when the job is.
 
 use super::{Host, HostRequest, View};
-use crate::components::{code, job_path, live_section, table, timestamp_with_age};
+use crate::components::{code, job_link, job_path, live_section, table, timestamp_with_age};
 use crate::conditions::run_badge;
 use crate::{json, states};
 use axum::response::Response;
@@ -13,6 +13,7 @@ use maud::{Markup, html};
 use saltern_api::http::HttpError;
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::host;
+use saltern_api_types::revisions::GoodRunView;
 use saltern_model::host::StateRun;
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, LogicalTime, Value};
@@ -70,8 +71,31 @@ pub async fn show(request: HostRequest) -> Result<Response, HttpError> {
     let runs = host::state_runs(request.state(), request.caller(), request.path_part(), fresh);
     let runs = runs.await?.0.value;
 
-    let content = body(&request.host, &results, &runs);
+    let good_runs = request.host.minion.last_good.as_deref().unwrap_or_default();
+    let content = html! {
+        (live_section("host-revisions", last_good_table(good_runs)))
+        (body(&request.host, &results, &runs))
+    };
     Ok(request.respond(View::States, content))
+}
+
+/// Renders the revisions at which the host's SLS last succeeded, newest first.
+fn last_good_table(runs: &[GoodRunView]) -> Markup {
+    if runs.is_empty() {
+        return html! { p class="empty" { "This host's last good revisions are not recorded." } };
+    }
+
+    let rows = html! {
+        @for run in runs.iter().rev() {
+            tr {
+                th scope="row" { (run.sls_text()) }
+                td { (run.files_text()) }
+                td { (run.pillar_text()) }
+                td class="wide" { @if let Some(jid) = run.job { (job_link(jid)) } }
+            }
+        }
+    };
+    table("Last good revisions", &["SLS", "States", "Pillar", "~Job"], rows)
 }
 
 /// Renders each of `results`, and then the list of `runs`, which are ordered newest first.

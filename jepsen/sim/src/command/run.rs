@@ -29,7 +29,7 @@ pub(super) struct RunArgs {
     steps: usize,
     /// Kind of faults and of cluster: full, classic, wide, power, elections, votes, leaders,
     /// minions, clocks, snapshots, rot, wipe, files, runs, batches, reactor, schedules, outage,
-    /// orchestration, rollouts, machines, rollback or revocations
+    /// orchestration, rollouts, revisions, machines, rollback or revocations
     #[arg(long, default_value_t = Nemesis::Full)]
     nemesis: Nemesis,
     /// Name of a bug to plant before the run

@@ -5,6 +5,7 @@
 
 pub mod machines;
 pub mod orchestrations;
+pub mod revisions;
 pub mod rollouts;
 
 pub use saltern_history::{NEVER, nanos, read, to_bytes, write};
@@ -157,6 +158,12 @@ pub enum Op {
         /// The budget, an approval, a start or a result.
         #[serde(rename = "v")]
         fact: rollouts::Fact,
+    },
+    /// An observation about the revisions of states and pillar.
+    Revision {
+        /// A revision, a state run, a rollout or a restore.
+        #[serde(rename = "v")]
+        fact: revisions::Fact,
     },
     /// An observation about a provider's instance, or about an operation on machines.
     Machine {

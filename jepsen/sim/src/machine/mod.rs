@@ -19,6 +19,7 @@ use crate::plan::Host;
 use crate::plan::shape::{ClusterShape, Season};
 use crate::reactor::{self, OutsideServer, rules};
 use crate::requests::{OperatorRequest, RequestQueue, serve};
+use crate::revisions::{self, host::StateHost};
 use crate::schedules::database::Database;
 use crate::schedules::{self, definitions};
 use crate::sim_io::{SimClock, SimDisk, SimEntropy, WallClock};
@@ -39,7 +40,9 @@ use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Repositories;
+use saltern_fileserver::salvage::ExpectedRevisions;
 use saltern_members::bootstrap::{self, BootstrapError};
+use saltern_members::recover;
 use saltern_minion::executor::JobSpec;
 use saltern_minion::modules::{self, Context, Invocation};
 use saltern_minion::{Agent, AgentHandle, Executor, InProcess};
@@ -50,7 +53,7 @@ use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, StoreError};
 use saltern_wire::crypto::{Fingerprint, Identity};
-use saltern_wire::io::{Address, Disk, Io};
+use saltern_wire::io::{Address, Clock, Disk, Entropy, Io};
 use saltern_wire::job::Outcome;
 use saltern_wire::master::Endpoints;
 use saltern_wire::{JobId, Map, MasterId, MinionId, RequestId, Value};
@@ -237,7 +240,7 @@ impl Master {
     ///
     /// Fails if the cluster's credentials cannot be created or stored.
     pub fn bootstrap(&self) -> Result<Fingerprint, String> {
-        let entropy = SimEntropy::new(self.sim_context.seed, self.host.number(), u64::MAX);
+        let entropy = self.founding_entropy();
         let mut config = self.config.clone();
         config.api_token_file = config.data_dir.join("api.token");
 
@@ -250,6 +253,36 @@ impl Master {
         )
         .map_err(|error| error.to_string())?;
         Ok(bootstrapped.ca_fingerprint)
+    }
+
+    /// Returns the source from which the first master draws the cluster's root key.
+    fn founding_entropy(&self) -> SimEntropy {
+        SimEntropy::new(self.sim_context.seed, self.host.number(), u64::MAX)
+    }
+
+    /// Makes the first master, which must be down, the only voter of a new generation, as
+    /// `saltern-master recover apply` does at the simulated time `now`.
+    ///
+    /// Fails if the recovery fails.
+    pub fn recover(&self, now: Duration) -> Result<(), String> {
+        let entropy = SimEntropy::new(self.sim_context.seed, self.host.number(), u64::MAX - 1);
+        let clock = SimClock::between_steps(self.wall.clone(), now);
+        let RootKey { cluster, key } = RootKey::generate(&self.founding_entropy());
+        let engine: Arc<dyn Engine> = Arc::new(self.engine.clone());
+        let salvage = |expected: ExpectedRevisions| expected.find_in(&self.repositories());
+        let io = (&self.disk as &dyn Disk, &entropy as &dyn Entropy, &clock as &dyn Clock);
+        let recovered = recover::apply_with(&self.config, cluster, key, salvage, &engine, io);
+        recovered.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn repositories(&self) -> Repositories {
+        Repositories {
+            files: self.files.clone(),
+            pillar: self.pillar.clone(),
+            reactor: self.reactor.clone(),
+            // No simulated operator uploads a binary, so none has to survive a restart.
+            binaries: Arc::new(MemoryRepository::default()),
+        }
     }
 
     /// Discards the unsynced writes of a crashed master. Call it after the machine's runtime is
@@ -395,13 +428,7 @@ impl Master {
             mesh: Arc::new(SimTransport::new(Some(credentials.master), switch.connections.clone())),
             io,
             engine: Arc::new(self.engine.clone()),
-            repositories: Repositories {
-                files: self.files.clone(),
-                pillar: self.pillar.clone(),
-                reactor: self.reactor.clone(),
-                // No simulated operator uploads a binary, so none has to survive a restart.
-                binaries: Arc::new(MemoryRepository::default()),
-            },
+            repositories: self.repositories(),
             flush: FlushBy::Caller,
             disk_work: DiskWork::InPlace,
             raft_runtime: None,
@@ -529,6 +556,8 @@ pub struct Minion {
     /// The disk with the minion's key, journal and outbox.
     pub disk: SimDisk,
     executions: Executions,
+    /// The host on which states are applied, if it has to last from one run to the next.
+    state_host: Option<StateHost>,
     ca_fingerprint: Fingerprint,
     sim_context: SimContext,
 }
@@ -537,15 +566,18 @@ impl Minion {
     /// Creates a minion machine that has never booted, with a wall clock that is `wall_skew_micros`
     /// ahead.
     ///
-    /// Fails if the host's name is not a valid minion id.
+    /// Fails if the host's name is not a valid minion id, or if its directory cannot be created.
     pub fn new(
         host: Host,
         ca_fingerprint: Fingerprint,
         wall_skew_micros: i64,
         sim_context: SimContext,
     ) -> Result<Self, String> {
+        let create_host = || StateHost::new(host.name(), sim_context.history.clone());
+        let state_host = sim_context.shape.has_revisions().then(create_host).transpose();
         Ok(Self {
             host,
+            state_host: state_host.map_err(|error| error.to_string())?,
             id: MinionId::new(host.name()).map_err(|error| error.to_string())?,
             boots: Cell::new(0),
             agent: RefCell::new(None),
@@ -593,8 +625,11 @@ impl Minion {
     /// Starts the minion's agent on simulated I/O, and keeps it running forever.
     async fn serve(&self, switch: &KillSwitch) -> SoftwareResult {
         let SimContext { shape, minion_schedules_end_ms, .. } = &self.sim_context;
-        let schedule =
-            shape.automation.map(|_| definitions::minion_config(shape, *minion_schedules_end_ms));
+        let schedule = if shape.has_revisions() {
+            Some(revisions::minion_schedule(*minion_schedules_end_ms))
+        } else {
+            shape.automation.map(|_| definitions::minion_config(shape, *minion_schedules_end_ms))
+        };
         let config = saltern_minion::Config {
             schedule: schedule.unwrap_or_default(),
             ..minion_config(shape, self.id.clone(), self.ca_fingerprint)
@@ -612,6 +647,7 @@ impl Minion {
                 inner: InProcess::new(disk, outbox(&config.data_dir), facts.clone()),
                 relay: Arc::clone(&relay),
                 executions: self.executions.clone(),
+                state_host: self.state_host.clone(),
                 history: self.sim_context.history.clone(),
                 season: shape.season(),
                 cloud: self.sim_context.cloud.clone(),
@@ -681,6 +717,7 @@ struct RecordingExecutor {
     inner: InProcess,
     relay: Arc<OnceLock<saltern_states::masters::Relay>>,
     executions: Executions,
+    state_host: Option<StateHost>,
     history: History,
     season: Season,
     cloud: Cloud,
@@ -701,6 +738,14 @@ impl Executor for RecordingExecutor {
         context: Context,
         ended: UnboundedSender<JobId>,
     ) -> std::io::Result<()> {
+        if let (Some(host), Some(relay)) = (&self.state_host, self.relay.get())
+            && work.function.starts_with("state.")
+        {
+            let run = host.run(work.clone(), context, relay.clone());
+            self.inner.start_with(work, run, ended);
+            return Ok(());
+        }
+
         let run: BoxFuture<'static, Outcome> = if let Some(reaction) = rules::reaction_of_job(&work)
         {
             self.executions.record_reaction(reaction);

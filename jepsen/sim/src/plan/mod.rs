@@ -22,6 +22,7 @@ mod files;
 mod full;
 mod machines;
 mod reactor;
+mod revisions;
 pub mod schedules;
 pub mod shape;
 mod wide;
@@ -131,11 +132,13 @@ pub enum Nemesis {
     Rollouts,
     /// Leaders and cloud minions fail while operators create and destroy machines.
     Machines,
+    /// Leaders fail and the cluster is restored, while operators and automations apply states.
+    Revisions,
 }
 
 impl Nemesis {
     /// Every nemesis, with its name on the command line.
-    pub const ALL: [(Self, &'static str); 23] = [
+    pub const ALL: [(Self, &'static str); 24] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
         (Self::Power, "power"),
@@ -159,6 +162,7 @@ impl Nemesis {
         (Self::Orchestration, "orchestration"),
         (Self::Rollouts, "rollouts"),
         (Self::Machines, "machines"),
+        (Self::Revisions, "revisions"),
     ];
 }
 
@@ -283,6 +287,9 @@ pub enum NemesisAction {
     StopDatabase(u32),
     /// Cuts the power of all hosts for a little over five minutes, which the clocks skip.
     Blackout,
+    /// Loses all masters, and recovers the cluster from the copy that `CopyDisk` has made of this
+    /// one. Later actions wait until the others have joined again.
+    RestoreCluster(Host),
 }
 
 impl fmt::Display for NemesisAction {
@@ -327,6 +334,7 @@ impl fmt::Display for NemesisAction {
             Self::StepMasterClocks(ms) => write!(f, "step-master-clocks {ms} ms"),
             Self::StopDatabase(ms) => write!(f, "stop-database {ms} ms"),
             Self::Blackout => write!(f, "blackout"),
+            Self::RestoreCluster(host) => write!(f, "restore-cluster {host}"),
         }
     }
 }
@@ -389,6 +397,7 @@ impl FaultPlan {
             Nemesis::Outage => builder.outage(faults),
             Nemesis::Orchestration | Nemesis::Rollouts => builder.failovers(faults),
             Nemesis::Machines => builder.machines(faults),
+            Nemesis::Revisions => builder.revisions(faults),
         }
 
         let mut steps = builder.steps;

@@ -85,6 +85,8 @@ pub enum ScriptKind {
     Rollouts,
     /// The scripts create and destroy machines. They need two minions.
     Machines,
+    /// The scripts change the states and the pillar, which the real state engine applies.
+    Revisions,
 }
 
 /// The size, configuration and workload of a simulated cluster.
@@ -240,6 +242,7 @@ impl ClusterShape {
             Nemesis::Machines => {
                 Self { minions: 2, scripts: Some(ScriptKind::Machines), ..scripted }
             }
+            Nemesis::Revisions => Self { scripts: Some(ScriptKind::Revisions), ..scripted },
             Nemesis::Revocations => Self { has_rejected_minion: true, ..small },
             Nemesis::Power
             | Nemesis::Elections
@@ -323,6 +326,11 @@ impl ClusterShape {
         matches!(self.automation, Some(Automation::Outage { .. }))
     }
 
+    /// Returns whether the minions keep what their state runs have applied.
+    pub fn has_revisions(&self) -> bool {
+        self.scripts == Some(ScriptKind::Revisions)
+    }
+
     /// Returns the master hosts, in order.
     pub fn masters(&self) -> impl Iterator<Item = Host> + use<> {
         (1..=self.masters).map(Host::Master)
@@ -397,6 +405,7 @@ impl fmt::Display for ClusterShape {
             (self.scripts == Some(ScriptKind::Orchestrations), "orchestrations"),
             (self.scripts == Some(ScriptKind::Rollouts), "rollouts"),
             (self.scripts == Some(ScriptKind::Machines), "machines"),
+            (self.has_revisions(), "revisions"),
             (self.season() == Season::Spring, "summer time begins"),
             (self.season() == Season::Autumn, "summer time ends"),
         ] {

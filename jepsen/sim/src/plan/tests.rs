@@ -83,6 +83,7 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
             | NemesisAction::StepMasterClocks(_)
             | NemesisAction::StopDatabase(_)
             | NemesisAction::Blackout
+            | NemesisAction::RestoreCluster(_)
             | NemesisAction::DriftClock(..)
             | NemesisAction::HandOver
             | NemesisAction::Reject(_)
@@ -140,6 +141,7 @@ fn only_one_master_is_down_at_a_time_except_in_the_power_cut() {
             Nemesis::Orchestration,
             Nemesis::Rollouts,
             Nemesis::Machines,
+            Nemesis::Revisions,
         ] {
             check_plan(&plan(nemesis, seed, 12));
         }

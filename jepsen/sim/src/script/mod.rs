@@ -5,6 +5,7 @@
 
 pub mod machines;
 pub mod orchestrations;
+pub mod revisions;
 pub mod rollouts;
 
 use crate::history::{History, Op};
@@ -81,7 +82,9 @@ pub struct Session {
     history: History,
     is_active: Rc<Cell<bool>>,
     now: Rc<Cell<Duration>>,
-    /// The highest log index that the script has seen.
+    /// The newest generation of the cluster that the script has seen.
+    generation: u64,
+    /// The highest log index that the script has seen in that generation.
     revision: LogIndex,
 }
 
@@ -93,7 +96,8 @@ impl Session {
         history: History,
         is_active: Rc<Cell<bool>>,
     ) -> Self {
-        Self { rng, masters, history, is_active, now: Rc::default(), revision: LogIndex(0) }
+        let (now, revision) = (Rc::default(), LogIndex(0));
+        Self { rng, masters, history, is_active, now, generation: 0, revision }
     }
 
     /// Returns whether the script may begin new work.
@@ -141,7 +145,7 @@ impl Session {
         }
     }
 
-    /// Commits `command`, which pauses, resumes, approves or dismisses something. The state machine
+    /// Commits `command`, which pauses, resumes, approves or unfreezes something. The state machine
     /// may refuse it, because that orchestration or rollout may have ended meanwhile.
     ///
     /// Fails if the master reports any other error.
@@ -196,7 +200,16 @@ impl Session {
     /// consensus handle must be dropped before the next step, in which the master may crash.
     fn choose_master(&mut self) -> Option<(Rc<RequestQueue>, Consensus)> {
         let running = self.masters.choose(&mut self.rng)?.running.borrow().clone();
-        running.filter(|(_, consensus)| consensus.revision() >= self.revision)
+        let (queue, consensus) = running?;
+
+        // A restored cluster continues from an earlier log index.
+        let generation = consensus.tables().decoded_master_list().map_or(0, |list| list.generation);
+        if generation > self.generation {
+            self.generation = generation;
+            self.revision = LogIndex(0);
+        }
+        let is_current = generation == self.generation && consensus.revision() >= self.revision;
+        is_current.then_some((queue, consensus))
     }
 }
 

@@ -13,11 +13,11 @@ use rand::seq::IndexedRandom;
 use saltern_api_types::SubmitJobRequest;
 use saltern_model::access::ReadScope;
 use saltern_model::rollout::{
-    MinionState, PREVIOUS, RolloutControl, RolloutMinion, RolloutRequest, RolloutStatus,
-    RolloutView,
+    MinionState, RolloutControl, RolloutMinion, RolloutRequest, RolloutStatus, RolloutView,
 };
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::batch::BatchSize;
+use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::plan::{PLAN, PlanId};
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map};
@@ -38,10 +38,12 @@ const BROKEN_CANARY_PROBABILITY: f64 = 0.15;
 /// Fails if a request is refused, if a rollout ends in a way that the workload does not cause, or
 /// if a master's tables cannot be read.
 pub async fn operate(mut session: Session, minions: u8) -> anyhow::Result<()> {
-    // A rollback needs a revision before the plan's.
-    for version in ["old", "new"] {
-        session.push(vec![("version".into(), version.into())]).await?;
-    }
+    // Simulated minions record no good runs, so a rollback needs the number of an earlier revision.
+    let base = Environment::base();
+    session.push(vec![("version".into(), "old".into())]).await?;
+    let record = session.wait_for(|tables| Ok(tables.environment(TreeKind::Files, &base))).await?;
+    let earlier = record.current.version.to_string();
+    session.push(vec![("version".into(), "new".into())]).await?;
 
     let mut round = 0;
     while session.is_active() {
@@ -52,13 +54,14 @@ pub async fn operate(mut session: Session, minions: u8) -> anyhow::Result<()> {
             letters = std::iter::once(BROKEN).chain(letters.chars().skip(1)).collect();
         }
         let name = format!("{PREFIX}{round}-{letters}");
-        roll_out(&mut session, &name).await.with_context(|| format!("rollout {name}"))?;
+        roll_out(&mut session, &name, &earlier).await.with_context(|| format!("rollout {name}"))?;
     }
     Ok(())
 }
 
 /// Plans the change `name`, rolls it out, records the result, and releases the minions.
-async fn roll_out(session: &mut Session, name: &str) -> anyhow::Result<()> {
+/// `earlier` selects the revision for a rollback.
+async fn roll_out(session: &mut Session, name: &str, earlier: &str) -> anyhow::Result<()> {
     let note = |session: &Session, fact| session.note(Op::Rollout { name: name.into(), fact });
     let plan = make_plan(session, name).await?;
 
@@ -75,7 +78,7 @@ async fn roll_out(session: &mut Session, name: &str) -> anyhow::Result<()> {
         soak_ms: rng.random_range(0..600),
         timeout_ms: rng.random_range(1_000..3_000),
         approve: rng.random_bool(PROBABILITY),
-        back_to: rng.random_bool(0.5).then(|| PREVIOUS.into()),
+        back_to: rng.random_bool(0.5).then(|| earlier.into()),
         ..RolloutRequest::new(plan)
     };
 
@@ -108,8 +111,8 @@ async fn roll_out(session: &mut Session, name: &str) -> anyhow::Result<()> {
     };
 
     note(session, Fact::Ended(report(&view)?));
-    if view.summary.held > 0 {
-        session.control(command(RolloutControl::Dismiss)).await?;
+    if view.summary.frozen > 0 {
+        session.control(command(RolloutControl::Unfreeze)).await?;
     }
     Ok(())
 }

@@ -101,6 +101,7 @@ impl Simulation {
                 self.database.stop_until(self.now() + Duration::from_millis(u64::from(ms)));
             }
             NemesisAction::Blackout => self.black_out(),
+            NemesisAction::RestoreCluster(host) => self.restore_cluster(host)?,
             NemesisAction::DriftClock(host, permille) => {
                 self.change_clock(host, |wall, now| wall.drift(now, i64::from(permille)))
             }
@@ -232,8 +233,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Queues a join as a new member for the removed master at `index`.
-    fn request_join(&mut self, index: usize) {
+    /// Queues a join as a new member for the removed or lost master at `index`.
+    pub(super) fn request_join(&mut self, index: usize) {
         let identity = Box::new(self.rejoin_client.new_identity());
         self.awaiting_id.insert(self.masters[index].host);
         self.rejoin_client.enqueue(MembershipTask::Join { index, identity, token: None });

@@ -16,6 +16,7 @@ mod files;
 mod machines;
 mod reaction_trap;
 mod reactor;
+mod revisions;
 mod schedules;
 mod scripts;
 mod state_runs;
@@ -36,6 +37,7 @@ use crate::pusher::Pusher;
 use crate::reactor_client::ReactorClient;
 use crate::reads::record_final_state;
 use crate::requests::{OperatorRequest, OperatorResponse};
+use crate::revisions::observer::Observer;
 use crate::schedules::CorrectClock;
 use crate::schedules::database::Database;
 use crate::script::Script;
@@ -242,6 +244,8 @@ pub(super) struct Simulation {
     reactor: Option<ReactorClient>,
     /// The scripts of the operators who run orchestrations or rollouts, or create machines.
     scripts: Vec<Script>,
+    /// The recorder of published revisions, if the run has numbered ones.
+    revision_observer: Option<Observer>,
     /// The point from which the schedules and the returner are active, if the run has them.
     activation: Option<Activation>,
     /// The time at which the minions' own schedules end, in Unix milliseconds.
@@ -397,6 +401,7 @@ impl Simulation {
         let reactor =
             shape.reactor.then(|| ReactorClient::new(stream(120), shape.minions, history.clone()));
 
+        let revision_observer = shape.has_revisions().then(Observer::default);
         let names = shape.masters().map(Host::name).collect();
         history.note("simulation", Op::Begin { masters: names }, 0, Duration::ZERO);
 
@@ -412,6 +417,7 @@ impl Simulation {
             pusher,
             reactor,
             scripts: Vec::new(),
+            revision_observer,
             activation: None,
             minion_schedules_end_ms,
             correct_clock: CorrectClock::new(season),
@@ -499,14 +505,18 @@ impl Simulation {
             reactor.poll(now, &self.masters, submitting);
         }
 
+        self.observe_revisions();
         self.scripts.iter_mut().for_each(|script| script.poll(now));
         self.publish_trees();
 
         // Record a new leader, and check the invariants.
         self.record_new_leader();
 
-        // The cluster is calm if all hosts are up and none has crashed recently.
-        let calm = self.down.is_empty() && now >= self.last_crash + CALM_AFTER;
+        // The cluster is calm if all hosts are up and none has crashed recently. A run with
+        // revisions never is, because its restore loses jobs.
+        let calm = self.down.is_empty()
+            && now >= self.last_crash + CALM_AFTER
+            && !self.shape.has_revisions();
         self.invariants.check_job_starts(&self.history, &self.masters, calm);
         self.invariants.check_step(&self.masters, &self.minions, self.rejected);
 

@@ -4,7 +4,7 @@ use super::{LIVENESS_MAX, RunError, STREAM, Simulation};
 use crate::check::Violation;
 use crate::plan::Host;
 use crate::plan::shape::ScriptKind;
-use crate::script::{Script, Session, machines, orchestrations, rollouts};
+use crate::script::{Script, Session, machines, orchestrations, revisions, rollouts};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use std::rc::Rc;
@@ -49,6 +49,13 @@ impl Simulation {
                     })
                 };
                 (1..=MACHINE_OPERATORS).map(operator).chain([admin]).collect()
+            }
+            Some(ScriptKind::Revisions) => {
+                let names = self.shape.minions().map(Host::name).collect();
+                vec![
+                    Script::new(self.session(1), |session| revisions::publish(session, names)),
+                    Script::new(self.session(2), revisions::deploy),
+                ]
             }
             None => Vec::new(),
         };

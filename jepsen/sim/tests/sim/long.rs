@@ -69,6 +69,35 @@ fn rollouts_keep_their_budget_in_a_thousand_leader_failures() {
     assert!(volume.minions_lost > 0 && volume.minions_absent > 0, "{volume}");
 }
 
+/// Runs 50 of the 200 seeds of the plan `revisions`, which have to bring up every situation that
+/// its checker counts.
+fn change_revisions_in_fifty_seeds(first_seed: u64) {
+    let volume = run_seeds(Nemesis::Revisions, first_seed..=first_seed + 49, 9);
+    let missing = volume.revisions.missing();
+    assert!(missing.is_empty(), "no run had {missing:?}: {volume}");
+    assert!(volume.leader_changes >= 200, "{volume}");
+}
+
+#[test]
+fn hosts_get_the_right_revisions_in_seeds_1_to_50() {
+    change_revisions_in_fifty_seeds(1);
+}
+
+#[test]
+fn hosts_get_the_right_revisions_in_seeds_51_to_100() {
+    change_revisions_in_fifty_seeds(51);
+}
+
+#[test]
+fn hosts_get_the_right_revisions_in_seeds_101_to_150() {
+    change_revisions_in_fifty_seeds(101);
+}
+
+#[test]
+fn hosts_get_the_right_revisions_in_seeds_151_to_200() {
+    change_revisions_in_fifty_seeds(151);
+}
+
 #[test]
 fn no_machine_is_doubled_or_leaked_in_a_thousand_failures_of_leaders_and_cloud_minions() {
     let volume = run_seeds(Nemesis::Machines, 1..=13, 50);

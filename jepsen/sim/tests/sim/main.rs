@@ -6,6 +6,7 @@ mod long;
 mod machines;
 mod planted;
 mod reactor;
+mod revisions;
 mod runs;
 mod schedules;
 mod seeds;

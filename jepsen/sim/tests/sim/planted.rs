@@ -1,4 +1,4 @@
-//! Checks that the simulation catches 28 of the planted bugs (mistakes that a test switches on)
+//! Checks that the simulation catches 32 of the planted bugs (mistakes that a test switches on)
 //! within a few runs. `saltern-sim planted` tries all of them.
 //!
 //! The seed that catches a bug is run again without the bug, and must then show no violation.
@@ -171,6 +171,26 @@ fn a_rollout_that_ignores_a_late_failure_is_caught() {
 #[test]
 fn a_rollout_that_goes_on_after_a_wave_with_no_healthy_minion_is_caught() {
     assert_caught(Planted::UnhealthyWavePassed, &["which had no healthy minion"]);
+}
+
+#[test]
+fn a_rollback_that_keeps_the_new_pillar_is_caught() {
+    assert_caught(Planted::RollbackKeepsNewPillar, &["instead of its last good run"]);
+}
+
+#[test]
+fn a_minion_that_applies_an_older_revision_is_caught() {
+    assert_caught(Planted::OlderRevisionApplied, &["went back from"]);
+}
+
+#[test]
+fn a_schedule_that_gets_a_staged_revision_is_caught() {
+    assert_caught(Planted::StagedRevisionServed, &["applied the staged"]);
+}
+
+#[test]
+fn a_restore_that_does_not_freeze_the_minions_is_caught() {
+    assert_caught(Planted::RestoreFreezeSkipsMinions, &["unasked before the restore's release"]);
 }
 
 #[test]

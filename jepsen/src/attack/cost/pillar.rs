@@ -8,7 +8,7 @@ use crate::real::describe_output;
 use anyhow::ensure;
 use futures::future::try_join_all;
 use saltern_api_types::endpoints::{
-    CallRunner, Endpoint, PreviewBranch, ShowPillar, ShowPillarReport, SubmitJob,
+    CallRunner, Endpoint, ListObstacles, PreviewBranch, ShowPillar, ShowPillarReport, SubmitJob,
 };
 use saltern_fleet::jobs;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
@@ -48,6 +48,9 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     let runner = r#"{"function": "pillar.show_pillar", "arguments": ["rogue-0"]}"#;
     attack.request(attempt(CallRunner::ROUTE), "", "", runner).await?;
     attack.request(attempt(ShowPillarReport::ROUTE), "", "", "").await?;
+    for entrance in [ListObstacles::ROUTE, "GET /ui/freezes"] {
+        attack.request(attempt(entrance), "", "", "").await?;
+    }
 
     // Preview a branch that changes every value of one file.
     let dir = attack.real_cluster.dir.path().join("largest-pillar");

@@ -11,9 +11,10 @@ use anyhow::{Context, ensure};
 use futures::future::join_all;
 use saltern_api_types::endpoints::{
     AcceptKeys, AddEnrolments, CallRunner, CreateToken, DeleteKeys, DownloadInventoryCsv,
-    DownloadInventoryJson, Endpoint, FreezeMinions, ListAudit, ListEvents, ListHosts, ListJobs,
-    ListMine, PreviewBranch, PushAutomations, RankHosts, RejectKeys, ReplaceAccess,
-    ShowGroupStatistics, StoreSecret, SubmitJob, TryRule, UnfreezeMinions,
+    DownloadInventoryJson, Endpoint, FreezeMinions, ListAudit, ListEvents, ListHostRevisions,
+    ListHosts, ListJobs, ListMine, ListObstacles, PreviewBranch, PushAutomations, RankHosts,
+    RejectKeys, ReplaceAccess, ShowGroupStatistics, StoreSecret, SubmitJob, TryRule,
+    UnfreezeMinions,
 };
 use saltern_fleet::jobs;
 use saltern_model::access::{CallPattern, Grant, PATTERNS_MAX, Role};
@@ -148,6 +149,8 @@ async fn send_target(
     if target.expression.len() <= QUERY_BYTES_MAX {
         get(attack, ListMine::ROUTE, description, expected, &query).await?;
         get(attack, ShowGroupStatistics::ROUTE, description, expected, &selection).await?;
+        get(attack, ListHostRevisions::ROUTE, description, expected, &selection).await?;
+        get(attack, ListObstacles::ROUTE, description, expected, &selection).await?;
         get(attack, RankHosts::ROUTE, description, expected, &selection).await?;
         for entrance in
             [ListHosts::ROUTE, DownloadInventoryCsv::ROUTE, DownloadInventoryJson::ROUTE]
@@ -220,6 +223,7 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             ("GET /ui/audit", "action"),
             ("GET /ui/events", "tags"),
             ("GET /ui/keys", "id"),
+            ("GET /ui/freezes", "target"),
             ("GET /ui/mine", "function=f&target"),
         ] {
             get(attack, entrance, description, expected, &format!("{parameter}={}", escaped(glob)))

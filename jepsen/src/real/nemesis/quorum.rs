@@ -11,7 +11,7 @@ use crate::real::describe_output;
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
-use saltern_api_types::endpoints::{Endpoint, ListSettings};
+use saltern_api_types::endpoints::{Endpoint, ListSettings, UnfreezeCluster};
 use saltern_wait::Wait;
 use saltern_wire::Value;
 use std::ops::Range;
@@ -88,6 +88,8 @@ impl Nemesis for QuorumLoss {
         let generation = status.master_list.0;
         self.evidence = (generation > 1)
             .then(|| format!("{} serves alone in generation {generation}", testbed.name(survivor)));
+        let mut client = testbed.cluster.client(survivor);
+        client.send(UnfreezeCluster).await.context("cannot unfreeze the recovered cluster")?;
         drop(clients_paused);
 
         let description = format!(

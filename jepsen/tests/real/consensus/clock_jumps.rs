@@ -121,6 +121,8 @@ async fn minions_run_jobs_after_a_restore_has_undone_a_confirmed_jump() -> anyho
     lab.restart(&[NO_SKEW]).await?;
     lab.wait_for_jump(false).await?;
 
+    lab.shell.retry("saltern unfreeze --restore")?;
+
     // An automatic run and a deployment are compared with the runs from before the restore.
     lab.push_next_version()?;
     let schedule = "schedule: {enforce: {function: state.apply, args: [app], tgt: minion-1, \

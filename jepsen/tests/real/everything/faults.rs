@@ -1,7 +1,7 @@
 //! The faults of the mix. They come one at a time, in rounds whose order the seed decides.
 
 use super::evidence::Crash;
-use super::fleet::{Fleet, NATIVES, QUIC, STOCK};
+use super::fleet::{CANARY, FOLLOWER, Fleet, NATIVES, QUIC, STOCK};
 use super::operator::{END_TIMEOUT, now_ms};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
@@ -52,9 +52,9 @@ impl Faults {
             Box::new(Pause::new(&[VictimGroup::Leader], 3_000..6_000)),
             Box::new(Partition::new(&[PartitionShape::Alone], 3_000..6_000)),
             Box::new(Partition::every()),
-            Box::new(CutOff { minion: NATIVES[0], dropped_before: 0 }),
-            Box::new(CutOff { minion: QUIC, dropped_before: 0 }),
-            Box::new(CutOff { minion: STOCK, dropped_before: 0 }),
+            Box::new(CutOff { minions: vec![NATIVES[0], CANARY], dropped_before: 0 }),
+            Box::new(CutOff { minions: vec![QUIC, FOLLOWER], dropped_before: 0 }),
+            Box::new(CutOff { minions: vec![STOCK], dropped_before: 0 }),
             Box::new(KillMinion::new(/* with_jobs */ false)),
             Box::new(KillMinion::new(/* with_jobs */ true)),
             Box::new(KillStockMinion { stock, was_running: false }),
@@ -121,15 +121,15 @@ async fn check_stock_recovered(testbed: &Testbed, healed_ms: u64) -> anyhow::Res
     Ok(())
 }
 
-/// Returns the process id of each native minion.
+/// Returns the process id of each native minion that a fault may kill.
 fn agents(testbed: &Testbed) -> Vec<Option<u32>> {
-    let minions = testbed.cluster.fleet.minions.iter();
+    let minions = testbed.cluster.fleet.minions.iter().take(NATIVES.len());
     minions.map(|minion| minion.process.as_ref().map(Process::id)).collect()
 }
 
-/// A nemesis that drops all packets between one minion and the masters.
+/// A nemesis that drops all packets between some minions and the masters.
 struct CutOff {
-    minion: &'static str,
+    minions: Vec<&'static str>,
     /// The network's count of dropped packets before the current fault.
     dropped_before: u64,
 }
@@ -145,17 +145,22 @@ impl Nemesis for CutOff {
     }
 
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
-        let host = match NATIVES.iter().position(|minion| *minion == self.minion) {
-            Some(number) => testbed.net.minion(number),
-            // The stock minion shares the last host with the test process.
-            None => testbed.net.others().pop(),
-        };
-        let host = host.context("the minion has no host")?;
+        let natives = &testbed.cluster.fleet.minions;
+        let mut hosts = Vec::new();
+        for minion in &self.minions {
+            let host = match natives.iter().position(|native| native.id == *minion) {
+                Some(number) => testbed.net.minion(number),
+                // The stock minion shares the last host with the test process.
+                None => testbed.net.others().pop(),
+            };
+            hosts.push(host.context("the minion has no host")?);
+        }
         let masters: Vec<usize> = (0..testbed.masters()).collect();
 
         self.dropped_before = testbed.net.dropped()?;
-        apply_partition(testbed, &Grudge::apart(&[host], &masters))?;
-        Ok(InjectedFault::new(format!("cut off {}", self.minion), [self.minion.to_owned()].into()))
+        apply_partition(testbed, &Grudge::apart(&hosts, &masters))?;
+        let names = self.minions.iter().map(ToString::to_string).collect();
+        Ok(InjectedFault::new(format!("cut off {:?}", self.minions), names))
     }
 
     async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {

@@ -1,4 +1,4 @@
-//! The hosts of the mix: three masters, three native minions, a stock minion and PostgreSQL.
+//! The hosts of the mix: three masters, five native minions, a stock minion and PostgreSQL.
 
 use super::hosts;
 use saltern_api_types::endpoints::{Endpoint, GenerateGatewayKey, ListKeys, ShowMinion};
@@ -22,11 +22,17 @@ pub const QUIC: &str = "minion-2";
 /// The stock minion. It runs on the host of the test process.
 pub const STOCK: &str = "stock-1";
 
-/// The native minions.
+/// The native minions that the workloads share.
 pub const NATIVES: [&str; 3] = ["minion-1", QUIC, "minion-3"];
 
-/// All minions.
+/// All minions that the workloads share.
 pub const MINIONS: [&str; 4] = ["minion-1", QUIC, "minion-3", STOCK];
+
+/// The first of the two native minions that only the workload with revisions uses.
+pub const CANARY: &str = "minion-4";
+
+/// The second of those minions.
+pub const FOLLOWER: &str = "minion-5";
 
 /// The port on which the masters publish jobs to stock minions.
 const GATEWAY_PUBLISH_PORT: u16 = 4605;
@@ -97,7 +103,8 @@ impl Fleet {
         let layout = Layout {
             masters: 3,
             workers: NATIVES.len(),
-            guests: 0,
+            // These are the canary and the follower, which no fault kills.
+            guests: 2,
             swarm: 0,
             spared: 0,
             wires: LinkKind::Bridge,

@@ -41,7 +41,10 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(90);
 /// The pause between two readings of the evidence.
 const READ_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The random stream of the first workload. The lower ones belong to the faults and the polls.
+/// The random stream of the work after the checks.
+const CONCLUSION_STREAM: u64 = 99;
+
+/// The random stream of the first workload. The lowest ones belong to the faults and the polls.
 const FIRST_STREAM: u64 = 100;
 
 /// The number of violations that a failed run prints.
@@ -109,6 +112,18 @@ async fn exercise(fleet: &mut Fleet, stock: Daemon, time: Duration) -> anyhow::R
 
     violations.extend(judge(fleet, &faults, &workloads).await?);
     violations.extend(fleet.process_failures().await?);
+    ensure_none(&violations)?;
+
+    let mut operator = Operator::new(fleet, CONCLUSION_STREAM);
+    for workload in &mut workloads {
+        let name = workload.name();
+        ensure_none(&workload.conclude(&mut fleet.testbed, &mut operator).await.context(name)?)?;
+    }
+    Ok(())
+}
+
+/// Fails with the first `violations`, if there are any.
+fn ensure_none(violations: &[String]) -> anyhow::Result<()> {
     let shown = violations[..violations.len().min(VIOLATIONS_SHOWN)].join("\n");
     ensure!(violations.is_empty(), "{} violations:\n{shown}", violations.len());
     Ok(())

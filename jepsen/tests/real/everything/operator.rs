@@ -2,7 +2,7 @@
 
 use super::fleet::Fleet;
 use super::hosts;
-use anyhow::Context;
+use anyhow::{Context, bail, ensure};
 use rand_chacha::ChaCha8Rng;
 use saltern_api_types::endpoints::{Call, Endpoint, ShowJob, SubmitJob};
 use saltern_api_types::{Answer, JobState, JobView, SubmitJobRequest};
@@ -14,6 +14,7 @@ use saltern_wire::JobId;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
@@ -140,6 +141,37 @@ impl Operator {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Does the same as [`Self::insist`], and returns the response. Fails if there is none, which
+    /// no fault excuses, because none lasts that long.
+    pub async fn demand<T: DeserializeOwned + Send>(
+        &mut self,
+        call: Call<Answer<T>>,
+    ) -> anyhow::Result<T> {
+        match self.insist(call.clone()).await {
+            Outcome::Acknowledged(response) => Ok(response),
+            Outcome::Refused => bail!("{call} was refused"),
+            Outcome::Unknown => bail!("the outcome of {call} is unknown"),
+        }
+    }
+
+    /// Calls `function` with `argument` and `keywords`. Fails unless it succeeds on all `minions`.
+    pub async fn run_to_success(
+        &mut self,
+        minions: &[&str],
+        function: &str,
+        argument: &str,
+        keywords: &Value,
+    ) -> anyhow::Result<()> {
+        let mut job = job(minions, function, argument);
+        job.keywords = serde_json::from_value(keywords.clone())?;
+        let submitted = self.demand(SubmitJob.body(&job)).await.context(function.to_owned())?;
+
+        let view = self.wait_for_job(submitted.jid).await?;
+        let succeeded = view.returns.values().filter(|returned| returned.success).count();
+        ensure!(succeeded == minions.len(), "{function} has failed: {view:?}");
+        Ok(())
     }
 
     /// Submits `job`.

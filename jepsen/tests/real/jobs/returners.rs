@@ -1,10 +1,12 @@
 //! Returners with a real PostgreSQL: each row is written once through faults, and each mistake in
 //! the set-up is reported with its remedy.
 
+use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_api_types::reactor::AutomationView;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions};
+use saltern_jepsen::disk::move_path;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::postgres::Postgres;
 use saltern_model::event::Event;
 use saltern_wait::Wait;
@@ -116,6 +118,33 @@ async fn options_are_obeyed_and_mistakes_are_reported() -> anyhow::Result<()> {
     scenario.a_refused_row_becomes_a_stub().await?;
     scenario.a_host_that_hangs_is_skipped().await?;
     scenario.tls_is_as_strict_as_sslmode_says().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_returner_writes_a_gap_and_then_everything_since_a_restore() -> anyhow::Result<()> {
+    let mut scenario = Scenario::start(1, 1, None).await?;
+    scenario.postgres.create_tables()?;
+    let db = scenario.options(&json!({}));
+    scenario.push(&json!({ "returner.db": db, "event_return": "db", "master_job_cache": "db" }))?;
+    let archive = scenario.test_cluster.dir.path().join("backup.archive");
+    save_backup(&scenario.test_cluster, &[0], &archive)?;
+
+    let test_cluster = &mut scenario.test_cluster;
+    test_cluster.kill_master(0)?;
+    let data = test_cluster.cluster.fleet.masters[0].data();
+    move_path(&data, data.with_file_name("former"))?;
+    restore_backup(test_cluster, 0, &archive)?;
+    test_cluster.start_master(0)?;
+    test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+    test_cluster.cluster.wait_for_connected(0, 1).await?;
+
+    scenario.run("salt '*' test.echo repair && saltern event send shop/repaired")?;
+    assert!(scenario.view("db")?.status.is_frozen);
+    scenario.run("saltern unfreeze --restore")?;
+
+    let tags = "SELECT tag FROM salt_events WHERE tag IN ('salt/gap', 'shop/repaired') ORDER BY id";
+    scenario.await_rows(tags, "salt/gap\nshop/repaired").await?;
+    scenario.await_rows("SELECT return FROM salt_returns", "\"repair\"").await
 }
 
 impl Scenario {

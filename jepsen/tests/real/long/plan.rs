@@ -85,7 +85,9 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
         "81 one a80 b80 a81 b81 drain watch first-password"
     );
 
-    // A plan cannot be applied once its revision is no longer usable.
+    // A plan cannot be applied once its revision is no longer usable. The one that the host is on
+    // would be kept.
+    run("echo 0 > salt/n; saltern files push salt")?;
     let apply = plan(&[])?;
     push_21_revisions("base")?;
     expect_output(

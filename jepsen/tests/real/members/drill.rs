@@ -302,7 +302,7 @@ async fn automations_act_once_in_drills_that_leave_nothing_behind() -> anyhow::R
     let mut client = test_cluster.cluster.client(0);
     let active =
         client.send(ListRollouts.query(&RolloutListQuery { active: true }).consistent()).await?;
-    assert!(active.value.is_empty(), "the canaries are still held: {:?}", active.value);
+    assert!(active.value.is_empty(), "the canaries are still frozen: {:?}", active.value);
 
     // The rollout starts last. Kill the coordinator as soon as it is there.
     let mut command = drill_command(&test_cluster, &all_at_once, &cluster, &[])?;

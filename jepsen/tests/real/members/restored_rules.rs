@@ -1,5 +1,5 @@
-//! A restore pauses the reactor, and repeats no reaction that ran after the backup was taken. The
-//! rule `behind` shows that the backup includes the reactor tree.
+//! A restore freezes rules and schedules, keeps their pauses, and repeats no reaction that ran
+//! after the backup was taken. The rule `behind` shows that the backup includes the reactor tree.
 
 use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
@@ -10,6 +10,8 @@ const RULES: &str = "\
 reactor:
   - active/*: {name: active, files: [salt://note.sls]}
   - behind/*: {name: behind, files: [/srv/reactor/note.sls]}
+schedule:
+  beat: {function: test.ping, tgt: minion-1, hours: 1}
 ";
 
 /// A reaction file that appends the event's tag to `$LAB/ran`.
@@ -21,7 +23,7 @@ note:
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_pauses_all_rules_and_repeats_no_reaction() -> anyhow::Result<()> {
+async fn a_restore_freezes_all_rules_and_repeats_no_reaction() -> anyhow::Result<()> {
     let mut test_cluster = RealCluster::start(1, 1).await?;
     let lab = test_cluster.dir.path().to_owned();
     let shell = Shell::of(&test_cluster)?;
@@ -40,6 +42,7 @@ async fn a_restore_pauses_all_rules_and_repeats_no_reaction() -> anyhow::Result<
 
     // The backup has an event that still waits for its rule. The reaction runs afterwards.
     shell.run("saltern automation pause behind && saltern event send behind/waiting")?;
+    shell.run("saltern automation pause beat")?;
     let archive = lab.join("backup.archive");
     save_backup(&test_cluster, &[0], &archive)?;
     shell.run("saltern automation resume behind")?;
@@ -50,25 +53,51 @@ async fn a_restore_pauses_all_rules_and_repeats_no_reaction() -> anyhow::Result<
     let data = test_cluster.cluster.fleet.masters[0].data();
     move_path(&data, data.with_file_name("former"))?;
     let restored = restore_backup(&test_cluster, 0, &archive)?;
-    assert!(restored.contains("Any automations are paused"), "{restored}");
+    assert!(restored.contains("until you run `saltern unfreeze --restore`"), "{restored}");
     test_cluster.start_master(0)?;
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
     test_cluster.cluster.wait_for_connected(0, 1).await?;
 
-    // Pushing the rules again does not end the pause.
+    // Pushing the rules again does not end the freeze.
     shell.run("saltern automation push $LAB/rules.yaml --yes")?;
-    for rule in ["active", "behind"] {
-        let show = format!("saltern automation show {rule}");
-        shell.check_output(&show, 0, &["paused by a restore or recovery"])?;
-    }
-    shell.run("saltern event send active/paused && saltern automation resume --all")?;
+    shell.check_output("saltern automation show active", 0, &["frozen by a restore"])?;
+    shell.run("saltern event send active/frozen && salt minion-1 test.ping")?;
+    shell.run("! grep active/frozen $LAB/ran")?;
+
+    // A rule that waits for the release is not late.
+    let socket = test_cluster.cluster.fleet.masters[0].socket();
+    let curl = format!("curl -sS --noproxy '*' --unix-socket {}", socket.display());
+    let metrics = shell.run(&format!("{curl} http://master/metrics"))?;
+    assert!(metrics.contains("saltern_cluster_frozen 1"), "{metrics}");
+    assert!(!metrics.contains("saltern_reactor_lag_seconds{"), "{metrics}");
+
+    // Lifting the freeze of a minion shows that the cluster's still stands.
+    shell.run("saltern freeze minion-1 --reason repair")?;
+    shell.check_output("saltern unfreeze minion-1", 0, &["by a restore or recovery"])?;
+
+    // A rule continues from the restore, and records the gap before it.
+    shell.run("saltern unfreeze --restore")?;
+    shell.retry("grep -x active/frozen $LAB/ran")?;
+    shell.check_output("saltern reactor history active -o json", 0, &["salt/gap"])?;
+
+    // The pauses that the backup has are still the operator's.
+    shell.check_output("saltern automation show beat", 0, &["paused by"])?;
+    shell.check_output("saltern automation show behind", 0, &["paused by"])?;
+    shell.run("saltern automation resume behind")?;
     react("active/new")?;
     react("behind/new")?;
 
     // Rules take events in order, so any repeated reaction has opened its job by now.
     shell.retry("saltern job active -o json > $LAB/open && ! grep jid $LAB/open")?;
     let ran = shell.run("sort $LAB/ran")?;
-    let expected = ["active/after", "active/before", "active/new", "behind/new", "behind/waiting"];
+    let expected = [
+        "active/after",
+        "active/before",
+        "active/frozen",
+        "active/new",
+        "behind/new",
+        "behind/waiting",
+    ];
     assert_eq!(ran.lines().collect::<Vec<_>>(), expected);
     Ok(())
 }

@@ -162,14 +162,14 @@ impl FreezeScenario {
     /// Lets the freeze expire. The refused `plan` can then still be applied.
     fn a_freeze_ends_without_running_anything(&self, plan: &str) -> anyhow::Result<()> {
         self.run("saltern freeze '*' --reason 'almost done' --for 1s")?;
-        self.shell.retry("saltern --consistent freezes 2>&1 | grep 'No minion is frozen'")?;
+        self.shell.retry("saltern --consistent freezes 2>&1 | grep 'Nothing is frozen'")?;
         self.run(&format!("saltern apply {plan}"))?;
         self.run("grep -x one minion-1.out && test ! -e minion-2.out").map(drop)
     }
 
     fn a_plan_at_an_earlier_revision_can_be_applied(&self) -> anyhow::Result<()> {
         let id = self.run("saltern files log | awk 'NR == 2 { print $1 }'")?;
-        let number = self.run("saltern files log | awk 'NR == 2 { print $(NF - 1) }'")?;
+        let number = self.run(r#"saltern files log -o ndjson | grep -oPm1 '"version":\K\d+'"#)?;
         self.push("two")?;
         self.run("salt minion-1 state.apply && grep -x two minion-1.out")?;
 

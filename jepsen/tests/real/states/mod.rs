@@ -3,11 +3,13 @@
 mod foreign;
 mod freeze;
 mod health;
-mod holds;
+mod obstacles;
 pub mod orchestration;
 pub mod pillar;
 mod plan;
 mod preview;
+mod rollback;
 mod rollout;
 mod rollout_cut_off;
+mod rollout_freeze;
 pub mod runs;

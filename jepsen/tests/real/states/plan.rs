@@ -540,7 +540,18 @@ fn last_word(text: &str) -> &str {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_planned_minion_that_has_lost_its_key_is_named_and_not_done() -> anyhow::Result<()> {
-    let test_cluster = RealCluster::start(1, 2).await?;
+    apply_after_deleting_a_key(false).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_planned_minion_that_was_accepted_again_is_named_and_not_done() -> anyhow::Result<()> {
+    apply_after_deleting_a_key(true).await
+}
+
+/// Plans for two minions, deletes the key of minion-2, and checks that every way to apply the plan
+/// names that minion and leaves it unchanged.
+async fn apply_after_deleting_a_key(accepts_again: bool) -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start(1, 2).await?;
     let shell = Shell::of(&test_cluster)?;
     shell.run(
         "mkdir -p $LAB/salt && echo \"$LAB/{{ grains.id }}.out: file.managed\" > $LAB/salt/out.sls",
@@ -551,6 +562,12 @@ async fn a_planned_minion_that_has_lost_its_key_is_named_and_not_done() -> anyho
     let plan = plan.trim();
 
     shell.run("saltern key delete minion-2 --yes")?;
+    if accepts_again {
+        let fleet = &mut test_cluster.cluster.fleet;
+        fleet.minions[1].process.take().context("it runs")?.kill();
+        fleet.start_minion(1)?;
+        shell.retry("saltern key accept minion-2 || true; command salt -t 5 minion-2 test.ping")?;
+    }
 
     let named = ["minion-2", "after the plan was made", "make a new plan"];
     for line in [

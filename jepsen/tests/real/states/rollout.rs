@@ -84,7 +84,8 @@ impl RolloutScenario {
         let waves = [
             "Wave 1 has 1 minion: minion-1",
             "Wave 2 has 3 minions: minion-2, minion-3, minion-4",
-            "The rollout stops at 1 failed minion, and does not roll back.",
+            "The rollout stops at 1 failed minion, and then rolls the changed minions back.",
+            "Rollback: minion-1, minion-2, minion-3, minion-4 to files/base ",
         ];
         self.check(&format!("{start} --dry-run"), 0, &waves)?;
         self.check(&format!("{start} < /dev/null"), 64, &[waves[0], "pass --yes"])?;
@@ -141,7 +142,7 @@ impl RolloutScenario {
         browser.wait_for("Signed in as")?;
 
         browser.open(&format!("{address}/ui/rollouts/{id}/change?operation=skip"))?;
-        browser.wait_for("expected approve, pause, resume, kill or dismiss")?;
+        browser.wait_for("expected approve, pause, resume, kill or unfreeze")?;
 
         browser.open(&format!("{address}/ui/rollouts"))?;
         browser.tab_to(&format!("main a[href='/ui/rollouts/{id}']"))?;
@@ -196,24 +197,24 @@ impl RolloutScenario {
     /// rollout although the budget would allow another failure.
     fn a_late_failure_rolls_the_changed_minions_back(&self) -> anyhow::Result<()> {
         let plan = self.plan("two")?;
-        let options = "--waves 1,2,100% --budget 2 --approve --back-to previous";
+        let options = "--waves 1,2,100% --budget 2 --approve";
         let id = self.start_rollout(&plan, options)?;
         self.wait_until_shown(&id, "Waiting for an operator to approve wave 2")?;
         self.run(&format!("touch minion-1/sick-two && saltern rollout approve {id} --wave 2"))?;
 
-        let dismiss = format!("saltern rollout dismiss {id}");
+        let unfreeze = format!("saltern unfreeze --rollout {id}");
         let stop = "was rolled back, because a minion failed after it had passed its checks: 2 of \
                     4 minions changed, 1 failed (budget 2)";
-        self.check(&format!("saltern rollout follow {id}"), 1, &[stop, "sick-two", &dismiss])?;
+        self.check(&format!("saltern rollout follow {id}"), 1, &[stop, "sick-two", &unfreeze])?;
         self.expect_applied("two", &[1, 2])?;
         self.expect_applied("one", &[1, 1, 2, 2, 3, 4])?;
 
-        // The rollout holds its minions, also against the next rollout, until it is dismissed.
-        self.check("saltern doctor --no-local || true", 0, &["runs off 4 minions", &dismiss])?;
+        // The rollout keeps its minions frozen, also against the next rollout.
+        self.check("saltern doctor --no-local || true", 0, &["runs off 4 minions", &unfreeze])?;
         self.wait_for_metric("saltern_rollouts_active{status=\"rolled_back\"} 1")?;
         self.check(&format!("saltern rollout start {} --yes", self.plan("two")?), 1, &[&id])?;
-        self.check(&format!("{dismiss} < /dev/null"), 64, &["current revision to 4 minions"])?;
-        self.dismiss(&id)?;
+        self.check(&format!("{unfreeze} < /dev/null"), 64, &["current revision to 4 minions"])?;
+        self.unfreeze(&id)?;
         self.wait_for_metric("saltern_rollouts_active{status=\"rolled_back\"} 0")
     }
 
@@ -221,7 +222,7 @@ impl RolloutScenario {
     fn a_failed_canary_keeps_the_change_from_the_others(&self) -> anyhow::Result<()> {
         let plan = self.plan("two")?;
         self.run("for number in 1 2 3 4; do touch minion-$number/sick-two; done")?;
-        let id = self.start_rollout(&plan, "--waves 1,100% --budget 3 --back-to previous")?;
+        let id = self.start_rollout(&plan, "--waves 1,100% --budget 3")?;
 
         let stop = "was rolled back, because a wave had no healthy minion: 1 of 4 minions changed, \
                     1 failed (budget 3)";
@@ -229,7 +230,7 @@ impl RolloutScenario {
         self.wait_until_shown(&id, "1 minion, stopped")?;
         self.expect_applied("two", &[1])?;
         self.run("grep -x one minion-1/version")?;
-        self.dismiss(&id)
+        self.unfreeze(&id)
     }
 
     fn the_concurrency_may_exceed_the_budget(&self) -> anyhow::Result<()> {
@@ -243,12 +244,12 @@ impl RolloutScenario {
     fn checks_must_keep_passing(&self) -> anyhow::Result<()> {
         let plan = self.plan("three")?;
         self.run("touch minion-1/doomed-three")?;
-        let id = self.start_rollout(&plan, "--healthy-for 1h")?;
+        let id = self.start_rollout(&plan, "--healthy-for 1h --no-rollback")?;
 
         self.wait_until_shown(&id, "has stopped, because its failure budget is used up")?;
         self.expect_applied("three", &[1])?;
         self.run("grep -x three minion-1/version")?;
-        self.dismiss(&id)
+        self.unfreeze(&id)
     }
 
     fn a_failing_url_stops_the_next_wave(&self) -> anyhow::Result<()> {
@@ -259,25 +260,19 @@ impl RolloutScenario {
         })?;
         let id = self.start_rollout(
             &plan,
-            &format!("--waves 1,2,100% --check http://{address}/health?key=hunter2"),
+            &format!("--waves 1,2,100% --no-rollback --check http://{address}/health?key=hunter2"),
         )?;
 
         let stop = "has stopped, because the check of its URL failed";
         self.check(&format!("saltern rollout follow {id}"), 1, &[stop, "503"])?;
         self.expect_applied("four", &[1, 2])?;
         self.check(&format!("saltern rollout show {id} -o json | grep hunter2"), 1, &[])?;
-        self.dismiss(&id)
+        self.unfreeze(&id)
     }
 
     fn the_next_wave_waits_for_the_soak_time(&self) -> anyhow::Result<()> {
-        // The rollout of the revision before this one has stopped, so it is no place to go back to.
-        let start = format!("saltern rollout start {} --back-to previous", self.plan("five")?);
-        let refusal = "did not succeed, so it may be broken; give --back-to a revision from";
-        self.check(&format!("{start} --yes"), 64, &["the previous revision is", refusal])?;
-
-        self.publish("one")?;
         let plan = self.plan("five")?;
-        let options = format!("--soak 1h --back-to previous --request-id {:032}", 5);
+        let options = format!("--soak 1h --request-id {:032}", 5);
         let id = self.start_rollout(&plan, &options)?;
         ensure!(self.start_rollout(&plan, &options)? == id, "the retry has another rollout");
         self.wait_until_shown(&id, "Waiting for the end of the soak time")?;
@@ -287,7 +282,7 @@ impl RolloutScenario {
         self.run(&format!("saltern rollout kill {id} --yes"))?;
         self.check(&format!("saltern rollout follow {id}"), 1, &["killed it"])?;
         self.run("grep -x five minion-1/version")?;
-        self.dismiss(&id)?;
+        self.unfreeze(&id)?;
 
         // A short soak time ends by itself. The warnings of the preview appear with --yes too.
         let plan = self.plan("six")?;
@@ -323,9 +318,9 @@ impl RolloutScenario {
         view["id"].as_str().map(str::to_owned).with_context(|| format!("no id in {view}"))
     }
 
-    fn dismiss(&self, id: &str) -> anyhow::Result<()> {
-        let line = format!("saltern rollout dismiss {id} --yes");
-        self.check(&line, 0, &["holds no minions any more"]).map(drop)
+    fn unfreeze(&self, id: &str) -> anyhow::Result<()> {
+        let line = format!("saltern unfreeze --rollout {id} --yes");
+        self.check(&line, 0, &["freeze is lifted"]).map(drop)
     }
 
     /// Checks that exactly the minions with these `numbers` have changed to `version`, each as

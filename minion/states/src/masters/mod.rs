@@ -109,7 +109,7 @@ pub type Relay = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<Response>> + S
 /// Returns whether a state run continues without the response to `call`, so that it waits only
 /// briefly for a master.
 pub fn is_optional(call: &Call) -> bool {
-    matches!(call, Call::Freeze { at_start: false } | Call::TemplateAnswers(_))
+    matches!(call, Call::Freeze { at_start: false } | Call::TemplateAnswers(_) | Call::LastGood(_))
 }
 
 /// A request from a running function to the agent, the minion process that holds the session with a

@@ -3,7 +3,7 @@
 //!
 //! The facts are gathered after the lock, because a run may wait long for it.
 
-use super::controls::{RunControls, blackout_in};
+use super::controls::RunControls;
 use super::engine::Engine;
 use super::freeze::FreezeWatch;
 use super::lock::RunLock;
@@ -12,15 +12,17 @@ use super::phases::{RETCODE_COMPILE, StateRunError, pillar_error, refuse};
 use super::start_rules::{Decision, Obstacle, StartFacts, decide};
 use super::time_limit::{Ending, TimeLimit};
 use saltern_modules::ArgumentError;
+use saltern_sls::pillar::blackout_in;
 use saltern_wire::Value;
-use saltern_wire::plan::AT_KEYWORD;
+use saltern_wire::freeze::RunSource;
+use saltern_wire::plan::{AT_KEYWORD, STAGED_KEYWORD};
 use saltern_wire::state_run::HIGHSTATE_DISABLED;
 use serde_json::json;
 
 /// The outcome of the admission of a run that has not failed.
 pub(super) enum Admission<'a> {
     Admitted(AdmittedRun<'a>),
-    /// The run is disabled or left out, and this is the call's result. The note of a hold is a
+    /// The run is disabled or left out, and this is the call's result. The note of a freeze is a
     /// string, because a list would be read as compile errors and a mapping as states that ran.
     Skipped(Value),
 }
@@ -69,10 +71,13 @@ impl Engine {
         let RunOptions { verb, args, .. } = *options;
         let run_context = &self.run_context;
 
-        // The master that opens a job turns `at` into the job's revisions.
-        if verb == "plan" && args.get(AT_KEYWORD).is_some() && self.host.context.job.is_none() {
-            let message = "argument at works only in a job; use `saltern plan --at`";
-            return Err(ArgumentError(message.into()).into());
+        // The master that opens a job turns these arguments into the job's revisions.
+        for name in [AT_KEYWORD, STAGED_KEYWORD] {
+            if verb == "plan" && args.get(name).is_some() && self.host.context.job.is_none() {
+                let message =
+                    format!("argument {name} works only in a job; use `saltern plan --{name}`");
+                return Err(ArgumentError(message).into());
+            }
         }
 
         if let Some(result) = self.check_disabled(options)? {
@@ -125,17 +130,17 @@ impl Engine {
             ..self.facts_of_call(&function, options)
         };
 
-        let passed_hold = loop {
+        let passed = loop {
             match decide(&facts) {
                 Decision::AskMaster => {
                     facts.restrictions = Some(run_context.restrictions_at_start())
                 }
-                Decision::Start { passed_hold } => break passed_hold,
+                Decision::Start { passed } => break passed,
                 Decision::StartInTestMode => {
                     // A renderer has its own copy of the options, so templates need a new one.
                     run_context.template_data.set_option("test", true.into());
                     run_context.template_data.renderer.take();
-                    break None;
+                    break Vec::new();
                 }
                 Decision::LeaveOut(note) => return Ok(Admission::Skipped(note.into())),
                 Decision::Refuse(obstacle, message) => {
@@ -149,7 +154,7 @@ impl Engine {
         };
 
         let mode = Mode::of(self, options);
-        let freeze = FreezeWatch::since(self.host.context.clock.monotonic(), passed_hold);
+        let freeze = FreezeWatch::since(self.host.context.clock.monotonic(), passed);
         Ok(Admission::Admitted(AdmittedRun { engine: self, options, ending, mode, lock, freeze }))
     }
 
@@ -166,10 +171,10 @@ impl Engine {
         }
     }
 
-    /// Returns the note for a call that cannot get the run lock, if a hold leaves the run out
+    /// Returns the note for a call that cannot get the run lock, if a freeze leaves the run out
     /// anyway. The rollout itself may have the lock, which is not a failure.
     fn left_out_while_busy(&self, options: &RunOptions<'_>) -> Option<String> {
-        if self.run_context.location.source.is_operator() {
+        if matches!(self.run_context.location.source, RunSource::Operator | RunSource::Local) {
             return None;
         }
 

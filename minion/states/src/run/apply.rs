@@ -7,6 +7,7 @@ use super::condition;
 use super::engine::Engine;
 use super::events::StateEvents;
 use super::freeze::FreezeWatch;
+use super::last_good::ClusterRun;
 use super::live::sources_of_state;
 use super::lock::RunLock;
 use super::options::RunOptions;
@@ -14,6 +15,7 @@ use super::parallel::{POLL_INTERVAL, ParallelStates};
 use super::partial;
 use super::plan::Observer;
 use super::reboot::{self, LoadedRun, Reboots};
+use super::rendering::RenderedFiles;
 use super::time_limit::Ending;
 use super::validate::arguments_for;
 use jiff::ZonedDateTime;
@@ -45,13 +47,18 @@ pub(super) struct Applying<'a> {
     lock: Option<RunLock>,
     pub freeze: FreezeWatch,
     pub reboots: Reboots,
+    /// The files that the states come from. It is empty in a run that continues after a reboot.
+    pub rendered: RenderedFiles,
+    /// The run as it may become a last good one, once it has begun to apply SLS files of a cluster.
+    pub cluster_run: Option<ClusterRun>,
 }
 
 impl<'a> Applying<'a> {
     /// Takes over `run`, and holds its lock from now on.
     pub(super) fn new(run: AdmittedRun<'a>, reboots: Reboots) -> Self {
         let AdmittedRun { engine, options, ending, mode, lock, freeze } = run;
-        Self { engine, options, ending, mode, lock, freeze, reboots }
+        let rendered = RenderedFiles::default();
+        Self { engine, options, ending, mode, lock, freeze, reboots, rendered, cluster_run: None }
     }
 
     /// Runs the compiled states in `low`, as a dry run if `test` is true. Returns the result in

@@ -22,12 +22,11 @@ use crate::policy;
 use crate::settings::StateSettings;
 use saltern_modules::dir::MinionDataDir;
 use saltern_modules::{Context, FunctionError, FunctionOutput, FunctionResult, Invocation};
-use saltern_sls::data::from_json;
-use saltern_sls::pillar::{self, BLACKOUT_KEY, BLACKOUT_WHITELIST_KEY};
+use saltern_sls::pillar::{self, BLACKOUT_KEY, BLACKOUT_WHITELIST_KEY, blackout_in};
 use saltern_system::disk::SystemDisk;
+use saltern_wire::Value;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::pillar::{CommandGlobs, PillarControls, PillarVersion};
-use saltern_wire::{Map, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
@@ -346,12 +345,6 @@ fn validity(
     let environments = ["pillarenv", "saltenv"].map(|name| settings.options.get(name));
     let inputs = json!([version, grains, environments]);
     (!settings.local).then(|| PillarVersion::of(inputs.to_string().as_bytes()))
-}
-
-/// Returns the whitelist of the blackout that `grains` set, or `None` if they set none.
-pub(super) fn blackout_in(grains: &Map) -> Option<Vec<String>> {
-    grains.get(BLACKOUT_KEY)?;
-    pillar::controls(&from_json(&grains.clone().into(), false)).blackout
 }
 
 /// Returns the refusal of `function`, unless there is no blackout or its `whitelist` allows the

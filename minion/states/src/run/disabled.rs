@@ -6,23 +6,19 @@
 
 use super::engine::Engine;
 use saltern_modules::{self as modules, Args, FunctionResult, Invocation};
+use saltern_sls::pillar::{DISABLED_RUNS_GRAIN, disabled_runs_in};
 use saltern_wire::{Map, Value};
 use serde_json::json;
-
-/// The name of the grain.
-const GRAIN: &str = "state_runs_disabled";
 
 impl Engine {
     /// Implements `state.list_disabled`.
     pub(super) fn list_disabled(&self) -> Value {
-        self.host.context.grains.get(GRAIN).cloned().unwrap_or_else(|| "".into())
+        self.host.context.grains.get(DISABLED_RUNS_GRAIN).cloned().unwrap_or_else(|| "".into())
     }
 
     /// Returns the entries of the grain. A value that is not a list has none.
     pub(super) fn disabled_runs(&self) -> Vec<String> {
-        let grain = self.list_disabled();
-        let entries = grain.as_array().into_iter().flatten();
-        entries.filter_map(Value::as_str).map(Into::into).collect()
+        disabled_runs_in(&self.host.context.grains)
     }
 
     /// Implements `state.disable` if `disables` is true, and `state.enable` otherwise.
@@ -48,7 +44,7 @@ impl Engine {
         }
 
         if entries != before {
-            let arguments = vec![GRAIN.into(), entries.into()];
+            let arguments = vec![DISABLED_RUNS_GRAIN.into(), entries.into()];
             let call =
                 Invocation { function: "grains.setval".into(), arguments, keywords: Map::new() };
             modules::call(&self.host, &call)?;

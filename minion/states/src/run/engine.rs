@@ -29,7 +29,7 @@ use saltern_sls::{BASE, Minion, Renderer, pillar};
 use saltern_system::clock::SystemEntropy;
 use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fetch::Revisions;
-use saltern_wire::hold::RunSource;
+use saltern_wire::freeze::RunSource;
 use saltern_wire::io::draw;
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::template_answers::{default_options, is_built_in};
@@ -71,7 +71,7 @@ pub struct RunLocation {
     pub generation: u64,
     /// Whether every start of the agent causes this run, so that a reboot in it could loop.
     pub is_startup: bool,
-    /// The source of the call, which decides whether a rollout's hold stops its state runs.
+    /// The source of the call, which decides whether a freeze stops its state runs.
     pub source: RunSource,
 }
 
@@ -118,9 +118,12 @@ pub(super) struct RunContext {
     pub template_data: TemplateData,
     pub notes: RunNotes,
     pub answers: AnswerRecorder,
-    /// The monotonic time at which a master said, with the pillar, that the minion is neither
-    /// frozen nor held. A run clears it when it gets the run lock.
+    /// The monotonic time at which a master said, with the pillar, that the minion is not
+    /// frozen. A run clears it when it gets the run lock.
     pub unrestricted_at: Cell<Option<std::time::Duration>>,
+    /// Whether custom grains and synced modules apply to this call only, because its revisions may
+    /// be staged.
+    pub keeps_sync_private: Cell<bool>,
     pub secrets: Arc<KnownSecrets>,
     /// The host whose functions read this tree. It owns the run context, so the link is weak.
     host: OnceCell<Weak<HostMut>>,
@@ -185,6 +188,7 @@ impl Engine {
             notes: RunNotes::default(),
             answers: AnswerRecorder::default(),
             unrestricted_at: Cell::default(),
+            keeps_sync_private: Cell::default(),
             secrets,
             host: OnceCell::new(),
             settings,

@@ -1,5 +1,4 @@
-//! Keeps states from changing a host that an operator has frozen (ADR 71), and keeps automatic
-//! runs off a host that a rollout holds (ADR 85).
+//! Keeps states from changing a host that is frozen (ADR 71, ADR 130).
 //!
 //! The minion stores nothing about a freeze. It asks a master whenever states are about to run, so
 //! neither the age of a job nor the minion's clock matters. The usual answer, that nothing stops
@@ -9,15 +8,15 @@
 //! That master needs no quorum. A run that has started stops at a freeze that it learns of, but
 //! never for lack of a master. A refused run is not repeated when the freeze ends.
 //!
-//! The same answer tells the minion about a hold. A hold stops only runs that have not started,
-//! because half of a run is worse than all of it. A run that it stops has not failed.
+//! A freeze of automatic runs stops only runs that have not started, because half of a run is worse
+//! than all of it. A run that it stops has not failed.
 
 use super::apply::Applying;
 use super::engine::RunContext;
-use super::start_rules::{Decision, Restrictions, StartFacts, decide};
+use super::start_rules::{Decision, StartFacts, decide};
 use saltern_modules::FunctionOutput;
 use saltern_wire::Value;
-use saltern_wire::hold::Hold;
+use saltern_wire::freeze::{Freeze, MinionFreezes};
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::state_run::freeze_refusal;
 use std::time::Duration;
@@ -44,14 +43,14 @@ pub(super) struct FreezeWatch {
     due: Option<Duration>,
     /// The refusal for all remaining states, once the run has learnt of a freeze.
     refusal: Option<String>,
-    /// The hold in spite of which the run has started, because an operator asked for it.
-    passed_hold: Option<Hold>,
+    /// The freezes in spite of which the run has started, because an operator asked for it.
+    passed: Vec<Freeze>,
 }
 
 impl FreezeWatch {
     /// Creates the watch of a run that was allowed to start at the monotonic time `now`.
-    pub(super) fn since(now: Duration, passed_hold: Option<Hold>) -> Self {
-        Self { due: Some(now + POLL_INTERVAL), refusal: None, passed_hold }
+    pub(super) fn since(now: Duration, passed: Vec<Freeze>) -> Self {
+        Self { due: Some(now + POLL_INTERVAL), refusal: None, passed }
     }
 
     /// Returns the refusal for the next state of a real run, or `None` unless the minion was frozen
@@ -74,9 +73,9 @@ impl FreezeWatch {
 }
 
 impl Applying<'_> {
-    /// Adds a warning to the first state of a local run if the minion is frozen or held. For a job,
+    /// Adds a warning to the first state of a local run if the minion is frozen. For a job,
     /// the master tells the operator.
-    pub(super) fn warn_if_frozen_or_held(&self, returned: &mut FunctionOutput) {
+    pub(super) fn warn_if_frozen(&self, returned: &mut FunctionOutput) {
         if self.engine.host.context.job.is_some() {
             return;
         }
@@ -84,25 +83,23 @@ impl Applying<'_> {
         let Some(first) = states.and_then(|states| states.values_mut().next()) else { return };
 
         // A real run has asked before it started.
-        let (freezes, hold) = if self.mode.test {
+        let freezes = if self.mode.test {
             let at_start = false;
-            let restrictions = self.engine.run_context.restrictions(at_start).unwrap_or_default();
-            (restrictions.freezes, restrictions.hold.map(|(hold, _)| hold))
+            self.engine.run_context.restrictions(at_start).unwrap_or_default().freezes
         } else {
-            (Vec::new(), self.freeze.passed_hold.clone())
+            self.freeze.passed.clone()
         };
 
-        let reasons = freezes.iter().map(ToString::to_string);
-        for reason in reasons.chain(hold.map(|hold| hold.to_string())) {
+        for freeze in freezes {
             let mut warnings = first["warnings"].as_array().cloned().unwrap_or_default();
-            warnings.push(Value::from(format!("This minion is {reason}")));
+            warnings.push(Value::from(format!("This minion is {freeze}")));
             first["warnings"] = warnings.into();
         }
     }
 }
 
 impl RunContext {
-    /// Fails with the reason if stock Salt may not apply states, because of a freeze or a hold.
+    /// Fails with the reason if stock Salt may not apply states, because of a freeze.
     pub(super) fn check_bridged_run(&self) -> Result<(), String> {
         let at_start = true;
         let facts = StartFacts {
@@ -115,37 +112,34 @@ impl RunContext {
         }
     }
 
-    /// Returns the freezes and the hold for a run that is about to start. Asks a master, unless one
+    /// Returns the freezes for a run that is about to start. Asks a master, unless one
     /// has just said with the pillar that there are none.
     ///
     /// Fails if no master responds.
-    pub(super) fn restrictions_at_start(&self) -> Result<Restrictions, String> {
+    pub(super) fn restrictions_at_start(&self) -> Result<MinionFreezes, String> {
         let now = self.templates.context.clock.monotonic();
         let at_start = true;
         match self.unrestricted_at.take() {
-            Some(answered) if now < answered + ANSWER_AGE_MAX => Ok(Restrictions::default()),
+            Some(answered) if now < answered + ANSWER_AGE_MAX => Ok(MinionFreezes::default()),
             Some(_) | None => self.restrictions(at_start),
         }
     }
 
-    /// Asks a master for the freezes and the hold of this minion. A local call that uses no masters
+    /// Asks a master for the freezes of this minion. A local call that uses no masters
     /// has none.
     ///
     /// Fails if no master responds.
-    fn restrictions(&self, at_start: bool) -> Result<Restrictions, String> {
+    fn restrictions(&self, at_start: bool) -> Result<MinionFreezes, String> {
         let uses_masters = self.remote.is_some() || self.templates.context.job.is_some();
         let Some(masters) = self.templates.masters.as_ref().filter(|_| uses_masters) else {
-            return Ok(Restrictions::default());
+            return Ok(MinionFreezes::default());
         };
 
         let response =
             masters.send_and_wait(Call::Freeze { at_start }).map_err(|error| error.to_string())?;
-        if let CallResponse::Held(hold, now) = response {
-            return Ok(Restrictions { freezes: Vec::new(), hold: Some((hold, now)) });
-        }
         let CallResponse::Freezes(freezes) = response else {
             return Err("the master sent an unexpected response; this is a bug".into());
         };
-        Ok(Restrictions { freezes, hold: None })
+        Ok(freezes)
     }
 }

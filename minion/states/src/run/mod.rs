@@ -32,6 +32,7 @@ mod events;
 mod freeze;
 mod functions;
 mod grains;
+mod last_good;
 mod limits;
 mod live;
 mod lock;
@@ -52,6 +53,7 @@ mod reboot;
 mod rendering;
 mod requests;
 mod required_files;
+mod restored;
 mod roots;
 mod sensitive;
 mod served_pillar;
@@ -86,6 +88,7 @@ use saltern_wire::cast;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
 use saltern_wire::sealed_call::hidden_in_return;
+use std::sync::Arc;
 
 /// The stack size of the state engine's thread, in bytes. It is large because Jinja macros and
 /// includes recurse. Only the part in use is backed by memory.
@@ -100,9 +103,17 @@ pub const STACK_BYTES: usize = 64 << 20;
 pub async fn run(
     context: Context,
     settings: StateSettings,
-    location: RunLocation,
+    mut location: RunLocation,
     mut call: Invocation,
 ) -> Outcome {
+    // Only a run of one of the minion's own schedules has a local jid.
+    if context.job.is_some_and(|jid| jid.is_local())
+        && !catalog::is_in_state_module(&call.function)
+        && let Some(masters) = location.masters.take()
+    {
+        location.masters = Some(Arc::new(restored::UnlessRestored(masters)));
+    }
+
     if let Err(reason) = sensitive::prepare_arguments(&context, &location, &mut call).await {
         let duration_ms = 0;
         return modules::outcome(&call.function, Err(FunctionError::Failed(reason)), duration_ms);

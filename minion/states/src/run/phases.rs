@@ -13,6 +13,7 @@ use super::admission::{Admission, AdmittedRun, Mode};
 use super::apply::Applying;
 use super::engine::Engine;
 use super::freeze::FreezeWatch;
+use super::last_good::ClusterRun;
 use super::lock::RunLock;
 use super::options::RunOptions;
 use super::reboot::{PendingReboot, Reboots};
@@ -80,9 +81,10 @@ impl Engine {
     /// Runs the function `state.<verb>` with `options`, or continues it after its reboot.
     pub(super) fn run_states(&self, options: &RunOptions<'_>) -> FinishedRun {
         let mut ending = Ending::new(self.host.clone());
+        let mut cluster_run = None;
         let result = match self.pending_reboot() {
-            Some(pending) => self.continue_run(options, &mut ending, &pending),
-            None => self.start_run(options, &mut ending),
+            Some(pending) => self.continue_run(options, &mut ending, &pending, &mut cluster_run),
+            None => self.start_run(options, &mut ending, &mut cluster_run),
         };
 
         // Rendering fails in some obscure way if the time limit stops one of its commands.
@@ -93,6 +95,9 @@ impl Engine {
         ending.clear_time_limit();
         if let Ok(returned) = &mut result {
             self.add_health(options, returned);
+            if let Some(succeeded) = cluster_run.filter(|_| returned.retcode == 0) {
+                self.record_good_run(succeeded);
+            }
         }
 
         let result = result.or_else(|error| match error {
@@ -105,11 +110,12 @@ impl Engine {
     }
 
     /// Admits a new run, renders its states and applies them. The `show_*` verbs return an
-    /// intermediate result instead.
+    /// intermediate result instead. Sets `cluster_run` if it has applied SLS files of a cluster.
     fn start_run(
         &self,
         options: &RunOptions<'_>,
         ending: &mut Ending,
+        cluster_run: &mut Option<ClusterRun>,
     ) -> Result<FunctionOutput, StateRunError> {
         let run = match self.admit(options, ending)? {
             Admission::Admitted(run) => run,
@@ -128,22 +134,24 @@ impl Engine {
         let is_startup = options.is_startup || self.run_context.location.is_startup;
         let mut applying = Applying::new(run, Reboots::new(states.low(), is_startup));
         let mut returned = applying.run(states).map_err(refuse)?;
+        *cluster_run = applying.cluster_run.take();
 
         if is_terse {
             remove_unchanged_states(&mut returned.value);
         }
-        applying.warn_if_frozen_or_held(&mut returned);
+        applying.warn_if_frozen(&mut returned);
         self.report_answers();
         Ok(returned)
     }
 
     /// Continues the run that requested the reboot `pending`. It was admitted and rendered before
-    /// that reboot.
+    /// that reboot. Sets `cluster_run` like [`Self::start_run`].
     fn continue_run(
         &self,
         options: &RunOptions<'_>,
         ending: &mut Ending,
         pending: &PendingReboot,
+        cluster_run: &mut Option<ClusterRun>,
     ) -> Result<FunctionOutput, StateRunError> {
         let queue = true;
         let lock =
@@ -168,6 +176,7 @@ impl Engine {
         };
         let mut applying = Applying::new(run, Reboots::continued(&low, &loaded));
         let mut returned = applying.finish_saved_run(low, loaded);
+        *cluster_run = applying.cluster_run.take();
 
         if is_terse {
             remove_unchanged_states(&mut returned.value);

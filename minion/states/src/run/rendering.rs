@@ -34,15 +34,24 @@ pub(super) enum Rendered {
 
 /// Compiled states that have been validated, and whose files have been fetched. Only
 /// [`Rendering::render`] creates them.
-pub(super) struct ReadyStates(Low);
+pub(super) struct ReadyStates(Low, RenderedFiles);
+
+/// What rendering knows about a run's SLS files, and the compiled states no longer show.
+#[derive(Default)]
+pub(super) struct RenderedFiles {
+    /// The environment and name of every SLS, even if it has no states.
+    pub sls: BTreeSet<(String, String)>,
+    /// Whether `state.disable` has left out some of their states.
+    pub has_disabled_states: bool,
+}
 
 impl ReadyStates {
     pub(super) fn low(&self) -> &Low {
         &self.0
     }
 
-    pub(super) fn into_low(self) -> Low {
-        self.0
+    pub(super) fn into_parts(self) -> (Low, RenderedFiles) {
+        (self.0, self.1)
     }
 }
 
@@ -83,6 +92,10 @@ impl<'a> Rendering<'a> {
         }
 
         // Compile it into ordered low chunks. `state.sls_id` keeps only one ID.
+        let files = RenderedFiles {
+            sls: high.rendered_sls().clone(),
+            has_disabled_states: high.has_disabled_states(),
+        };
         let mut low = high.compile()?;
         if let Some(id) = args.text("id_")? {
             low.retain_id(&id);
@@ -100,7 +113,7 @@ impl<'a> Rendering<'a> {
                 if !self.mode.mock {
                     self.prefetch(&low)?;
                 }
-                Ok(Rendered::Ready(ReadyStates(low)))
+                Ok(Rendered::Ready(ReadyStates(low, files)))
             }
         }
     }

@@ -7,18 +7,20 @@
 //! 2. A blackout in the grains, and then one in the pillar, refuses a job.
 //! 3. Test mode makes the run a dry run, or refuses it if it must really apply.
 //! 4. A run that cannot change the host starts.
-//! 5. A master is asked. A freeze refuses the run, and so does the lack of an answer.
-//! 6. A hold leaves out an automatic run.
+//! 5. A master is asked. A freeze of all runs refuses the run, and so does the lack of an answer.
+//! 6. A freeze of automatic runs leaves out such a run.
 //!
 //! The first two rules also apply to functions that run no states, so [`super::run`] checks them
 //! before the engine exists. In shadow mode, that check is the stricter one.
+//!
+//! `saltern freezes` tells operators which rules apply to a host. Add a new rule to its list too,
+//! in `cluster/api/src/routes/obstacles/listing.rs`.
 
 use super::controls::blackout_message;
 use crate::policy::shadow_message;
-use saltern_wire::freeze::Freeze;
-use saltern_wire::hold::{Hold, RunSource};
+use saltern_wire::MinionId;
+use saltern_wire::freeze::{Freeze, MinionFreezes, RunSource};
 use saltern_wire::state_run::freeze_refusal;
-use saltern_wire::{LogicalTime, MinionId};
 
 /// Everything on which the start of a run depends.
 pub(super) struct StartFacts<'a> {
@@ -39,15 +41,7 @@ pub(super) struct StartFacts<'a> {
     /// The name of the place that sets a test mode which applies to the call, if there is one.
     pub test_mode: Option<&'static str>,
     /// A master's answer or the reason why there is none. `None` until a master has been asked.
-    pub restrictions: Option<Result<Restrictions, String>>,
-}
-
-/// A master's answer to the question whether states may run.
-#[derive(Default)]
-pub(super) struct Restrictions {
-    pub freezes: Vec<Freeze>,
-    /// A rollout's hold on the minion, and the cluster time of the answer.
-    pub hold: Option<(Hold, LogicalTime)>,
+    pub restrictions: Option<Result<MinionFreezes, String>>,
 }
 
 /// The answer to the question whether a run may start.
@@ -57,12 +51,12 @@ pub(super) enum Decision {
     AskMaster,
     /// The run starts as it was called.
     Start {
-        /// The hold in spite of which it starts, because an operator asked for it.
-        passed_hold: Option<Hold>,
+        /// The freezes in spite of which it starts, because an operator asked for it.
+        passed: Vec<Freeze>,
     },
     /// The run starts as a dry run, because the minion is in test mode.
     StartInTestMode,
-    /// A hold leaves the run out, with this note. The run has neither succeeded nor failed.
+    /// A freeze leaves the run out, with this note. The run has neither succeeded nor failed.
     LeaveOut(String),
     /// The run fails with this message.
     Refuse(Obstacle, String),
@@ -127,10 +121,10 @@ pub(super) fn decide(facts: &StartFacts<'_>) -> Decision {
     }
 
     if !facts.may_change_host {
-        return Decision::Start { passed_hold: None };
+        return Decision::Start { passed: Vec::new() };
     }
 
-    let Restrictions { freezes, hold } = match &facts.restrictions {
+    let answer = match &facts.restrictions {
         None => return Decision::AskMaster,
         Some(Ok(restrictions)) => restrictions,
         Some(Err(cause)) => {
@@ -141,19 +135,21 @@ pub(super) fn decide(facts: &StartFacts<'_>) -> Decision {
             return Decision::Refuse(Obstacle::NoMaster, message);
         }
     };
-    if let Some(message) = freeze_refusal(facts.minion, "no state was applied", freezes) {
+    if let Some(message) = freeze_refusal(facts.minion, "no state was applied", &answer.freezes) {
         return Decision::Refuse(Obstacle::Freeze, message);
     }
 
-    match hold.as_ref().and_then(|(hold, now)| hold.note(facts.source, *now)) {
+    match answer.left_out_note(facts.source) {
         Some(note) => Decision::LeaveOut(note),
-        None => Decision::Start { passed_hold: hold.as_ref().map(|(hold, _)| hold.clone()) },
+        None => Decision::Start { passed: answer.freezes.clone() },
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_wire::LogicalTime;
+    use saltern_wire::freeze::{Blocks, FreezeOwner};
 
     /// Decides about a real run of `state.apply`, with the circumstances that `words` name.
     fn decide_with(words: &str) -> Decision {
@@ -161,16 +157,18 @@ mod tests {
         let has = |word: &str| words.split(' ').any(|given| given == word);
 
         let since = LogicalTime::ZERO;
-        let freeze = Freeze { id: 1, by: "ada".into(), reason: "work".into(), since, until: None };
-        let rollout = "20270301020000000001".parse().unwrap();
-        let answer = Restrictions {
-            freezes: Vec::from_iter(has("frozen").then_some(freeze)),
-            hold: has("held").then(|| (Hold { rollout, by: "ada".into(), since }, since)),
+        let freeze = |word: &str, blocks| {
+            let owner = FreezeOwner::Operator("ada".into());
+            let freeze = Freeze { id: 1, owner, reason: "work".into(), blocks, since, until: None };
+            has(word).then_some(freeze)
         };
+        let freezes =
+            [freeze("frozen", Blocks::AllRuns), freeze("partly-frozen", Blocks::AutomaticRuns)];
+        let answer = MinionFreezes { freezes: freezes.into_iter().flatten().collect(), now: since };
         let restrictions = if has("outage") {
             Some(Err("no master responds".into()))
         } else {
-            (has("frozen") || has("held") || has("free")).then_some(Ok(answer))
+            (has("frozen") || has("partly-frozen") || has("free")).then_some(Ok(answer))
         };
 
         let whitelist = Vec::from_iter(has("whitelisted").then(|| "state.apply".to_owned()));
@@ -192,10 +190,10 @@ mod tests {
     fn the_first_rule_that_applies_decides_whether_a_run_starts() {
         for (circumstances, expected) in [
             ("", "AskMaster"),
-            ("free", "Start { passed_hold: None }"),
-            ("dry", "Start { passed_hold: None }"),
+            ("free", "Start { passed: [] }"),
+            ("dry", "Start { passed: [] }"),
             ("shadow grains-blackout test-mode frozen", "Refuse(ShadowMode, \"cannot run state."),
-            ("shadow dry", "Start { passed_hold: None }"),
+            ("shadow dry", "Start { passed: [] }"),
             ("grains-blackout pillar-blackout", "Refuse(GrainsBlackout, \"Minion in blackout"),
             ("pillar-blackout test-mode frozen", "Refuse(PillarBlackout, \"Minion in blackout"),
             ("pillar-blackout dry", "Refuse(PillarBlackout"),
@@ -206,11 +204,11 @@ mod tests {
             ("test-mode deployment frozen", "Refuse(TestMode, \"Refused: no state was applied"),
             ("outage", "Refuse(NoMaster, \"Refused: no state was applied"),
             ("frozen local", "Refuse(Freeze, \"Refused: no state was applied"),
-            ("frozen held automatic", "Refuse(Freeze"),
-            ("frozen dry", "Start { passed_hold: None }"),
-            ("held automatic", "LeaveOut("),
-            ("held automatic dry", "Start { passed_hold: None }"),
-            ("held", "Start { passed_hold: Some("),
+            ("frozen partly-frozen automatic", "Refuse(Freeze"),
+            ("frozen dry", "Start { passed: [] }"),
+            ("partly-frozen automatic", "LeaveOut("),
+            ("partly-frozen automatic dry", "Start { passed: [] }"),
+            ("partly-frozen", "Start { passed: [Freeze"),
         ] {
             let decision = format!("{:?}", decide_with(circumstances));
 

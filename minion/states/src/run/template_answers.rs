@@ -15,7 +15,7 @@ use saltern_sls::secrets::{Secrets, scalar_texts};
 use saltern_wire::catalog::{self, Entry, Runner};
 use saltern_wire::limits::{SECRET_CHARS_MIN, TEMPLATE_ANSWERS_BYTES_MAX};
 use saltern_wire::pillar::Pillar;
-use saltern_wire::plan::AT_KEYWORD;
+use saltern_wire::plan::{AT_KEYWORD, STAGED_KEYWORD};
 use saltern_wire::session::Call;
 use saltern_wire::stock::MinionKind;
 use saltern_wire::template_answers::{CallDigest, TemplateAnswers, is_public_option};
@@ -199,7 +199,7 @@ impl Rendering<'_> {
     pub(super) fn start_recording_answers(&self) {
         let RunOptions { verb, args, .. } = *self.options;
         let run_context = &self.engine.run_context;
-        let is_modified = ["mods", "pillar", "exclude", "whitelist", AT_KEYWORD]
+        let is_modified = ["mods", "pillar", "exclude", "whitelist", AT_KEYWORD, STAGED_KEYWORD]
             .iter()
             .any(|name| args.non_empty(name).is_some());
         let has_own_environments = ["saltenv", "pillarenv"].iter().all(|name| {

@@ -8,6 +8,7 @@
 
 use super::engine::RunContext;
 use saltern_sls::data::from_json;
+use saltern_sls::pillar::test_mode_in;
 use saltern_wire::pillar::PillarControls;
 
 impl RunContext {
@@ -18,9 +19,9 @@ impl RunContext {
             return Some("configuration");
         }
 
-        // The first value that exists decides, and it counts only if it is the boolean `true`.
-        if let Some(grain) = self.templates.context.grains.get("test") {
-            return (*grain == true).then_some("grains");
+        // The first value that exists decides.
+        if let Some(is_set) = test_mode_in(&self.templates.context.grains) {
+            return is_set.then_some("grains");
         }
 
         controls.test.then_some("pillar")

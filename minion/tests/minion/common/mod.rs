@@ -676,6 +676,9 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
         Call::Accept(jids) => state.accepted.extend(jids),
         Call::ClaimSlot(jid) => {
             *state.claims.entry(jid).or_default() += 1;
+            if state.withdrawn.contains(&jid) {
+                return Err(CallError::Invalid("no slot now".into()));
+            }
             return state
                 .slot_verdicts
                 .get(&jid)
@@ -685,6 +688,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
         }
         Call::Facts(facts) => state.facts = Some(facts),
         Call::TemplateAnswers(_) => state.answer_reports += 1,
+        Call::LastGood(_) => return Err(CallError::Invalid("this master has no files".into())),
         Call::Return(parts) => {
             // Collect the parts of each return, and store a complete one unless it is a duplicate.
             let mut verdicts = Vec::new();
@@ -777,7 +781,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             state.statistics.push((context.id, *report));
             return Ok(CallResponse::Statistics(StatisticsVerdict::Done));
         }
-        Call::Freeze { .. } => return Ok(CallResponse::Freezes(Vec::new())),
+        Call::Freeze { .. } => return Ok(CallResponse::Freezes(Default::default())),
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));
         }

@@ -26,6 +26,8 @@ pub struct FakeClusterState {
     pub accepted: BTreeSet<JobId>,
     /// The number of times that the minion has requested permission to start each batched job.
     pub claims: BTreeMap<JobId, u32>,
+    /// The batched jobs whose claims fail with `CallError::Invalid`.
+    pub withdrawn: BTreeSet<JobId>,
     /// The reply to the minion's request to start each batched job. A request for a job without an
     /// entry fails with `CallError::Unknown`.
     pub slot_verdicts: BTreeMap<JobId, SlotVerdict>,
@@ -92,6 +94,7 @@ impl Default for FakeClusterState {
             parts: BTreeMap::new(),
             accepted: BTreeSet::new(),
             claims: BTreeMap::new(),
+            withdrawn: BTreeSet::new(),
             slot_verdicts: BTreeMap::new(),
             unanswered_claims: None,
             facts: None,

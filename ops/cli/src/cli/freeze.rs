@@ -1,5 +1,5 @@
-//! `saltern freeze`, `unfreeze` and `freezes`: stop state runs on minions, allow them again, and
-//! list who has stopped them.
+//! `saltern freeze`, `unfreeze` and `freezes`: stop state runs or new revisions, allow them again,
+//! and list everything that keeps minions from running states.
 
 use super::duration::parse as parse_duration;
 use super::target::TargetOptions;
@@ -7,97 +7,207 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_api_types::endpoints::{Endpoint, FreezeMinions, ListFreezes, UnfreezeMinions};
+use saltern_api_types::endpoints::{
+    Endpoint, FreezeFiles, FreezeMinions, ListObstacles, UnfreezeCluster, UnfreezeMinions,
+};
+use saltern_api_types::files::{FreezeFilesRequest, FreezeFilesResult};
 use saltern_api_types::freeze::{FreezeRequest, UnfreezeRequest};
+use saltern_api_types::obstacle::{NO_OBSTACLE_FOUND, ObstacleQuery, ObstacleReport};
 use saltern_model::freeze::{FreezeView, UnfreezeResult, name_some};
-use saltern_wire::{Value, cast};
+use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::{JobId, Value, cast};
 use std::time::Duration;
 
-/// The commands that freeze and unfreeze minions.
+/// The commands that create, lift and list freezes.
 #[derive(Debug, clap::Subcommand)]
 pub enum FreezeCommand {
-    /// Stop state runs on minions, for an incident or for maintenance
+    /// Stop state runs on minions, or new revisions of an environment
     ///
     /// A frozen minion refuses to apply states, even if it is offline now or the job is older than
     /// the freeze. A run in progress stops between two states. Dry runs, plans and other functions
     /// still work. Freezing a minion again replaces your earlier freeze of it.
+    ///
+    /// A frozen environment takes no pushes and ignores its Git remotes and watched directories. It
+    /// can still be rolled back. Open batches, orchestrations and rollouts that could start hosts
+    /// with it are paused until you resume them.
     #[command(
-        after_help = "Example:\n  saltern freeze 'db-*' --reason 'INC-42: failover' --for 2h"
+        group(clap::ArgGroup::new("what").required(true).args(["expression", "environment"])),
+        after_help = "Examples:\n  saltern freeze 'db-*' --reason 'INC-42: failover' --for 2h\n  \
+                      saltern freeze --env base --pillar --reason audit"
     )]
     Freeze {
-        /// The minions to freeze: a glob of minion ids, unless a target option selects another kind
-        /// of expression
-        #[arg(value_name = "TARGET")]
-        expression: String,
-        /// The reason, which everyone sees whose run is refused
+        #[command(flatten)]
+        scope: ScopeOptions,
+        /// The reason, which everyone sees whose run or push is refused
         #[arg(long, value_name = "TEXT")]
         reason: String,
-        /// End the freeze after this time, for example 30m or 2h [default: never]
-        #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
+        /// End the freeze of minions after this time, for example 30m or 2h [default: never]
+        #[arg(
+            long = "for",
+            value_name = "DURATION",
+            value_parser = parse_duration,
+            conflicts_with = "environment"
+        )]
         duration: Option<Duration>,
-        #[command(flatten)]
-        target: TargetOptions,
+        /// Stop only the runs of schedules, rules and peers, and not those of operators
+        #[arg(long, conflicts_with = "environment")]
+        automatic: bool,
     },
-    /// Allow state runs on frozen minions again
+    /// Lift the freeze of minions, of an environment, of a rollout or of a restore
     ///
-    /// Runs that were refused during the freeze are not repeated.
-    #[command(after_help = "Example:\n  saltern unfreeze 'db-*'\n\n\
-                            Exits with 1 if another operator's freeze remains.")]
+    /// Runs that were refused during the freeze are not repeated. An environment publishes its Git
+    /// remotes and watched directories again, so fix them first. The minions of a rollout get the
+    /// current revision from schedules and rules again, so fix or revert the change first.
+    #[command(
+        group(
+            clap::ArgGroup::new("what")
+                .required(true)
+                .args(["expression", "environment", "rollout", "restore"])
+        ),
+        after_help = "Examples:\n  saltern unfreeze 'db-*'\n  saltern unfreeze --env base\n  \
+                      saltern unfreeze --rollout 20261123000712004501\n  \
+                      saltern unfreeze --restore\n\n\
+                      Exits with 1 if another operator's freeze of the minions remains, or if a \
+                      source of the environment cannot be read."
+    )]
     Unfreeze {
-        /// The minions to unfreeze: a glob of minion ids, unless a target option selects another
-        /// kind of expression
-        #[arg(value_name = "TARGET")]
-        expression: String,
-        /// Lift the freezes of other operators, too
+        #[command(flatten)]
+        scope: ScopeOptions,
+        /// Lift the freeze of this rollout, which has ended without success
+        #[arg(long, value_name = "ID")]
+        rollout: Option<JobId>,
+        /// Allow automatic work again after a restore or a recovery. Rules and returners handle
+        /// the events since then, and paused automations stay paused
         #[arg(long)]
+        restore: bool,
+        /// Lift the freezes that other operators have put on the minions, too
+        #[arg(long, conflicts_with_all = ["environment", "rollout", "restore"])]
         force: bool,
+        /// Do not ask for confirmation for an environment or a rollout
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// List the freezes, and everything else that keeps minions from running states
+    ///
+    /// Below the freezes come blackouts, `state.disable`, test mode, closed maintenance windows,
+    /// and paused schedules, rules, batches, orchestrations and rollouts. Each is listed with what
+    /// it blocks and how to remove it. The last lines say what was not checked.
+    ///
+    /// The command asks no minion, and works without a quorum.
+    #[command(after_help = "Examples:\n  saltern freezes\n  saltern freezes db-1")]
+    Freezes {
+        /// The minions: a glob of minion ids, unless a target option selects another kind of
+        /// expression [default: all minions]
+        #[arg(value_name = "TARGET")]
+        expression: Option<String>,
         #[command(flatten)]
         target: TargetOptions,
     },
-    /// List the frozen minions, with who froze them and why
-    #[command(after_help = "Example:\n  saltern freezes -o table")]
-    Freezes,
 }
 
-/// Runs `freeze`, `unfreeze` or `freezes`. Returns the exit code 1 if `unfreeze` left a targeted
-/// minion frozen, and otherwise 0.
+/// The arguments that select minions or an environment.
+#[derive(Debug, clap::Args)]
+pub struct ScopeOptions {
+    /// The minions: a glob of minion ids, unless a target option selects another kind of expression
+    #[arg(value_name = "TARGET")]
+    expression: Option<String>,
+    /// The environment of the file tree or, with --pillar, of the pillar tree
+    #[arg(long = "env", alias = "saltenv", value_name = "NAME")]
+    environment: Option<Environment>,
+    /// With --env, use the reactor tree instead of the file tree
+    #[arg(long, conflicts_with_all = ["expression", "pillar"])]
+    reactor: bool,
+    #[command(flatten)]
+    target: TargetOptions,
+}
+
+impl ScopeOptions {
+    /// Returns the tree and the name of the selected environment, if there is one.
+    fn environment(&self) -> Option<(TreeKind, Environment)> {
+        let tree = if self.target.is_pillar() {
+            TreeKind::Pillar
+        } else if self.reactor {
+            TreeKind::Reactor
+        } else {
+            TreeKind::Files
+        };
+        self.environment.clone().map(|name| (tree, name))
+    }
+}
+
+/// Runs `freeze`, `unfreeze` or `freezes`. Returns the exit code 1 if `unfreeze` left another
+/// operator's freeze on a targeted minion or could not read a source, and otherwise 0.
 ///
-/// Fails if the target is invalid, a request fails, or output cannot be written.
+/// Fails if the target is invalid, the operator declines, a request fails, or output cannot be
+/// written.
 pub async fn run(command: FreezeCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
-        FreezeCommand::Freeze { expression, reason, duration, target } => {
-            let target = target.target(expression)?;
-            let request = FreezeRequest { target, reason, duration_ms: duration.map(cast::millis) };
+        FreezeCommand::Freeze { scope, reason, duration, automatic } => {
+            if let Some((tree, environment)) = scope.environment() {
+                let request = FreezeFilesRequest { tree, environment, reason };
+                let response = session.client.send(FreezeFiles.body(&request)).await?;
+                let FreezeFilesResult { freezes, open_work } = session.unwrap_response(response)?;
+                session.screen.show(&FreezeList(freezes))?;
+                super::files::show_open_work(&open_work, session)?;
+                return Ok(0);
+            }
+
+            let target = scope.target.target(scope.expression.unwrap_or_default())?;
+            let duration_ms = duration.map(cast::millis);
+            let request = FreezeRequest { target, reason, duration_ms, automatic };
             let response = session.client.send(FreezeMinions.body(&request)).await?;
             let freezes = FreezeList(session.unwrap_response(response)?);
             session.screen.show(&freezes)?;
         }
-        FreezeCommand::Unfreeze { expression, force, target } => {
-            let request = UnfreezeRequest { target: target.target(expression)?, force };
-            let response = session.client.send(UnfreezeMinions.body(&request)).await?;
-            let result: UnfreezeResult = session.unwrap_response(response)?;
-            session.screen.show(&result)?;
-
-            if !result.waiting_jobs.is_empty() {
-                session.screen.warn(&format!(
-                    "earlier state jobs still wait for these minions, and may run now: {}; to \
-                     prevent that, run `saltern job kill JID`",
-                    name_some(&result.waiting_jobs)
-                ))?;
-            }
-            return Ok(u8::from(!result.remaining.is_empty()));
+        FreezeCommand::Unfreeze { rollout: Some(id), yes, .. } => {
+            super::rollout::unfreeze(id, yes, session).await?;
         }
-        FreezeCommand::Freezes => {
-            let response = session.client.send(ListFreezes).await?;
-            let freezes = FreezeList(session.unwrap_response(response)?);
-            session.screen.show_list(&freezes, "No minion is frozen.")?;
+        FreezeCommand::Unfreeze { restore: true, .. } => {
+            let response = session.client.send(UnfreezeCluster).await?;
+            let remaining = FreezeList(session.unwrap_response(response)?);
+            session.screen.note("The freeze of the restore is lifted.")?;
+            session.screen.show_list(&remaining, "Nothing is frozen.")?;
+        }
+        FreezeCommand::Unfreeze { scope, force, yes, .. } => {
+            if let Some((tree, name)) = scope.environment() {
+                return Ok(u8::from(!super::files::unfreeze(tree, name, yes, session).await?));
+            }
+
+            let target = scope.target.target(scope.expression.unwrap_or_default())?;
+            return unfreeze_minions(&UnfreezeRequest { target, force }, session).await;
+        }
+        FreezeCommand::Freezes { expression, target } => {
+            let target = expression.map(|expression| target.target(expression)).transpose()?;
+            let query = target.map(ObstacleQuery::of).unwrap_or_default();
+            let response = session.client.send(ListObstacles.query(&query)).await?;
+            let report: ObstacleReport = session.unwrap_response(response)?;
+            session.screen.show(&report)?;
         }
     }
 
     Ok(0)
 }
 
-/// The output of `freeze` and `freezes`.
+/// Lifts the freezes of minions. Returns the exit code 1 if another operator's freeze remains.
+async fn unfreeze_minions(
+    request: &UnfreezeRequest,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    let response = session.client.send(UnfreezeMinions.body(request)).await?;
+    let result: UnfreezeResult = session.unwrap_response(response)?;
+    session.screen.show(&result)?;
+
+    if !result.waiting_jobs.is_empty() {
+        session.screen.warn(&format!(
+            "earlier state jobs still wait for these minions, and may run now: {}; to prevent \
+             that, run `saltern job kill JID`",
+            name_some(&result.waiting_jobs)
+        ))?;
+    }
+    Ok(u8::from(result.remaining.iter().any(|view| view.freeze.owner.is_operator())))
+}
+
+/// The output of `freeze` and `unfreeze --restore`.
 struct FreezeList(Vec<FreezeView>);
 
 impl Printable for FreezeList {
@@ -115,6 +225,61 @@ impl Printable for FreezeList {
 
     fn table(&self) -> Table {
         freezes_table(&self.0)
+    }
+}
+
+impl Printable for ObstacleReport {
+    fn document(&self) -> Value {
+        document(self)
+    }
+
+    fn nested(&self) -> String {
+        let mut lines = Vec::new();
+        if self.freezes.is_empty() {
+            lines.push("Nothing is frozen.".to_owned());
+        }
+        lines.extend(self.freezes.iter().map(ToString::to_string));
+
+        lines.push(String::new());
+        if self.obstacles.is_empty() {
+            lines.push(NO_OBSTACLE_FOUND.to_owned());
+        }
+        for obstacle in &self.obstacles {
+            lines.push(format!("{}: {}", obstacle.minions_text(), obstacle.source));
+            lines.push(format!("    blocks: {}", obstacle.blocks));
+            lines.push(format!("    remedy: {}", obstacle.remedy));
+        }
+
+        if !self.unchecked.is_empty() {
+            lines.push(String::new());
+        }
+        lines.extend(self.unchecked.iter().map(ToString::to_string));
+        lines.iter().map(|line| sanitize(line) + "\n").collect()
+    }
+
+    fn table(&self) -> Table {
+        let mut others = Table::new(&["OBSTACLE", "MINIONS", "SOURCE", "BLOCKS", "REMEDY"]);
+        for obstacle in &self.obstacles {
+            others.row([
+                obstacle.kind.as_str().to_owned(),
+                obstacle.minions_text(),
+                obstacle.source.clone(),
+                obstacle.blocks.clone(),
+                obstacle.remedy.clone(),
+            ]);
+        }
+
+        let mut table = freezes_table(&self.freezes);
+        table.note("");
+        if self.obstacles.is_empty() {
+            table.note(NO_OBSTACLE_FOUND);
+        } else {
+            others.text().lines().for_each(|line| table.note(line));
+        }
+        for unchecked in &self.unchecked {
+            table.note(sanitize(&unchecked.to_string()));
+        }
+        table
     }
 }
 
@@ -136,9 +301,12 @@ impl Printable for UnfreezeResult {
         for minion in &self.unfrozen {
             table.row([minion.to_string(), "not frozen".to_owned()]);
         }
-        for FreezeView { freeze, minions, .. } in &self.remaining {
-            for minion in minions {
-                table.row([minion.to_string(), freeze.to_string()]);
+        for view in &self.remaining {
+            if view.minions.is_empty() {
+                table.row([view.scope_text(), view.freeze.to_string()]);
+            }
+            for minion in &view.minions {
+                table.row([minion.to_string(), view.freeze.to_string()]);
             }
         }
         table
@@ -150,17 +318,24 @@ fn describe(freezes: &[FreezeView]) -> String {
     freezes.iter().map(|view| sanitize(&view.to_string()) + "\n").collect()
 }
 
-/// Builds a table with one row for each minion of each freeze.
+/// Builds a table with one row for each minion of a freeze, and for each other scope.
 fn freezes_table(freezes: &[FreezeView]) -> Table {
-    let mut table = Table::new(&["MINION", "BY", "SINCE", "UNTIL", "REASON"]);
-    for FreezeView { freeze, minions, .. } in freezes {
-        for minion in minions {
+    let mut table = Table::new(&["SCOPE", "BLOCKS", "OWNER", "SINCE", "UNTIL", "REASON"]);
+    for view in freezes {
+        let mut scopes: Vec<String> = view.minions.iter().map(ToString::to_string).collect();
+        if scopes.is_empty() {
+            scopes.push(view.scope_text());
+        }
+
+        let freeze = &view.freeze;
+        for scope in scopes {
             table.row([
-                minion.to_string(),
-                freeze.by.clone(),
+                scope,
+                freeze.blocks.as_str().to_owned(),
+                freeze.owner.to_string(),
                 freeze.since.to_string(),
                 freeze.until_text(),
-                freeze.reason.clone(),
+                freeze.reason_text().to_owned(),
             ]);
         }
     }

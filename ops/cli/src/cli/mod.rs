@@ -6,7 +6,7 @@
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
-//!     returner · peer · orchestration · rollout · window · holds · stats · ssh · machine · gateway
+//!     returner · peer · orchestration · rollout · window · stats · ssh · machine · gateway
 //!     login · logout · access · preview
 //! ```
 //!
@@ -245,12 +245,6 @@ enum ApiCommand {
     Dismiss(dismiss::DismissArguments),
     #[command(flatten)]
     Freeze(freeze::FreezeCommand),
-    /// List the minions on which a rollout stops automatic state runs
-    ///
-    /// A rollout holds its minions until it succeeds or is dismissed. A held minion leaves out the
-    /// state runs of schedules, rules and peers, but still does those of operators.
-    #[command(after_help = "Example:\n  saltern holds")]
-    Holds,
     /// Inspect, pause, resume and kill jobs
     #[command(subcommand)]
     Job(job::JobCommand),
@@ -565,7 +559,6 @@ impl ApiCommand {
             Self::Rollout(command) => rollout::run(command, session).await,
             Self::Dismiss(arguments) => dismiss::run(arguments, session).await,
             Self::Freeze(command) => freeze::run(command, session).await,
-            Self::Holds => automation::holds::run(session).await,
             Self::Window(command) => automation::window::run(command, session).await,
             Self::Enrolment(command) => enrolment::run(command, session).await,
             Self::Gateway(command) => gateway::run(command, session).await,

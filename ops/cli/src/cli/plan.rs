@@ -32,6 +32,9 @@ pub enum PlanCommand {
     ///
     /// The command shows each change, the minions that it affects and its cause. It prints a plan
     /// id that you can pass to `saltern apply` or `saltern rollout start`.
+    ///
+    /// If the plan's environment of the state tree or of the pillar is protected, the plan uses its
+    /// newest staged revision, and says so.
     #[command(
         after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev\n  \
                       saltern plan '*' --at 3f2a9c"
@@ -100,6 +103,15 @@ pub struct PlanArguments {
     /// other environments are at their current revisions.
     #[arg(long, value_name = "REVISION")]
     at: Option<String>,
+    /// Plan with the current revisions, even if newer ones are staged
+    #[arg(long, conflicts_with = "at")]
+    current: bool,
+    /// Also use the newest staged revision of this environment, such as pillar/dev. Can be repeated
+    ///
+    /// Unless you pass --current or --at, the plan uses those of the environments in saltenv= and
+    /// pillarenv= anyway, or else those of base.
+    #[arg(long, value_name = "TREE/ENV")]
+    staged: Vec<String>,
 }
 
 /// The arguments of `saltern apply`.
@@ -171,9 +183,7 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
             return show_changes(&command, apply.plan, session).await;
         }
         PlanCommand::Apply(apply) => (apply.to_request()?, apply.waiting),
-        PlanCommand::Plan(plan) => {
-            (plan.check.to_request(plan.at.as_deref())?, plan.check.selection.waiting)
-        }
+        PlanCommand::Plan(plan) => (plan.to_request()?, plan.check.selection.waiting),
         PlanCommand::Drift(check) => (check.to_request(None)?, check.selection.waiting),
         PlanCommand::Deploy(selection) => (selection.to_request(DEPLOY)?, selection.waiting),
     };
@@ -218,6 +228,14 @@ impl CheckArguments {
     fn to_request(&self, at: Option<&str>) -> Result<SubmitJobRequest, CliError> {
         let target = self.selection.to_target()?;
         Ok(SubmitJobRequest::plan(target, self.selection.all_words(), self.leftovers, at))
+    }
+}
+
+impl PlanArguments {
+    /// Builds the request that makes the plan. A plan that goes back has no use for newer files.
+    fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
+        let uses_own_staged = !self.current && self.at.is_none();
+        Ok(self.check.to_request(self.at.as_deref())?.with_staged(uses_own_staged, &self.staged))
     }
 }
 

@@ -11,6 +11,7 @@ use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult
 use saltern_api_types::member::SecretsView;
 use saltern_api_types::orchestration::OrchestrationPage;
 use saltern_api_types::reactor::{AutomationChanges, AutomationView, EventReport};
+use saltern_api_types::revisions::{HostRevisions, RevisionSummary};
 use saltern_api_types::statistics::{Graph, GroupStatistics, HostStatistics, RankedHost, Ranking};
 use saltern_api_types::{
     Forecast, HistoryStep, JobHistory, JobPage, JobSummary, JobView, JoinTokenView, KeyView,
@@ -24,7 +25,6 @@ use saltern_model::automation::orchestration::{OrchestrationSummary, Orchestrati
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::cloud::{Machine, MachineList, ProviderStatus};
 use saltern_model::enrolment::Enrolment;
-use saltern_model::environment::FileRevision;
 use saltern_model::event::Event;
 use saltern_model::rollout::{RolloutPreview, RolloutSummary, RolloutView};
 use saltern_model::settings::Settings;
@@ -73,12 +73,12 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("files-diff", list::<FileChange>()),
         ("files-environments", list::<EnvironmentView>()),
         ("files-list", list::<FileView>()),
-        ("files-log", list::<FileRevision>()),
+        ("files-log", list::<RevisionSummary>()),
         ("files-push", single::<PushResult>()),
-        ("freezes", list::<saltern_model::freeze::FreezeView>()),
+        ("freeze", list::<saltern_model::freeze::FreezeView>()),
+        ("freezes", single::<saltern_api_types::obstacle::ObstacleReport>()),
         ("gateway-init", single::<saltern_api_types::gateway::GatewayKeyChange>()),
         ("gateway-status", single::<saltern_api_types::gateway::GatewayView>()),
-        ("holds", list::<saltern_model::hold::HoldView>()),
         ("import", list::<saltern_salt_config::ImportReport>()),
         ("import-keys", single::<super::import_keys::KeyReport>()),
         ("job-active", with_lines::<JobPage, JobSummary>()),
@@ -97,6 +97,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("minion-grain-changes", list::<saltern_model::host::GrainChange>()),
         ("minion-install", list::<minion::install::HostReport>()),
         ("minion-inventory", list::<saltern_api_types::host::HostView>()),
+        ("minion-revisions", list::<HostRevisions>()),
         ("minion-runs", list::<saltern_model::host::StateRun>()),
         ("minion-list", with_lines::<MinionList, MinionView>()),
         ("minion-move", single::<minion::moving::MoveReport>()),

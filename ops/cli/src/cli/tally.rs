@@ -333,7 +333,7 @@ mod tests {
     #[test]
     fn a_minion_that_was_left_out_is_neither_a_success_nor_a_failure() {
         let mut tally = tally();
-        let view = ReturnView { state: Progress::LeftOut, ..view(json!("Left out: held"), 3) };
+        let view = ReturnView { state: Progress::LeftOut, ..view(json!("Left out: frozen"), 3) };
 
         tally.handle_event(return_event("web-a", json!(true), 0));
         tally.handle_event(JobEvent::Return { minion: id("web-b"), view });

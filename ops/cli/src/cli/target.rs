@@ -45,6 +45,11 @@ pub struct TargetOptions {
 }
 
 impl TargetOptions {
+    /// Returns whether `--pillar` was given.
+    pub(super) fn is_pillar(&self) -> bool {
+        self.pillar
+    }
+
     /// Builds a target of the selected kind from `expression`.
     ///
     /// Fails with `Usage` if the expression is invalid, so that a mistake is never sent to a

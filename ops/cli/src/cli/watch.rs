@@ -67,7 +67,7 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
             | ApiCommand::Saved(super::saved_command::SavedCommandAction::List)
             | ApiCommand::Audit(_)
             | ApiCommand::Gateway(super::gateway::GatewayCommand::Status)
-            | ApiCommand::Freeze(super::freeze::FreezeCommand::Freezes)
+            | ApiCommand::Freeze(super::freeze::FreezeCommand::Freezes { .. })
             | ApiCommand::Enrolment(super::enrolment::EnrolmentCommand::List)
             | ApiCommand::Key(KeyCommand::List { .. } | KeyCommand::Show(_))
             | ApiCommand::Job(
@@ -80,6 +80,7 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
                 MinionCommand::List { .. }
                     | MinionCommand::Inventory(_)
                     | MinionCommand::Runs { .. }
+                    | MinionCommand::Revisions(_)
                     | MinionCommand::GrainChanges { .. }
                     | MinionCommand::Show { .. }
             )

@@ -60,7 +60,7 @@ impl RolloutReport {
 }
 
 /// Rolls out the broken change, and kills the leader during the second wave. Then reverts the
-/// change and dismisses the rollout. Returns `None` if the cluster has too few minions for this.
+/// change and unfreezes the rollout. Returns `None` if the cluster has too few minions for this.
 ///
 /// Fails if a master cannot be started again, or if a request or a `saltern` command fails.
 pub(crate) async fn demonstrate(
@@ -92,8 +92,7 @@ pub(crate) async fn demonstrate(
     std::fs::write(&source, BROKEN_CONFIG)?;
     terminal.run("files push salt", 0, narrator).await?;
     let plan = terminal.run("plan '*'", 0, narrator).await?;
-    let line =
-        format!("rollout start {plan} --waves 1,100% --budget {BUDGET} --back-to previous --yes");
+    let line = format!("rollout start {plan} --waves 1,100% --budget {BUDGET} --yes");
     let mut following = terminal.start(&line, narrator)?;
 
     // Kill the leader as soon as a minion of the second wave has the change.
@@ -136,7 +135,7 @@ pub(crate) async fn demonstrate(
     narrator.print_line("\nThe change is reverted, so that the minions can be released.");
     std::fs::write(&source, DESIRED_CONFIG)?;
     terminal.run("files push salt", 0, narrator).await?;
-    terminal.run(&format!("rollout dismiss {} --yes", summary.id), 0, narrator).await?;
+    terminal.run(&format!("unfreeze --rollout {} --yes", summary.id), 0, narrator).await?;
     Ok(Some(report))
 }
 

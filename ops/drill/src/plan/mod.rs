@@ -606,7 +606,7 @@ fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) 
                 Some(WorkloadKind::Schedule) => "a temporary schedule, which runs every second",
                 Some(WorkloadKind::Orchestration) => "an orchestration, which runs",
                 Some(WorkloadKind::Rollout) => {
-                    "a rollout, which holds the canaries, fails on purpose and runs"
+                    "a rollout, which freezes the canaries, fails on purpose and runs"
                 }
                 None => "nothing",
             };

@@ -38,6 +38,7 @@ impl Workload {
         let request = RolloutRequest {
             waves: vec![first_wave, BatchSize::Percentage(10_000)],
             budget: BatchSize::Minions(1),
+            no_rollback: true,
             ..RolloutRequest::new(PlanId { jid, within: None })
         };
 

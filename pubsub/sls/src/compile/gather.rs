@@ -106,6 +106,7 @@ impl<'a> HighCollector<'a> {
             .filter(|module| self.renderer.reacts_to_watch(module))
             .cloned()
             .collect();
+        self.high.rendered_sls = self.seen.into_iter().collect();
         if self.errors.is_empty() { Ok(self.high) } else { Err(self.errors) }
     }
 

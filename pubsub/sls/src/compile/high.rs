@@ -8,6 +8,7 @@ use crate::data::{
 use crate::error::{Error, SourceLocation};
 use crate::guard::{Guard, Surroundings};
 use indexmap::IndexMap;
+use std::collections::BTreeSet;
 
 /// The high data of one state run: all state declarations, before they are compiled into ordered
 /// states.
@@ -19,6 +20,8 @@ pub struct High {
     pub(super) extensions: Vec<(String, Declaration)>,
     /// The items of all `exclude` lists.
     pub(super) exclusions: Vec<Value>,
+    /// The environment and name of every SLS that was rendered.
+    pub(super) rendered_sls: BTreeSet<(String, String)>,
     /// The state modules used in this run that may react to `watch`, as reported by the program
     /// that embeds the state engine.
     pub(super) watch_modules: Vec<String>,
@@ -81,6 +84,18 @@ impl High {
     /// Leaves out the states whose function, such as `pkg.installed`, matches one of `globs`.
     pub fn disable_functions(&mut self, globs: Vec<String>) {
         self.disabled_functions = globs;
+    }
+
+    /// Returns the environment and name of every SLS that was rendered, even if it has no states.
+    pub fn rendered_sls(&self) -> &BTreeSet<(String, String)> {
+        &self.rendered_sls
+    }
+
+    /// Returns whether [`Self::disable_functions`] leaves out one of the states.
+    pub fn has_disabled_states(&self) -> bool {
+        let matches_a_state =
+            |glob: &String| self.states().any(|state| fnmatch(glob, &state.full_function()));
+        self.disabled_functions.iter().any(matches_a_state)
     }
 
     /// Compiles the declarations into the ordered states of a run.

@@ -106,7 +106,7 @@ pub struct Keepalive {
     pub unrestricted: Unrestricted,
 }
 
-/// A set of minions that are certainly neither frozen nor held by a rollout (ADR 103).
+/// A set of minions that are certainly not frozen in any way (ADR 103).
 ///
 /// The set has one bit for all ordinals with the same remainder modulo 64, so its size does not
 /// depend on the fleet. A minion that is not in the set has to ask. The default set is empty.

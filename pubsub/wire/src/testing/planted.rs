@@ -107,6 +107,14 @@ pub enum Planted {
     LateFailureIgnored,
     /// A rollout goes on after a wave with no healthy minion, as long as its budget lasts.
     UnhealthyWavePassed,
+    /// A rollback takes a host back to its last good states, but keeps the pillar of the plan.
+    RollbackKeepsNewPillar,
+    /// A minion applies a revision although it has already applied a newer one.
+    OlderRevisionApplied,
+    /// A job that names no revision gets the newest one, even if that is staged.
+    StagedRevisionServed,
+    /// The freeze of a restored cluster does not stop the minions' automatic runs.
+    RestoreFreezeSkipsMinions,
     /// A cloud minion trusts an empty listing, although an earlier request may have created an
     /// instance that the provider does not list yet.
     EmptyListingTrusted,
@@ -159,7 +167,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 39] = [
+    pub const ALL: [(Planted, &str); 43] = [
         (Planted::PoisonousEvent, "poisonous-event"),
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
@@ -194,6 +202,10 @@ mod chosen {
         (Planted::UnfinishedHostsNotCounted, "unfinished-hosts-not-counted"),
         (Planted::LateFailureIgnored, "late-failure-ignored"),
         (Planted::UnhealthyWavePassed, "unhealthy-wave-passed"),
+        (Planted::RollbackKeepsNewPillar, "rollback-keeps-new-pillar"),
+        (Planted::OlderRevisionApplied, "older-revision-applied"),
+        (Planted::StagedRevisionServed, "staged-revision-served"),
+        (Planted::RestoreFreezeSkipsMinions, "restore-freeze-skips-minions"),
         (Planted::EmptyListingTrusted, "empty-listing-trusted"),
         (Planted::DestroyedMachineKeepsKey, "destroyed-machine-keeps-key"),
         (Planted::DuplicateNotReported, "duplicate-not-reported"),

@@ -32,7 +32,7 @@ impl<'a> PushPattern<'a> {
 }
 
 impl Grant {
-    /// Checks that this grant allows rolling an environment back, and resuming it afterwards.
+    /// Checks that this grant allows rolling an environment back, freezing it and unfreezing it.
     /// `caller` is the name of the grant's holder, for the error message.
     ///
     /// A rollback discards the changes of every source, so it counts as a forced push. Only an
@@ -50,6 +50,17 @@ impl Grant {
                 self.require(caller, Role::Admin)
             }
         }
+    }
+
+    /// Checks that this grant allows making a staged revision of an environment current. That is
+    /// the permission to roll it back, because a rollback can make any revision current too.
+    pub fn may_promote(
+        &self,
+        caller: &str,
+        tree: TreeKind,
+        environment: &Environment,
+    ) -> Result<(), Denied> {
+        self.may_roll_back(caller, tree, environment)
     }
 
     /// Checks that this grant allows pushing to `environment` of `tree`. With `force`, the push may

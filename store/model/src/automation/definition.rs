@@ -25,6 +25,22 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// Returns whether the freeze of a restore stops the automation. Windows keep working, because
+    /// the rollouts of operators need them.
+    pub fn is_stopped_by_restore(&self) -> bool {
+        match &self.kind {
+            DefinitionKind::Rule(_)
+            | DefinitionKind::Phases(_)
+            | DefinitionKind::Schedule(_)
+            | DefinitionKind::Presence
+            | DefinitionKind::Peers(_)
+            | DefinitionKind::Returner(_) => true,
+            DefinitionKind::Window(_) | DefinitionKind::Runner(_) | DefinitionKind::Workflow(_) => {
+                false
+            }
+        }
+    }
+
     /// Returns the name of the maintenance window outside of which the automation begins no work,
     /// if it has one.
     pub fn window(&self) -> Option<&AutomationId> {

@@ -62,10 +62,14 @@ pub struct Automation {
     /// The log index of the row's last change. A step counts only if it names this version.
     pub version: u64,
     /// The position of the first event that the automation could handle. Earlier events happened
-    /// before it was defined.
+    /// before it was defined, or before the cluster was restored.
     pub began: Cursor,
     /// The position up to which the automation has handled all events.
     pub cursor: Cursor,
+    /// The cursor that a returner had before a restore, until it has told its destination about
+    /// the gap between that position and `began`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gap_after: Option<Cursor>,
     /// The pause, or `None` if the automation is active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Pause>,
@@ -94,9 +98,6 @@ pub enum PauseReason {
     /// The automation reacted to too many events that rules had caused. It continues at its cursor
     /// when it is resumed.
     Loop,
-    /// The cluster was restored or recovered, so it cannot know what has already run. The
-    /// automation continues with new events when it is resumed.
-    Restored,
 }
 
 /// The totals of an automation's work.

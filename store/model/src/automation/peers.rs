@@ -138,9 +138,15 @@ pub enum PeerDenied {
     /// The call has a keyword argument that only the minion itself may set.
     #[error("a peer call cannot have the reserved argument {0:.128}; remove it")]
     Reserved(String),
-    /// An operator, a restore or a recovery has paused the automation [`PEERS`].
+    /// An operator has paused the automation [`PEERS`].
     #[error("peer calls are paused; resume them with `saltern automation resume peers`")]
     Paused,
+    /// A restore or a recovery has frozen the cluster.
+    #[error(
+        "peer calls are frozen after a restore or recovery; allow them with `saltern unfreeze \
+         --restore`"
+    )]
+    Frozen,
     /// Checking the call exceeded the work budget.
     #[error(
         "cannot check this peer call, because that needs {0}; pass shorter arguments, or simplify \

@@ -38,7 +38,8 @@ pub enum SkipReason {
     OwnCause,
     /// The chain of rules that caused the event has reached its maximum length.
     ChainTooLong,
-    /// Events were deleted before the rule had read them. This counts once for the whole gap.
+    /// Events were deleted before the rule had read them, or a restore has passed over them. This
+    /// counts once for the whole gap.
     Gap,
     /// An occurrence of a schedule could not run on time, and its policy `missed` dropped it.
     Missed,

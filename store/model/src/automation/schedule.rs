@@ -77,10 +77,10 @@ pub struct Occurrences {
     /// The number of targeted minions that were left out, because they had reached `maxrunning`.
     #[serde(default)]
     pub busy_minions: u64,
-    /// The number of targeted minions that a rollout held, if the job runs states. Those minions
+    /// The number of targeted minions with automatic runs frozen, if the job runs states. They
     /// leave out the run, unless it is a dry run.
     #[serde(default, skip_serializing_if = "is_zero")]
-    pub held_minions: u64,
+    pub frozen_minions: u64,
     /// The operator who asked for the run, if it was outside of the schedule's times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested_by: Option<String>,

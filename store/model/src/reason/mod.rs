@@ -83,8 +83,8 @@ pub enum Reason {
     #[error("the cluster was restored or recovered")]
     RolloutRestored,
     #[error(
-        "too many of its minions are offline or frozen; dismiss it, and start another rollout when \
-         they are available"
+        "too many of its minions are offline or frozen; unfreeze it, and start another rollout \
+         when they are available"
     )]
     TooManyUnavailable,
 }

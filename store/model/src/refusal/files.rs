@@ -2,10 +2,11 @@
 
 use super::RefusalKind;
 use crate::environment::{ENVIRONMENTS_MAX, SOURCE_NAME_BYTES_MAX, SOURCES_MAX};
-use crate::rollback::{describe_hold, files_command};
+use crate::rollback::{files_command, freeze_notice};
+use saltern_wire::MasterId;
 use saltern_wire::binary::BinaryError;
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
-use saltern_wire::{LogicalTime, MasterId};
+use saltern_wire::freeze::Freeze;
 use serde::{Deserialize, Serialize};
 
 /// The reason why a command on environments of files or minion binaries is refused.
@@ -35,14 +36,8 @@ pub enum FilesRefusal {
          change was not made; review `saltern files log`, then push again"
     )]
     RemovedMeanwhile { tree: TreeKind, environment: Environment },
-    #[error("{}", describe_hold(*tree, environment, *commit, by, *time))]
-    Held {
-        tree: TreeKind,
-        environment: Environment,
-        commit: ObjectId,
-        by: String,
-        time: LogicalTime,
-    },
+    #[error("{}", freeze_notice(*tree, environment, *commit, freeze))]
+    Frozen { tree: TreeKind, environment: Environment, commit: ObjectId, freeze: Box<Freeze> },
     #[error(
         "revision {} of {tree}/{environment} can no longer be restored; choose another from `{}`",
         commit.short(),
@@ -60,11 +55,8 @@ pub enum FilesRefusal {
         commit.short()
     )]
     HolderLeft { commit: ObjectId, master: MasterId },
-    #[error(
-        "{tree}/{environment} is not held by a rollback, so there is nothing to resume; see \
-         `saltern files environments`"
-    )]
-    NotHeld { tree: TreeKind, environment: Environment },
+    #[error("{tree}/{environment} is not frozen; see `saltern freezes`")]
+    NotFrozen { tree: TreeKind, environment: Environment },
     #[error(
         "revision {} of {tree}/{environment} is too old to be used; run the command or make the \
          plan again with the current revision",
@@ -98,19 +90,38 @@ pub enum FilesRefusal {
          `saltern files remove`"
     )]
     ShareUsed { environment: Environment, name: String, tree: TreeKind, owned: usize, free: usize },
+    #[error(
+        "environment {tree}/{environment} is protected, so it cannot be removed; ask an admin to \
+         run `{}` first",
+        files_command("unprotect", *tree, environment)
+    )]
+    Protected { tree: TreeKind, environment: Environment },
+    #[error(
+        "the {tree} tree has no staged revisions, because no plan could use them; protect an \
+         environment of the state tree or the pillar"
+    )]
+    NotProtectable { tree: TreeKind },
+    #[error(
+        "{tree}/{environment} has no such staged revision that is newer than the current one; see \
+         `{}`",
+        files_command("log", *tree, environment)
+    )]
+    NotStaged { tree: TreeKind, environment: Environment },
 }
 
 impl FilesRefusal {
     pub(super) fn kind(&self) -> RefusalKind {
         match self {
-            Self::Held { .. } | Self::InvalidSources { .. } | Self::BinaryPushed => {
+            Self::Frozen { .. } | Self::InvalidSources { .. } | Self::BinaryPushed => {
                 RefusalKind::Invalid
             }
+            Self::Protected { .. } | Self::NotProtectable { .. } => RefusalKind::Invalid,
             Self::BinaryNotFound { .. }
+            | Self::NotStaged { .. }
             | Self::EnvironmentNotFound { .. }
             | Self::SourceNotFound { .. }
             | Self::NotRestorable { .. }
-            | Self::NotHeld { .. }
+            | Self::NotFrozen { .. }
             | Self::RevisionTooOld { .. } => RefusalKind::NotFound,
             Self::ChangedMeanwhile { .. }
             | Self::RemovedMeanwhile { .. }

@@ -3,6 +3,7 @@
 use super::RefusalKind;
 use crate::freeze::REASON_BYTES_MAX;
 use crate::label::LabelsError;
+use saltern_wire::freeze::FreezeOwner;
 use saltern_wire::limits::{FACTS_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
 use saltern_wire::{MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,11 @@ pub enum MinionRefusal {
          nested too deeply, so previews cannot use them"
     )]
     AnswersTooLarge { ordinal: Ordinal },
+    #[error(
+        "the last good revisions of the minion with internal number {ordinal} are malformed or too \
+         large, so they were not stored"
+    )]
+    InvalidLastGood { ordinal: Ordinal },
     #[error(transparent)]
     InvalidLabels(LabelsError),
     #[error(
@@ -38,6 +44,13 @@ pub enum MinionRefusal {
     FrozenByOther { who: String, reason: String },
     #[error("none of the targeted minions is frozen; see `saltern freezes`")]
     NotFrozen,
+    #[error(
+        "nothing was unfrozen, because the freeze belongs to {owner}; {}",
+        owner.remedy()
+    )]
+    NotFrozenByOperator { owner: FreezeOwner },
+    #[error("no restore or recovery has frozen the cluster; see `saltern freezes`")]
+    ClusterNotFrozen,
     #[error(
         "invalid mine function name {name:?}; use 1 to {FUNCTION_NAME_BYTES_MAX} bytes without NUL \
          characters"
@@ -73,14 +86,18 @@ impl MinionRefusal {
     pub(super) fn kind(&self) -> RefusalKind {
         match self {
             Self::InvalidLabels(_)
+            | Self::InvalidLastGood { .. }
             | Self::InvalidFreezeReason { .. }
             | Self::InvalidFreezeDuration { .. }
             | Self::InvalidMineFunction { .. } => RefusalKind::Invalid,
             Self::NotFrozen
+            | Self::ClusterNotFrozen
             | Self::MineOfUnaccepted { .. }
             | Self::NoLongerAccepted { .. }
             | Self::LabelsOfUnaccepted { .. } => RefusalKind::NotFound,
-            Self::TooManyFreezes { .. } | Self::FrozenByOther { .. } => RefusalKind::Conflict,
+            Self::TooManyFreezes { .. }
+            | Self::FrozenByOther { .. }
+            | Self::NotFrozenByOperator { .. } => RefusalKind::Conflict,
             Self::AnswersTooLarge { .. }
             | Self::MineValueTooLarge { .. }
             | Self::TooManyMineFunctions { .. }

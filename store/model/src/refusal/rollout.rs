@@ -3,7 +3,7 @@
 use super::RefusalKind;
 use crate::freeze::name_first;
 use crate::rollout::{RolloutControl, RolloutStatus};
-use saltern_wire::hold::Hold;
+use saltern_wire::freeze::Freeze;
 use saltern_wire::{JobId, MinionId};
 use serde::{Deserialize, Serialize};
 
@@ -13,13 +13,13 @@ pub enum RolloutRefusal {
     #[error("the options of rollout {rollout} are invalid; see `saltern rollout start --help`")]
     InvalidOptions { rollout: JobId },
     #[error(
-        "cannot dismiss rollout {rollout}, because its status is \"{status}\"; wait for it to end, \
-         or first run `saltern rollout kill {rollout}`"
+        "cannot unfreeze rollout {rollout}, because its status is \"{status}\"; wait for it to \
+         end, or first run `saltern rollout kill {rollout}`"
     )]
     NotEnded { rollout: JobId, status: RolloutStatus },
     #[error(
-        "cannot {} rollout {rollout}, because its status is \"{status}\"; to go on, dismiss it and \
-         start another rollout",
+        "cannot {} rollout {rollout}, because its status is \"{status}\"; to go on, unfreeze it \
+         and start another rollout",
         control.as_str()
     )]
     Ended { rollout: JobId, control: RolloutControl, status: RolloutStatus },
@@ -34,13 +34,12 @@ pub enum RolloutRefusal {
     )]
     OtherWave { rollout: JobId, wave: u32, waiting: usize },
     #[error(
-        "cannot start the rollout, because {} {} {hold}; wait for that rollout to succeed or, once \
-         it has stopped, run `saltern rollout dismiss {}`",
+        "cannot start the rollout, because {} {} {freeze}; {}",
         name_first(named, *count),
         if *count == 1 { "is" } else { "are" },
-        hold.rollout
+        freeze.owner.remedy()
     )]
-    MinionsHeld { hold: Hold, named: Vec<MinionId>, count: usize },
+    MinionsFrozen { freeze: Box<Freeze>, named: Vec<MinionId>, count: usize },
     #[error("the waves of rollout {rollout} are malformed; this is a bug")]
     MalformedWaves { rollout: JobId },
     #[error(
@@ -49,8 +48,8 @@ pub enum RolloutRefusal {
     )]
     PlanRolledBack { plan: JobId, rollout: JobId },
     #[error(
-        "{max} rollouts are in progress or still hold minions; find them with `saltern rollout \
-         list`, and dismiss those that have stopped"
+        "{max} rollouts are in progress or keep minions frozen; find them with `saltern rollout \
+         list`, and unfreeze those that have stopped"
     )]
     TooMany { max: usize },
     #[error(
@@ -75,7 +74,7 @@ impl RolloutRefusal {
             | Self::Ended { .. }
             | Self::NoApprovalNeeded { .. }
             | Self::OtherWave { .. }
-            | Self::MinionsHeld { .. }
+            | Self::MinionsFrozen { .. }
             | Self::PlanRolledBack { .. } => RefusalKind::Conflict,
             Self::TooMany { .. } | Self::Soaking { .. } => RefusalKind::Limit,
         }

@@ -4,8 +4,8 @@
 //!   ┌─▶ apply a wave ─▶ soak ─▶ check all changed minions ─▶ check the URL ─▶ approval ─┐
 //!   └──────────────────────────── the next wave ◀───────────────────────────────────────┘
 //!
-//!   the budget is used up ─▶ minions in progress finish ─▶ roll back, if that was asked for
-//!   a wave has no healthy minion ────────────────────────▶ roll back, if that was asked for
+//!   the budget is used up ─▶ minions in progress finish ─▶ roll back (ADR 128)
+//!   a wave has no healthy minion ────────────────────────▶ roll back (ADR 128)
 //! ```
 //!
 //! This module has the operator's request. [`record`] has the replicated state of a rollout, and
@@ -30,8 +30,8 @@ use saltern_wire::time::human_millis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The value of `back_to` that selects the revision before the plan's.
-pub const PREVIOUS: &str = "previous";
+/// The maximum number of steps of one rollback. Each is a job, and they run one after the other.
+pub const ROLLBACK_STEPS_MAX: usize = 64;
 
 /// The maximum number of waves of one rollout.
 pub const WAVES_MAX: usize = 32;
@@ -85,9 +85,13 @@ pub struct RolloutRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<AutomationId>,
     /// The revision of the state tree that the changed minions get if the rollout fails: its number
-    /// in `saltern files log`, a prefix of its id, or `previous`.
+    /// in `saltern files log`, or a prefix of its id. By default, each minion goes back to its own
+    /// last good states. It gets its last good pillar in both cases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub back_to: Option<String>,
+    /// Whether the changed minions keep the change if the rollout fails.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_rollback: bool,
 }
 
 /// An operator's command to a rollout that has been started.
@@ -105,8 +109,8 @@ pub enum RolloutControl {
     Resume,
     /// Ends the rollout without rolling back. Minions that are applying states finish.
     Kill,
-    /// Releases the hold of a rollout that has ended without success.
-    Dismiss,
+    /// Lifts the freeze of a rollout that has ended without success.
+    Unfreeze,
 }
 
 impl RolloutControl {
@@ -117,12 +121,16 @@ impl RolloutControl {
             Self::Pause => "pause",
             Self::Resume => "resume",
             Self::Kill => "kill",
-            Self::Dismiss => "dismiss",
+            Self::Unfreeze => "unfreeze",
         }
     }
 
     /// Returns the command line that sends this command to the rollout `id`.
     pub fn command_line(self, id: JobId) -> String {
+        if self == Self::Unfreeze {
+            return format!("saltern unfreeze --rollout {id}");
+        }
+
         let line = format!("saltern rollout {} {id}", self.as_str());
         if let Self::Approve { wave } = self { format!("{line} --wave {wave}") } else { line }
     }
@@ -169,6 +177,9 @@ pub enum RolloutOptionError {
          that begin with https:// or http://, without spaces or #"
     )]
     CheckUrl,
+    /// A revision to go back to is given, although the rollback is turned off.
+    #[error("a rollout cannot have both --back-to and --no-rollback; leave one of them out")]
+    RollbackConflict,
     /// The waves do not include all minions of the plan.
     #[error(
         "the waves include only {included} of the plan's {minion_count} minions; end --waves with \
@@ -197,6 +208,7 @@ impl RolloutRequest {
             approve: false,
             window: None,
             back_to: None,
+            no_rollback: false,
         }
     }
 
@@ -230,6 +242,10 @@ impl RolloutRequest {
             if !(least..=DURATION_MS_MAX).contains(&millis) {
                 return Err(RolloutOptionError::Duration { option, millis, least });
             }
+        }
+
+        if self.no_rollback && self.back_to.is_some() {
+            return Err(RolloutOptionError::RollbackConflict);
         }
 
         // The message does not quote the URL, which may contain a password.
@@ -311,6 +327,10 @@ mod tests {
             (
                 RolloutRequest { timeout_ms: 0, ..valid.clone() },
                 "is out of range for a rollout's --timeout",
+            ),
+            (
+                RolloutRequest { back_to: Some("7".into()), no_rollback: true, ..valid.clone() },
+                "cannot have both --back-to and --no-rollback",
             ),
             (
                 RolloutRequest { check_url: Some("file:///etc/shadow".into()), ..valid },

@@ -8,20 +8,23 @@ use super::RolloutRequest;
 use super::view::{JobPurpose, RollbackTarget, RolloutStatus, Stop, StopReason};
 use crate::access::Actor;
 use crate::batch::{BatchPolicy, OFFER_CUTOFF_MS};
+use crate::staging::Promotion;
 use roaring::RoaringBitmap;
 use saltern_wire::authoriser::Excess;
 use saltern_wire::batch::BatchSize;
 use saltern_wire::crypto::Signed;
 use saltern_wire::excerpt::{DescribedCall, ParameterNames};
 use saltern_wire::fetch::Revisions;
+use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::function::Invocation;
 use saltern_wire::health_check::HEALTH_KEYWORD;
 use saltern_wire::job::{Job, Progress, bitmap};
 use saltern_wire::plan::{APPLY_PLAN, KEY_CHANGED_SINCE_PLAN, PLAN};
 use saltern_wire::sensitive::Sensitive;
 use saltern_wire::target::Target;
-use saltern_wire::{JobId, LogicalTime, Map, Value, cast};
+use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value, cast};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The arguments of a plan that select its states, and that `state.check` also takes.
 const SELECTING_ARGUMENTS: [&str; 5] = ["mods", "exclude", "saltenv", "pillarenv", "pillar"];
@@ -54,10 +57,15 @@ pub struct RolloutSpec {
     /// The number of minions that `request.concurrency` selected, at least 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u64>,
-    /// The revision that `request.back_to` selected.
-    pub back_to: Option<RollbackTarget>,
+    /// The steps of the rollback, in order. A minion that is in none of them cannot be rolled back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub back_to: Vec<RollbackStep>,
+    /// The ordinals of the minions on which all planned SLS were already good at the plan's
+    /// revisions. Their runs by this rollout stay good if it stops.
+    #[serde(default, with = "bitmap", skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub already_good: RoaringBitmap,
     /// The ordinals of all minions of the plan, including those that are in no wave. The rollout
-    /// holds those whose keys are still accepted.
+    /// freezes those whose keys are still accepted.
     #[serde(with = "bitmap")]
     pub minions: RoaringBitmap,
     /// What the proposing master's catalog says about the plan and the rollout's jobs.
@@ -65,9 +73,45 @@ pub struct RolloutSpec {
     pub excerpt: RolloutExcerpt,
 }
 
+/// One state run of a rollback, with the minions that need it (ADR 128).
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RollbackStep {
+    /// The revisions of the state tree that override the plan's.
+    pub files: BTreeMap<Environment, ObjectId>,
+    /// The revisions of the pillar, which replace all of the plan's.
+    pub pillar: BTreeMap<Environment, ObjectId>,
+    /// The last cluster time at which those revisions of the pillar were current, unless it is the
+    /// plan's. See [`Revisions::chosen`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen: Option<LogicalTime>,
+    /// The SLS to apply, or `None` to select the states as the plan does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sls: Option<SlsList>,
+    /// The ordinals of the minions that take this step if they have been changed.
+    #[serde(with = "bitmap")]
+    pub minions: RoaringBitmap,
+}
+
+/// Some SLS of one environment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlsList {
+    /// The environment.
+    pub saltenv: Environment,
+    /// The names of the SLS, in the order in which they are applied.
+    pub mods: Vec<String>,
+}
+
+impl RollbackStep {
+    /// Returns the step as operators see it, with the ids of its `minions` and its job.
+    pub fn to_target(&self, minions: Vec<MinionId>, jid: Option<JobId>) -> RollbackTarget {
+        let sls = self.sls.as_ref().map(|list| list.mods.clone()).unwrap_or_default();
+        RollbackTarget { minions, files: self.files.clone(), pillar: self.pillar.clone(), sls, jid }
+    }
+}
+
 /// Returns the notice about the `minions` of a rollout's plan that have lost their key since, or
 /// `None` if there are none.
-pub fn removed_notice(minions: &[saltern_wire::MinionId]) -> Option<String> {
+pub fn removed_notice(minions: &[MinionId]) -> Option<String> {
     (!minions.is_empty()).then(|| {
         let names = crate::freeze::name_some(minions);
         format!("the rollout leaves out {names}, in each case because {KEY_CHANGED_SINCE_PLAN}")
@@ -107,6 +151,9 @@ pub struct RolloutJob {
     pub purpose: JobPurpose,
     /// The position of the wave during which the job was opened, counted from 0.
     pub wave: usize,
+    /// The position of the job's step in the rollback, counted from 0. It is 0 for other jobs.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub step: usize,
     /// The cluster time at which the job expires for the minions that have not accepted it.
     pub expires: LogicalTime,
     /// The minions that have started the job.
@@ -148,6 +195,9 @@ pub struct Rollout {
     pub waves: Vec<Wave>,
     /// The position of the current wave, counted from 0.
     pub wave: usize,
+    /// The position of the current step of the rollback, counted from 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub step: usize,
     /// The current stage.
     pub stage: Stage,
     /// The cluster time at which the stage began.
@@ -168,12 +218,19 @@ pub struct Rollout {
     pub unchecked: RoaringBitmap,
     /// The operator who has paused the rollout.
     pub paused_by: Option<String>,
+    /// Whether the pause comes from the freeze of an environment. Such a pause ends when the
+    /// rollout stops, so that it can roll back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused_by_freeze: bool,
+    /// The result of promoting the plan's staged revisions, if the rollout has succeeded with any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promotion: Option<Promotion>,
     /// The reason why no further minion may apply the plan.
     pub stop: Option<Stop>,
     /// The reason why the rollout ended early after it had stopped, such as a kill of its rollback.
     pub interrupted: Option<StopReason>,
-    /// The cluster time at which an operator dismissed the rollout.
-    pub dismissed: Option<LogicalTime>,
+    /// The cluster time at which an operator lifted the rollout's freeze.
+    pub unfrozen: Option<LogicalTime>,
 }
 
 /// One step of a rollout. It carries what only the leader can do or know.
@@ -189,6 +246,10 @@ pub enum RolloutAction {
     UrlChecked(Result<(), String>),
     /// Ends the rollout, which cannot continue for this reason.
     Fail(String),
+}
+
+fn is_zero(number: &usize) -> bool {
+    *number == 0
 }
 
 impl RolloutExcerpt {
@@ -231,7 +292,17 @@ impl RolloutSpec {
         parameters.describe(self.call(purpose), own.map(|(_, excess)| excess.clone()).collect())
     }
 
-    /// Returns the call that a job with this `purpose` makes.
+    /// Returns the call that the job of a rollback's `step` makes.
+    pub fn rollback_call(&self, step: &RollbackStep) -> Invocation {
+        let mut call = self.call(JobPurpose::Rollback);
+        if let Some(SlsList { saltenv, mods }) = &step.sls {
+            call.keywords.insert("mods".into(), mods.clone().into());
+            call.keywords.insert("saltenv".into(), saltenv.as_str().into());
+        }
+        call
+    }
+
+    /// Returns the call that a job with this `purpose` makes for the plan's own states.
     pub fn call(&self, purpose: JobPurpose) -> Invocation {
         let seconds = std::time::Duration::from_millis(self.request.healthy_for_ms).as_secs_f64();
         let (function, arguments, mut keywords, seconds) = match purpose {
@@ -277,19 +348,26 @@ impl RolloutSpec {
         Some(BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms })
     }
 
-    /// Returns the purposes of all jobs that the rollout may open.
+    /// Returns the purposes of the jobs that the starter must be allowed to run. A rollback counts
+    /// only if the starter has named its revision, because the default must not prevent a start.
     pub fn purposes(&self) -> Vec<JobPurpose> {
-        let rollback = self.back_to.as_ref().map(|_| JobPurpose::Rollback);
+        let rollback = self.request.back_to.as_ref().map(|_| JobPurpose::Rollback);
         [JobPurpose::Apply, JobPurpose::Check].into_iter().chain(rollback).collect()
     }
 
-    /// Returns the revisions that a job with this `purpose` uses.
-    pub fn revisions_for(&self, purpose: JobPurpose) -> Revisions {
+    /// Returns the revisions that the job of a rollback's `step` uses. Their ages are still those
+    /// of the plan.
+    pub fn rollback_revisions(&self, step: &RollbackStep) -> Revisions {
         let mut revisions = self.revisions.clone();
-        if let Some(target) = self.back_to.as_ref().filter(|_| purpose == JobPurpose::Rollback) {
-            revisions.files.insert(target.environment.clone(), target.commit);
-        }
+        revisions.files.extend(step.files.clone());
+        revisions.pillar.clone_from(&step.pillar);
+        revisions.chosen = step.chosen.or(revisions.chosen);
         revisions
+    }
+
+    /// Returns the commits of files and pillar that the steps of the rollback name.
+    pub fn rollback_commits(&self) -> impl Iterator<Item = &ObjectId> {
+        self.back_to.iter().flat_map(|step| step.files.values().chain(step.pillar.values()))
     }
 
     /// Returns those of the plan's arguments that have one of `names`, as keyword arguments.
@@ -321,13 +399,13 @@ impl JobPurpose {
 }
 
 impl RolloutJob {
-    /// Creates the record of `job`, which is opened for `purpose` during the wave at position
-    /// `wave`.
-    pub fn new(job: &Job, purpose: JobPurpose, wave: usize) -> Self {
+    /// Creates the record of `job`, which `rollout` opens now for `purpose`.
+    pub fn new(job: &Job, purpose: JobPurpose, rollout: &Rollout) -> Self {
         Self {
             jid: job.jid,
             purpose,
-            wave,
+            wave: rollout.wave,
+            step: rollout.step,
             expires: job.expires(),
             started: RoaringBitmap::new(),
             passed: RoaringBitmap::new(),
@@ -345,6 +423,7 @@ impl Rollout {
             started: now,
             waves,
             wave: 0,
+            step: 0,
             stage: Stage::Due(JobPurpose::Apply),
             since: now,
             jobs: Vec::new(),
@@ -353,9 +432,11 @@ impl Rollout {
             frozen: RoaringBitmap::new(),
             unchecked: RoaringBitmap::new(),
             paused_by: None,
+            is_paused_by_freeze: false,
+            promotion: None,
             stop: None,
             interrupted: None,
-            dismissed: None,
+            unfrozen: None,
         }
     }
 
@@ -411,14 +492,14 @@ impl Rollout {
         matches!(self.stage, Stage::Ended(_))
     }
 
-    /// Returns whether the job that applies the earlier revision is due or running.
+    /// Returns whether a job of the rollback is due or running.
     pub fn is_rolling_back(&self) -> bool {
         self.stage == Stage::Due(JobPurpose::Rollback)
             || self.current_job().is_some_and(|job| job.purpose == JobPurpose::Rollback)
     }
 
-    /// Returns whether the rollout has stopped for a reason that calls for the earlier revision.
-    pub fn needs_rollback(&self) -> bool {
+    /// Returns whether the rollout has stopped for a reason that calls for a rollback.
+    pub fn calls_for_rollback(&self) -> bool {
         let has_failed = |stop: &Stop| {
             matches!(
                 stop.reason,
@@ -428,9 +509,69 @@ impl Rollout {
                     | StopReason::Check(_)
             )
         };
-        self.spec.back_to.is_some()
-            && self.stop.as_ref().is_some_and(has_failed)
-            && !self.changed().is_empty()
+        self.stop.as_ref().is_some_and(has_failed)
+    }
+
+    /// Returns the position of the first step of the rollback, from the position `first` on, that
+    /// has a minion to take back.
+    pub fn next_step(&self, first: usize) -> Option<usize> {
+        let due = self.to_roll_back();
+        let mut steps = self.spec.back_to.iter().enumerate().skip(first);
+        steps.find(|(_, step)| !step.minions.is_disjoint(&due)).map(|(position, _)| position)
+    }
+
+    /// Returns the minions that were healthy until they failed in any step of the rollback. They
+    /// have a budget of their own, because an earlier revision can do harm too. `unabsorbed` has
+    /// the failures in the current job.
+    pub fn broken_by_rollback(&self, unabsorbed: &RoaringBitmap) -> RoaringBitmap {
+        let failed = self.rollback_jobs().fold(unabsorbed.clone(), |all, job| all | &job.failed);
+        failed - self.failed()
+    }
+
+    /// Returns the only minions that still take their steps if the budget of the rollback is used
+    /// up, or `None` while it is not. The failed minions have nothing to lose, and a minion between
+    /// two steps may be below its last good revisions.
+    pub fn exempt_from_spent_budget(&self, unabsorbed: &RoaringBitmap) -> Option<RoaringBitmap> {
+        let is_spent = self.broken_by_rollback(unabsorbed).len() >= self.spec.budget;
+        is_spent.then(|| self.rollback_jobs().fold(self.failed(), |all, job| all | &job.started))
+    }
+
+    /// Returns the changed minions that may take further steps of the rollback.
+    fn to_roll_back(&self) -> RoaringBitmap {
+        match self.exempt_from_spent_budget(&RoaringBitmap::new()) {
+            Some(exempt) => self.changed() & exempt,
+            None => self.changed(),
+        }
+    }
+
+    /// Returns the step of the rollback that the next job takes, if its `purpose` is the rollback.
+    pub fn step_for(&self, purpose: JobPurpose) -> Option<&RollbackStep> {
+        self.spec.back_to.get(self.step).filter(|_| purpose == JobPurpose::Rollback)
+    }
+
+    /// Returns the call that the next job makes, which has this `purpose`.
+    pub fn call(&self, purpose: JobPurpose) -> Invocation {
+        let step = self.step_for(purpose);
+        step.map_or_else(|| self.spec.call(purpose), |step| self.spec.rollback_call(step))
+    }
+
+    /// Returns the jobs of the rollback that have been opened, oldest first.
+    pub fn rollback_jobs(&self) -> impl Iterator<Item = &RolloutJob> {
+        self.jobs.iter().filter(|job| job.purpose == JobPurpose::Rollback)
+    }
+
+    /// Returns the changed minions that have steps in the rollback and have passed all of them, as
+    /// far as they have been absorbed.
+    pub fn rolled_back(&self) -> RoaringBitmap {
+        let mut included = RoaringBitmap::new();
+        let mut behind = RoaringBitmap::new();
+        for (position, step) in self.spec.back_to.iter().enumerate() {
+            let job = self.rollback_jobs().find(|job| job.step == position);
+            let passed = job.map(|job| &job.passed - &job.failed).unwrap_or_default();
+            included |= &step.minions;
+            behind |= &step.minions - passed;
+        }
+        (included & self.changed()) - behind
     }
 
     /// Returns the job that the rollout waits for.
@@ -438,7 +579,7 @@ impl Rollout {
         self.jobs.last().filter(|_| self.stage == Stage::Running)
     }
 
-    /// Returns the job that applies the earlier revision, if it has been opened.
+    /// Returns the newest job of the rollback, if one has been opened.
     pub fn rollback_job(&self) -> Option<&RolloutJob> {
         self.jobs.last().filter(|job| job.purpose == JobPurpose::Rollback)
     }
@@ -477,7 +618,10 @@ impl Rollout {
         match purpose {
             JobPurpose::Apply => self.remaining_in_wave(),
             JobPurpose::Check => self.changed() - self.failed() - frozen,
-            JobPurpose::Rollback => self.changed(),
+            JobPurpose::Rollback => {
+                let step = self.step_for(purpose);
+                step.map(|step| self.to_roll_back() & &step.minions).unwrap_or_default()
+            }
         }
     }
 

@@ -2,12 +2,14 @@
 
 use crate::freeze::name_some;
 use crate::message::Message;
+use crate::staging::Promotion;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::id::AutomationId;
 use saltern_wire::plan::PlanId;
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// A rollout as it appears in a list.
@@ -45,7 +47,7 @@ pub struct RolloutSummary {
     /// The number of failed minions at which the rollout stops.
     pub budget: u32,
     /// The number of minions from which the rollout keeps automatic state runs away.
-    pub held: u32,
+    pub frozen: u32,
     /// The reason why the rollout was stopped or killed. Null if it was not.
     pub stop: Option<Stop>,
     /// The condition that the rollout waits for. Null once it has ended.
@@ -69,17 +71,19 @@ pub struct RolloutView {
     /// The scheme, host and port of the URL that is checked after each wave. The rest is hidden,
     /// because it may contain a password.
     pub check_site: Option<String>,
+    /// The result of promoting the plan's staged revisions, if the rollout has succeeded with any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promotion: Option<Promotion>,
     /// Whether each wave after the first waits for an operator's approval.
     pub approve: bool,
     /// The maintenance window outside of which no minion starts.
     pub window: Option<AutomationId>,
-    /// The revision that the changed minions get if the rollout fails.
-    pub back_to: Option<RollbackTarget>,
-    /// The job that applies `back_to`, once it has been opened.
-    pub rollback_jid: Option<JobId>,
+    /// The steps that the changed minions take if the rollout fails, in order.
+    #[serde(default)]
+    pub back_to: Vec<RollbackTarget>,
     /// The waves, in order.
     pub waves: Vec<WaveView>,
-    /// The plan's targets that did not return for it. They are held, but are in no wave.
+    /// The plan's targets that did not return for it. They are frozen, but are in no wave.
     pub unplanned: Vec<MinionId>,
     /// Conditions that the operator should know about.
     pub notices: Vec<String>,
@@ -96,23 +100,28 @@ pub struct RolloutPreview {
     pub concurrency: u32,
     /// The ids of the minions in each wave, sorted.
     pub waves: Vec<Vec<MinionId>>,
-    /// The plan's targets that did not return for it. They would be held, but are in no wave.
+    /// The plan's targets that did not return for it. They would be frozen, but in no wave.
     pub unplanned: Vec<MinionId>,
-    /// The revision that the changed minions would get if the rollout failed.
-    pub back_to: Option<RollbackTarget>,
+    /// The steps that the changed minions would take if the rollout failed, in order.
+    #[serde(default)]
+    pub back_to: Vec<RollbackTarget>,
     /// Conditions that the operator should know about, such as minions that are frozen or offline.
     pub notices: Vec<String>,
 }
 
-/// The revision of the state tree that a failed rollout returns to.
+/// One step of a rollback: the states and the pillar that some minions go back to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RollbackTarget {
-    /// The environment of the state tree.
-    pub environment: Environment,
-    /// The id of the revision.
-    pub commit: ObjectId,
-    /// The one-line summary of the revision.
-    pub subject: String,
+    /// The ids of the minions that take the step if they have been changed, sorted.
+    pub minions: Vec<MinionId>,
+    /// The revisions of the state tree. Its other environments stay as they were in the plan.
+    pub files: BTreeMap<Environment, ObjectId>,
+    /// The revisions of the pillar.
+    pub pillar: BTreeMap<Environment, ObjectId>,
+    /// The SLS that the step applies. If it is empty, the step selects the states as the plan does.
+    pub sls: Vec<String>,
+    /// The job of the step, once it has been opened.
+    pub jid: Option<JobId>,
 }
 
 /// The status of a rollout.
@@ -135,7 +144,7 @@ pub enum RolloutStatus {
     Succeeded,
     /// The rollout has stopped. The changed minions keep the change.
     Stopped,
-    /// The rollout has stopped, and every changed minion has applied the earlier revision.
+    /// The rollout has stopped, and every changed minion has passed all steps of its rollback.
     RolledBack,
     /// The rollout has stopped, and at least one changed minion lacks the earlier revision.
     RollbackFailed,
@@ -316,7 +325,7 @@ pub enum MinionState {
     RollingBack,
     /// The minion has applied the earlier revision, and has passed its health checks.
     RolledBack,
-    /// The minion failed to apply the earlier revision, or was skipped during the rollback.
+    /// The minion failed a step of the rollback, was skipped in one, or has nothing to go back to.
     NotRolledBack,
 }
 
@@ -404,10 +413,17 @@ impl fmt::Display for MinionState {
 }
 
 impl fmt::Display for RollbackTarget {
-    /// Formats the revision as `files/base 1a2b3c4d5e6f (Raise the limit)`.
+    /// Formats the step as `web-1, web-2 to files/base 1a2b3c4d5e6f, pillar/base 0c32494da63b`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "files/{} {}", self.environment, self.commit.short())?;
-        if self.subject.is_empty() { Ok(()) } else { write!(out, " ({})", self.subject) }
+        let mut revisions = Vec::new();
+        for (tree, commits) in [("files", &self.files), ("pillar", &self.pillar)] {
+            for (environment, commit) in commits {
+                revisions.push(format!("{tree}/{environment} {}", commit.short()));
+            }
+        }
+
+        write!(out, "{} to {}", name_some(&self.minions), name_some(&revisions))?;
+        if self.sls.is_empty() { Ok(()) } else { write!(out, " (SLS {})", name_some(&self.sls)) }
     }
 }
 

@@ -13,9 +13,10 @@ impl RolloutPreview {
     /// many minions it would change at a time.
     pub fn stop_text(&self) -> String {
         let budget = plural(self.budget, "failed minion");
-        let afterwards = match &self.back_to {
-            Some(target) => format!("rolls back to {target}"),
-            None => "does not roll back".to_owned(),
+        let afterwards = if self.back_to.is_empty() {
+            "does not roll back"
+        } else {
+            "then rolls the changed minions back"
         };
         let concurrency = plural(self.concurrency, "minion");
         format!(
@@ -26,14 +27,14 @@ impl RolloutPreview {
 }
 
 impl RolloutSummary {
-    /// Returns whether the rollout is in progress or still holds minions.
+    /// Returns whether the rollout is in progress or keeps minions frozen.
     pub fn is_active(&self) -> bool {
-        !self.status.has_ended() || self.held > 0
+        !self.status.has_ended() || self.frozen > 0
     }
 
     /// Returns whether the rollout has ended, but still keeps automatic state runs off minions.
-    pub fn needs_dismissal(&self) -> bool {
-        self.status.has_ended() && self.held > 0
+    pub fn needs_unfreezing(&self) -> bool {
+        self.status.has_ended() && self.frozen > 0
     }
 
     /// Describes the status as words that can follow the rollout's name, such as `has stopped,
@@ -81,17 +82,17 @@ impl RolloutSummary {
             RolloutStatus::Stopped
             | RolloutStatus::RolledBack
             | RolloutStatus::RollbackFailed
-            | RolloutStatus::Killed => self.needs_dismissal().then_some(RolloutControl::Dismiss),
+            | RolloutStatus::Killed => self.needs_unfreezing().then_some(RolloutControl::Unfreeze),
         }
     }
 
-    /// Explains the hold of a rollout that has ended. Returns `None` if it has no such hold.
-    pub fn hold_text(&self) -> Option<String> {
-        self.needs_dismissal().then(|| {
+    /// Explains the freeze of a rollout that has ended. Returns `None` if it has no such freeze.
+    pub fn freeze_text(&self) -> Option<String> {
+        self.needs_unfreezing().then(|| {
             format!(
-                "Schedules and rules apply no states to {} until the rollout is dismissed. Fix or \
+                "Schedules and rules apply no states to {} until the rollout is unfrozen. Fix or \
                  revert the change first.",
-                plural(self.held, "minion")
+                plural(self.frozen, "minion")
             )
         })
     }
@@ -107,10 +108,10 @@ impl RolloutSummary {
             RolloutControl::Kill => "No further minion will start, and none will be rolled back. \
                                      Minions that are applying states will finish."
                 .into(),
-            RolloutControl::Dismiss => format!(
+            RolloutControl::Unfreeze => format!(
                 "Schedules and rules will apply the current revision to {} again, even if it \
                  still contains the change.",
-                plural(self.held, "minion")
+                plural(self.frozen, "minion")
             ),
         }
     }

@@ -21,6 +21,8 @@
 //! - A step counts only at the version that it names. It writes its actions, its cursor and its
 //!   memory in one log entry, or nothing.
 //! - Every action is checked against the grant in the row, at the step's position in the log.
+//! - While the freeze of a restore stands, no rule, schedule or returner takes a step. Neither the
+//!   restore nor the end of its freeze changes a pause.
 
 pub(crate) mod cloud;
 mod history;
@@ -45,6 +47,7 @@ use crate::machine::names;
 use crate::table::automation::{self, AutomationRow};
 use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::AuditTarget;
+use saltern_model::automation::reaction::{ReactionRecord, SkipReason};
 use saltern_model::automation::{
     Automation, AutomationId, Counts, Definition, DefinitionKind, Pause, PauseReason,
     check_definitions,
@@ -166,9 +169,9 @@ pub(super) fn describe(command: &AutomationCommand) -> (&'static str, AuditTarge
     }
 }
 
-/// Pauses every definition and ends every workflow and runner call, after a restore or a recovery.
-/// This copy of the replicated state cannot know what the former masters have done since it was
-/// made.
+/// Ends every workflow and runner call after a restore or a recovery, and moves every cursor to
+/// this log entry. The former masters may have handled the events before it, so each rule and
+/// returner records them as a gap.
 ///
 /// Fails only on a storage error.
 pub(super) fn stop_all(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
@@ -177,10 +180,52 @@ pub(super) fn stop_all(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
 
     let rows: Vec<AutomationRow> = tx.index.automations.rows.values().cloned().collect();
     for mut row in rows {
-        row.automation.paused = Some(Pause { since: tx.time, reason: PauseReason::Restored });
+        let automation = &mut row.automation;
+        let kind = &automation.definition.kind;
+        if matches!(kind, DefinitionKind::Returner(_)) {
+            // The returner records its gap when it has told the destination.
+            automation.gap_after.get_or_insert(automation.cursor);
+        } else if matches!(kind, DefinitionKind::Rule(_) | DefinitionKind::Phases(_)) {
+            record_gap(tx, automation)?;
+        }
+
+        automation.began = Cursor::after_entry(tx.log_index);
+        automation.cursor = automation.began;
+        row.window = None;
         store_new_version(tx, row);
     }
-    Ok(())
+    history::store_head(tx)
+}
+
+/// Records in the history of `rule` that it has passed over the events before this log entry.
+fn record_gap(tx: &mut Transaction<'_>, rule: &mut Automation) -> Result<(), StoreError> {
+    *rule.counts.skipped.entry(SkipReason::Gap).or_default() += 1;
+    let record = ReactionRecord {
+        rule: rule.definition.id.clone(),
+        event: Cursor { revision: tx.log_index, position: 0 },
+        tag: "salt/gap".into(),
+        time: tx.time,
+        skipped: Some(SkipReason::Gap),
+        actions: Vec::new(),
+        occurrences: None,
+    };
+    history::put_record(tx, &record)
+}
+
+/// Wakes the automations when the freeze of a restore is lifted. Rules and returners continue at
+/// their cursors, but schedules do not make up for the runs that they have missed.
+pub(super) fn continue_all(tx: &mut Transaction<'_>) {
+    schedule::reset_all(tx);
+    for (id, row) in &tx.index.automations.rows {
+        if row.automation.definition.is_stopped_by_restore() {
+            tx.effects.push(Effect::Automation { id: id.clone() });
+        }
+    }
+}
+
+/// Returns whether the freeze of a restore keeps the automation with this `definition` from acting.
+pub(crate) fn is_frozen(index: &Index, definition: &Definition) -> bool {
+    definition.is_stopped_by_restore() && crate::table::freeze::of_cluster(&index.freezes).is_some()
 }
 
 /// Replaces all definitions. An automation whose name and kind stay the same keeps its cursor and
@@ -252,14 +297,7 @@ fn set_paused(
             let reason = PauseReason::Operator(by.to_owned());
             row.automation.paused = Some(Pause { since: tx.time, reason });
         }
-        (Some(pause), false) => {
-            // The former masters may have reacted to the events after the cursor already.
-            if pause.reason == PauseReason::Restored {
-                row.automation.began = Cursor::after_entry(tx.log_index);
-                row.automation.cursor = row.automation.began;
-            }
-            row.chained = 0;
-        }
+        (Some(_), false) => row.chained = 0,
     }
 
     row.window = None;
@@ -305,6 +343,7 @@ fn new_row(tx: &Transaction<'_>, definition: Definition) -> AutomationRow {
         version: tx.log_index,
         began,
         cursor: began,
+        gap_after: None,
         paused: None,
         counts: Counts::default(),
         last_error: None,

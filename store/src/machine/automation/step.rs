@@ -181,7 +181,7 @@ fn perform_returned(
 
 /// Returns a copy of the row from which `step` was computed.
 ///
-/// Fails with `Conflict` if that row has been changed, paused or deleted.
+/// Fails with `Conflict` if that row has been changed, paused or deleted, or is frozen.
 fn fenced_row(tx: &Transaction<'_>, step: &Step) -> Result<AutomationRow, CommandError> {
     // Tests can switch on this deliberate bug to prove that they detect it.
     let ignores_version = planted::is(Planted::StepVersionNotChecked);
@@ -189,6 +189,7 @@ fn fenced_row(tx: &Transaction<'_>, step: &Step) -> Result<AutomationRow, Comman
     let row = tx.index.automations.rows.get(&step.id).filter(|row| {
         (row.automation.version == step.version || ignores_version)
             && row.automation.paused.is_none()
+            && !super::is_frozen(tx.index, &row.automation.definition)
     });
     row.cloned().ok_or_else(|| {
         CommandError::Automation(AutomationRefusal::StepOutdated {
@@ -345,7 +346,8 @@ fn decide(
             *row.automation.counts.skipped.entry(reason).or_default() += 1;
 
             // Reactions have been lost, so `doctor` and the alerts must treat a gap as a failure.
-            if reason == SkipReason::Gap {
+            // The gap of a restore is expected.
+            if reason == SkipReason::Gap && row.automation.gap_after.take().is_none() {
                 let kind = &row.automation.definition.kind;
                 let is_returner = matches!(kind, DefinitionKind::Returner(_));
                 let message =

@@ -103,6 +103,14 @@ pub(super) fn register_minion_problems(registry: &mut Registry, api: &Api) {
     );
 }
 
+/// Returns the `status` of `row`, unless it is paused or frozen and so cannot be late.
+fn if_active<'a>(
+    row: &Automation,
+    status: Option<&'a AutomationStatus>,
+) -> Option<&'a AutomationStatus> {
+    status.filter(|status| row.paused.is_none() && !status.is_frozen)
+}
+
 fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
     group.paused();
     group.gauge(
@@ -120,10 +128,10 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
     );
     group.gauge(
         "late_seconds",
-        "The time by which the next run of a schedule is overdue, in seconds. A paused schedule \
-         has no series",
+        "The time by which the next run of a schedule is overdue, in seconds. A paused or frozen \
+         schedule has no series",
         |row, status| {
-            let schedule = status?.schedule.as_ref().filter(|_| row.paused.is_none())?;
+            let schedule = if_active(row, status)?.schedule.as_ref()?;
             Some(seconds(schedule.late_ms))
         },
     );
@@ -131,7 +139,7 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
         "next_run_timestamp_seconds",
         "The Unix time of the next run of a schedule. A schedule without a next run has no series",
         |row, status| {
-            let schedule = status?.schedule.as_ref().filter(|_| row.paused.is_none())?;
+            let schedule = if_active(row, status)?.schedule.as_ref()?;
             schedule.next_run_ms.map(seconds)
         },
     );
@@ -177,17 +185,17 @@ fn register_returners(mut group: Group<'_>) {
     group.gauge(
         "failing",
         "Whether the attempts of a returner to write to its destination are failing (1) or not \
-         (0). A paused returner has no series",
+         (0). A paused or frozen returner has no series",
         |row, status| {
-            let returner = status?.returner.as_ref().filter(|_| row.paused.is_none())?;
+            let returner = if_active(row, status)?.returner.as_ref()?;
             Some(f64::from(u8::from(returner.failing_since.is_some())))
         },
     );
     group.gauge(
         "lag_seconds",
-        "The age of the oldest event that a returner has not written yet, in seconds. A paused \
-         returner has no series",
-        |row, status| status.filter(|_| row.paused.is_none()).map(|status| seconds(status.lag_ms)),
+        "The age of the oldest event that a returner has not written yet, in seconds. A paused or \
+         frozen returner has no series",
+        |row, status| if_active(row, status).map(|status| seconds(status.lag_ms)),
     );
 
     group.counter(
@@ -253,8 +261,7 @@ impl Group<'_> {
         }
 
         let help = format!(
-            "Whether a {} is paused (1) or not (0). The label `reason` is `operator`, `loop` or \
-             `restored`",
+            "Whether a {} is paused (1) or not (0). The label `reason` is `operator` or `loop`",
             self.kind
         );
         self.registry.register(format!("{}_paused", self.kind), help, family);

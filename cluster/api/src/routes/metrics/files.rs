@@ -19,7 +19,7 @@ struct TreeLabel {
 /// resets of corrupt repositories.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let environments = api.consensus.tables().environments();
-    let [usable, missing, stale]: [Family<TreeLabel, Gauge>; 3] = Default::default();
+    let [usable, missing, stale, staged]: [Family<TreeLabel, Gauge>; 4] = Default::default();
     let [fetched, resets, scans]: [Family<TreeLabel, Counter>; 3] = Default::default();
     for tree in TreeKind::ALL {
         let label = TreeLabel { tree: tree.as_str() };
@@ -31,8 +31,10 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         scans.get_or_create(&label).inc_by(api.files.requested_scans(tree));
 
         let of_tree = environments.iter().filter(|record| record.tree == tree);
-        let stale_count = of_tree.filter(|record| !record.stale.is_empty()).count();
+        let stale_count = of_tree.clone().filter(|record| !record.stale.is_empty()).count();
         stale.get_or_create(&label).set((stale_count as u64).cast_signed());
+        let staged_count = of_tree.filter(|record| !record.staged.is_empty()).count();
+        staged.get_or_create(&label).set((staged_count as u64).cast_signed());
     }
 
     registry.register(
@@ -53,6 +55,12 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         "The number of environments with a directory or git remote whose changes are not being \
          published. The label `tree` is `files`, `pillar`, `reactor` or `binaries`",
         stale,
+    );
+    registry.register(
+        "files_environments_staged",
+        "The number of protected environments with a staged revision that is newer than the \
+         current one. The label `tree` is `files`, `pillar`, `reactor` or `binaries`",
+        staged,
     );
     registry.register(
         "files_requested_scans",

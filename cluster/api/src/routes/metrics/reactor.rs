@@ -49,7 +49,7 @@ const SKIP_REASONS: [(SkipReason, &str); 7] = [
 ];
 
 /// The label of every reason for a pause.
-pub(super) const PAUSE_LABELS: [&str; 3] = ["operator", "loop", "restored"];
+pub(super) const PAUSE_LABELS: [&str; 2] = ["operator", "loop"];
 
 /// Returns the progress of each active rule, and of each schedule and returner, and updates the
 /// counts of drift. The map is empty if the events cannot be read within [`LAGS_TIMEOUT`].
@@ -61,7 +61,9 @@ pub(crate) async fn automation_statuses(
     rows.retain(|row| match row.definition.kind {
         DefinitionKind::Rule(_) | DefinitionKind::Phases(_) => {
             let is_open = |name| tables.is_window_open(name, api.consensus.now());
-            row.paused.is_none() && row.definition.window().is_none_or(is_open)
+            row.paused.is_none()
+                && !tables.is_automation_frozen(&row.definition)
+                && row.definition.window().is_none_or(is_open)
         }
         DefinitionKind::Window(_) => false,
         DefinitionKind::Schedule(_) | DefinitionKind::Returner(_) => true,
@@ -109,7 +111,7 @@ pub(super) fn register(
     registry.register_with_unit(
         "reactor_lag",
         "The age of the oldest event that a reactor rule has not handled yet, in seconds. A rule \
-         that is paused or outside its window has no series",
+         that is paused, frozen or outside its window has no series",
         Unit::Seconds,
         lag,
     );
@@ -142,8 +144,8 @@ fn register_states(registry: &mut Registry, rules: &[&Automation], now: LogicalT
     );
     registry.register(
         "reactor_rule_paused",
-        "Whether a reactor rule is paused (1) or not (0). The label `reason` is `operator`, `loop` \
-         or `restored`",
+        "Whether a reactor rule is paused (1) or not (0). The label `reason` is `operator` or \
+         `loop`",
         paused,
     );
 }
@@ -189,6 +191,5 @@ pub(super) fn pause_label(rule: &Automation) -> Option<&'static str> {
     rule.paused.as_ref().map(|pause| match pause.reason {
         PauseReason::Operator(_) => "operator",
         PauseReason::Loop => "loop",
-        PauseReason::Restored => "restored",
     })
 }

@@ -1,4 +1,4 @@
-//! Metrics of the active rollouts, which are those that are in progress or still hold minions.
+//! Metrics of the active rollouts, which are those that are in progress or keep minions frozen.
 //!
 //! The values come from the replicated state, so all masters that have caught up report the same.
 
@@ -33,7 +33,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     }
     registry.register(
         "rollouts_active",
-        "The number of rollouts that are in progress or still hold minions. The label `status` is \
+        "The number of rollouts that are in progress or keep minions frozen. The label `status` is \
          `running`, `paused`, `awaiting_approval`, `stopping`, `rolling_back`, `stopped`, \
          `rolled_back`, `rollback_failed` or `killed`",
         counts,

@@ -204,8 +204,8 @@ fn only_return(
             let value = returned.value.take().ok_or_else(|| too_large(jid))?;
             Ok((jid, returned, value))
         }
-        Some((minion, MinionResult::Missing(Absence::Held))) => {
-            Err(Absence::Held.explain(&minion, jid))
+        Some((minion, MinionResult::Missing(Absence::Frozen))) => {
+            Err(Absence::Frozen.explain(&minion, jid))
         }
         Some((minion, MinionResult::Missing(_))) => Err(format!(
             "the orchestration minion {minion} has not returned for the job {jid}; see why with \

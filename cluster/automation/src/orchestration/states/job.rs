@@ -287,7 +287,7 @@ impl JobStep {
                 MinionResult::Missing(absence) => {
                     tally.missing.entry(absence).or_default().push(minion.clone());
                     let is_tolerated = absence == Absence::Offline && !self.expect_minions;
-                    if is_tolerated || [Absence::Skipped, Absence::Held].contains(&absence) {
+                    if is_tolerated || [Absence::Skipped, Absence::Frozen].contains(&absence) {
                         continue;
                     }
                     (true, Some(Value::Bool(false)), Some("did not return a state result.".into()))
@@ -320,12 +320,12 @@ impl JobStep {
         let has_failed = is_cut_short || tally.failed.len() > self.allow_fail;
         let failed = list(&tally.failed);
 
-        // A held minion has not failed, but later states must not rely on its state run.
-        let held = tally.missing.get(&Absence::Held).into_iter().flatten();
-        let held: Vec<&String> = held.filter(|id| !self.fail_minions.contains(*id)).collect();
-        if self.expect_minions && !has_failed && !held.is_empty() {
-            let held = list(&held);
-            return StateResult::failure(format!("Left out, because a rollout holds: {held}"));
+        // A frozen minion has not failed, but later states must not rely on its state run.
+        let frozen = tally.missing.get(&Absence::Frozen).into_iter().flatten();
+        let frozen: Vec<&String> = frozen.filter(|id| !self.fail_minions.contains(*id)).collect();
+        if self.expect_minions && !has_failed && !frozen.is_empty() {
+            let frozen = list(&frozen);
+            return StateResult::failure(format!("Left out, because of a freeze: {frozen}"));
         }
 
         if !self.runs_states {

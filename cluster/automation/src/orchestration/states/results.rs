@@ -53,8 +53,8 @@ pub(super) enum Absence {
     Unknown,
     /// The minion never accepted the job. This is tolerated without `expect_minions`.
     Offline,
-    /// The minion applied no state, because a rollout holds it. This is tolerated likewise.
-    Held,
+    /// The minion applied no state, because of a freeze of automatic runs. This is tolerated too.
+    Frozen,
     /// The minion's key was deleted or rejected.
     KeyRemoved,
     /// The minion was still running the job at the state's deadline.
@@ -82,7 +82,7 @@ impl JobResults {
         for (ordinal, minion, progress) in tables.progress(&jid)? {
             match tables.return_of(&jid, ordinal)? {
                 Some(returned) if is_held(&returned.outcome) => {
-                    results.add_missing(minion.as_str(), Absence::Held);
+                    results.add_missing(minion.as_str(), Absence::Frozen);
                 }
                 Some(returned) => results.add_return(minion.as_str(), returned.outcome),
                 None => results.add_missing(minion.as_str(), Absence::of(progress)),
@@ -136,7 +136,7 @@ impl Absence {
                 Self::Running
             }
             Progress::Held => Self::Queued,
-            Progress::LeftOut => Self::Held,
+            Progress::LeftOut => Self::Frozen,
             Progress::Skipped => Self::Skipped,
             Progress::Cancelled | Progress::Killed | Progress::Superseded => Self::Stopped,
         }
@@ -153,10 +153,9 @@ impl Absence {
                 "{minions} did not accept the job {jid} in time; check the connection with \
                  `saltern minion list`, or raise `timeout`"
             ),
-            Self::Held => format!(
-                "a rollout holds {minions}, so the job {jid} applied no state there; start the \
-                 orchestration again once `saltern rollout list` shows that it has succeeded or is \
-                 dismissed"
+            Self::Frozen => format!(
+                "automatic runs are frozen on {minions}, so the job {jid} applied no state there; \
+                 start the orchestration again once `saltern freezes` no longer lists that freeze"
             ),
             Self::KeyRemoved => {
                 format!("the key of {minions} was deleted or rejected during the job {jid}")

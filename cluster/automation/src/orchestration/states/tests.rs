@@ -242,10 +242,10 @@ fn a_dry_run_changes_nothing() {
 }
 
 #[test]
-fn only_offline_and_held_minions_are_tolerated_and_every_absence_is_explained() {
+fn only_offline_and_frozen_minions_are_tolerated_and_every_absence_is_explained() {
     for (absence, succeeds, reason) in [
         (Absence::Offline, true, "web-2 did not accept the job"),
-        (Absence::Held, true, "a rollout holds web-2, so the job"),
+        (Absence::Frozen, true, "automatic runs are frozen on web-2, so the job"),
         (Absence::Unknown, false, "but no accepted minion has such an id"),
         (Absence::KeyRemoved, false, "was deleted or rejected during the job"),
         (Absence::Running, false, "was still running on web-2 at the deadline"),
@@ -278,11 +278,11 @@ fn failures_are_forgiven_unless_they_have_stopped_the_batch() {
 
 #[test]
 fn a_held_minion_fails_the_state_without_counting_as_failed() {
-    let finished = ended(&[("web-1", 0, states(true, json!({})))], &[("web-2", Absence::Held)]);
+    let finished = ended(&[("web-1", 0, states(true, json!({})))], &[("web-2", Absence::Frozen)]);
     let (_, result) = run_one("salt.state", json!({"tgt": "*", "sls": "a"}), finished);
 
     assert!(result.is_failure() && !result.has_changes());
-    assert_eq!(result.comment, "Left out, because a rollout holds: web-2");
+    assert_eq!(result.comment, "Left out, because of a freeze: web-2");
 }
 
 #[test]

@@ -78,10 +78,9 @@ async fn a_slot_is_confirmed_only_to_the_minion_that_holds_it() {
     let job = first.wait_for_offer().await.job;
     assert!(job.decode_unverified().expect("a job").batched);
 
-    assert_eq!(
-        second.call(Call::ClaimSlot(jid)).await.1,
-        Ok(CallResponse::Slot(SlotVerdict::Denied))
-    );
+    // A queued minion gets its slot later, so the answer must not be a final denial.
+    let refusal = second.call(Call::ClaimSlot(jid)).await.1.expect_err("no verdict");
+    assert!(refusal.to_string().contains("has no slot in job"), "{refusal}");
     assert_eq!(
         first.call(Call::ClaimSlot(jid)).await.1,
         Ok(CallResponse::Slot(SlotVerdict::Confirmed(job)))

@@ -84,7 +84,8 @@ async fn a_freeze_is_published_at_once_and_spares_other_minions() {
     let replica = cluster.masters[0].consensus.replica();
     let frozen = replica.tables().ordinal_of(&id("web-1")).expect("accepted");
 
-    let action = FreezeAction::Freeze { reason: "repair".into(), duration_ms: None };
+    let action =
+        FreezeAction::Freeze { reason: "repair".into(), duration_ms: None, automatic: false };
     let freeze = FreezeCommand { minions: [frozen.0].into(), target: "web-1".into(), action };
     let request = saltern_consensus::handle::ProposeRequest::bulk(Command::Freeze(freeze));
     replica.propose(request).await.expect("committed").applied.expect("applied");

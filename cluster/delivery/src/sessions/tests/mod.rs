@@ -10,6 +10,7 @@ mod events;
 mod hostile;
 mod jobs;
 mod keys;
+mod last_good;
 mod link;
 mod liveness;
 mod output;

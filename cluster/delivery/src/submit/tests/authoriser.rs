@@ -226,7 +226,7 @@ impl Scene {
 
         // The state machine accepts the job of a wave only with the rollout's batch policy.
         let spec = if let JobOrigin::Rollout { rollout, purpose, .. } = origin {
-            JobSpec { call, ..JobSpec::of_rollout(&rollout.spec, purpose, minions) }
+            JobSpec { call, ..JobSpec::of_rollout(rollout, purpose, minions) }
         } else {
             JobSpec::on_minions(call, minions, Target::glob("*"))
         };
@@ -423,8 +423,9 @@ fn start_rollout(
         by_admin: false,
         budget: 1,
         concurrency: None,
-        back_to: None,
+        back_to: Vec::new(),
         minions: RoaringBitmap::from([ordinal.0]),
+        already_good: RoaringBitmap::new(),
         excerpt: RolloutExcerpt::default(),
     };
     let waves = vec![Wave { minions: spec.minions.clone(), ..Wave::default() }];

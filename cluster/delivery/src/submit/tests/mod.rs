@@ -1,6 +1,7 @@
 //! Tests of what each origin's jobs are trusted with, and of jids and request ids.
 
 mod authoriser;
+mod staged;
 
 use super::*;
 use roaring::RoaringBitmap;
@@ -149,8 +150,9 @@ impl Scene {
                 by_admin,
                 budget: 1,
                 concurrency: None,
-                back_to: None,
+                back_to: Vec::new(),
                 minions: ordinals.clone(),
+                already_good: RoaringBitmap::new(),
                 excerpt: RolloutExcerpt::default(),
             };
             Rollout::new(spec, Vec::new(), ann.clone(), LogicalTime::ZERO)
@@ -226,7 +228,10 @@ impl Scene {
             None => Pinned::Nothing,
             Some(revisions) if revisions.files == self.earlier.files => Pinned::Earlier,
             Some(revisions) => {
-                assert_eq!(*revisions, self.consensus.replica().tables().revisions());
+                // The position in the log moves with every job.
+                let current = self.consensus.replica().tables().revisions();
+                let without_ages = |revisions: Revisions| Revisions { ages: None, ..revisions };
+                assert_eq!(without_ages(revisions.clone()), without_ages(current));
                 Pinned::Current
             }
         };
@@ -252,7 +257,7 @@ async fn a_job_that_will_be_refused_does_not_wait_for_edits() {
             ..Grant::from_role(Role::Operator)
         });
 
-        let current = super::origin::RevisionSource::Current;
+        let current = origin::RevisionSource::Current;
         let needs = scene.jobs.needs_edits(Some(&scene.ann), &current, &call, &scene.ordinals);
 
         assert_eq!(needs, waits, "{function} on {target}");

@@ -1,4 +1,4 @@
-//! The workloads of the mix. Each file has one workload, its check, and a test of that check.
+//! The workloads of the mix. Each module has one workload, its check, and a test of that check.
 //!
 //! To add one, implement [`Workload`] and list it in [`all`].
 
@@ -7,6 +7,7 @@ mod jobs;
 mod orchestrations;
 mod pushes;
 mod returner;
+mod revisions;
 mod rollouts;
 mod rules;
 mod schedules;
@@ -18,6 +19,7 @@ use super::operator::Operator;
 use async_trait::async_trait;
 use saltern_api_types::endpoints::{Endpoint, PushAutomations};
 use saltern_api_types::reactor::PushAutomationsRequest;
+use saltern_jepsen::real::testbed::Testbed;
 use saltern_jepsen::real::workload::pushes::push_directory;
 use saltern_wire::Map;
 use serde_json::{Value, json};
@@ -60,6 +62,16 @@ pub trait Workload {
     /// Returns the violations in `evidence`.
     fn check(&self, evidence: &Evidence) -> Vec<String>;
 
+    /// Does work that would spoil the evidence of the others, after all checks have passed. Returns
+    /// the violations in it.
+    async fn conclude(
+        &mut self,
+        _testbed: &mut Testbed,
+        _operator: &mut Operator,
+    ) -> anyhow::Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     /// Returns the token of the operation `round`. No token is the beginning of another round's.
     fn token(&self, round: usize) -> String {
         format!("{}-{round:06}", self.name())
@@ -78,6 +90,7 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(rollouts::Rollouts::default()),
         Box::new(pushes::Pushes::default()),
         Box::new(returner::Returner),
+        Box::new(revisions::Revisions::default()),
     ]
 }
 
@@ -103,6 +116,12 @@ impl Definitions {
 
         let mark = hosts::mark(&fleet.testbed.dir);
         Ok(Self { mark, database, files: Vec::new(), automation: Map::new() })
+    }
+
+    /// Adds a schedule of the cluster.
+    fn add_schedule(&mut self, name: &str, schedule: Value) {
+        let schedules = self.automation.entry("schedule".to_owned()).or_insert(json!({}));
+        schedules[name] = schedule;
     }
 
     /// Pushes the files, and then the automations.

@@ -12,7 +12,7 @@ use crate::everything::operator::{END_TIMEOUT, Operator, Outcome};
 use anyhow::ensure;
 use async_trait::async_trait;
 use rand::RngExt;
-use saltern_api_types::endpoints::{DismissRollout, Endpoint, ShowRollout, StartRollout};
+use saltern_api_types::endpoints::{Endpoint, ShowRollout, StartRollout, UnfreezeRollout};
 use saltern_jepsen::real::describe_output;
 use saltern_model::rollout::{MinionState, RolloutStatus, RolloutView};
 use saltern_wait::Wait;
@@ -71,13 +71,19 @@ impl Workload for Rollouts {
         let note = if round % 3 == 1 { BAD } else { "good" };
 
         let pillar = format!("pillar={}", json!({"label": token, "note": note}));
-        let arguments = ["plan", "minion-*", "change", &pillar, "--timeout", "30", "-o", "json"];
+        // The staged pillar belongs to another workload.
+        let arguments =
+            ["plan", "minion-[123]", "change", &pillar, "--current", "-o", "json", "-t", "30"];
         let output = operator.saltern(&arguments).await?;
         let printed: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
 
         let mut outcome = Outcome::Refused;
         if let Some(plan) = printed["plan"].as_str() {
-            let body = json!({"plan": plan, "waves": ["1", "100%"], "budget": budget.to_string()});
+            // The change is in the pillar argument, so a rollback would only repeat it.
+            let body = json!({
+                "plan": plan, "waves": ["1", "100%"], "budget": budget.to_string(),
+                "no_rollback": true,
+            });
             outcome = operator.write(StartRollout.raw_body(&body)).await;
         } else {
             tracing::info!("{token} has no plan: {:.300}", describe_output(&output));
@@ -101,7 +107,7 @@ impl Workload for Rollouts {
 }
 
 /// Waits for the end of the rollout `started`, releases its minions, and returns its final view.
-async fn finish(operator: &mut Operator, started: &RolloutView) -> anyhow::Result<RolloutView> {
+pub async fn finish(operator: &mut Operator, started: &RolloutView) -> anyhow::Result<RolloutView> {
     let jid = started.summary.id;
     let has_ended = |view: &RolloutView| view.summary.status.has_ended();
     let view = operator.wait_for(ShowRollout { jid }.into(), has_ended).await?;
@@ -110,10 +116,10 @@ async fn finish(operator: &mut Operator, started: &RolloutView) -> anyhow::Resul
         Wait::here()
             .within(END_TIMEOUT)
             .until_ok(async || {
-                let outcome = operator.write(DismissRollout { jid }.into()).await;
+                let outcome = operator.write(UnfreezeRollout { jid }.into()).await;
                 ensure!(
                     matches!(outcome, Outcome::Acknowledged(_)),
-                    "the dismissal is {outcome:?}"
+                    "the unfreezing is {outcome:?}"
                 );
                 Ok(())
             })

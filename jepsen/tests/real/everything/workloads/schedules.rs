@@ -7,11 +7,10 @@
 use super::{Definitions, Workload};
 use crate::everything::evidence::{Evidence, JobResult, assert_violation, read_results};
 use crate::everything::fleet::{MINIONS, NATIVES, STOCK};
-use crate::everything::operator::{END_TIMEOUT, Operator, Outcome, TTL_SECONDS, job, now_ms};
-use anyhow::{bail, ensure};
+use crate::everything::operator::{END_TIMEOUT, Operator, Outcome, TTL_SECONDS, now_ms};
+use anyhow::ensure;
 use async_trait::async_trait;
-use saltern_api_types::SubmittedJob;
-use saltern_api_types::endpoints::{Endpoint, PauseAutomation, SubmitJob};
+use saltern_api_types::endpoints::PauseAutomation;
 use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
@@ -22,13 +21,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The name of the cluster's schedule, which is also the token of its runs.
-const OF_CLUSTER: &str = "cluster_schedule";
+pub const OF_CLUSTER: &str = "cluster_schedule";
 
 /// The name of each minion's own schedule, which is also the token of its runs.
 pub const OF_MINION: &str = "minion_schedule";
 
 /// The interval of both schedules, in seconds.
-const INTERVAL_SECONDS: u64 = 6;
+pub const INTERVAL_SECONDS: u64 = 6;
 
 /// A value of `maxrunning` that no schedule reaches.
 const UNLIMITED: u32 = 1_000;
@@ -64,7 +63,7 @@ impl Workload for ClusterSchedule {
             "tgt": MINIONS, "tgt_type": "list", "timeout": TTL_SECONDS,
             "seconds": INTERVAL_SECONDS, "missed": "all", "maxrunning": UNLIMITED,
         });
-        definitions.automation.insert("schedule".into(), json!({OF_CLUSTER: schedule}));
+        definitions.add_schedule(OF_CLUSTER, schedule);
     }
 
     async fn begin(&mut self, _operator: &mut Operator) -> anyhow::Result<()> {
@@ -130,17 +129,7 @@ async fn change_schedule(
     function: &str,
     keywords: &Value,
 ) -> anyhow::Result<()> {
-    let mut job = job(minions, function, OF_MINION);
-    job.keywords = serde_json::from_value(keywords.clone())?;
-    let outcome = operator.insist(SubmitJob.body(&job)).await;
-    let Outcome::Acknowledged(SubmittedJob { jid, .. }) = outcome else {
-        bail!("{function} was not acknowledged");
-    };
-
-    let view = operator.wait_for_job(jid).await?;
-    let succeeded = view.returns.values().filter(|returned| returned.success).count();
-    ensure!(succeeded == minions.len(), "{function} has failed: {view:?}");
-    Ok(())
+    operator.run_to_success(minions, function, OF_MINION, keywords).await
 }
 
 /// Returns the current time in Unix milliseconds, once `schedule` has got past it on all `minions`.

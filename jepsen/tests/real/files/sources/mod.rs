@@ -166,13 +166,33 @@ async fn directories_and_remotes_are_followed_and_their_failures_change_nothing(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rollbacks_hold_against_every_source_until_they_are_resumed() -> anyhow::Result<()> {
+async fn a_rollback_withstands_every_source_until_it_is_unfrozen() -> anyhow::Result<()> {
     let mut runner = TranscriptRunner::start().await?;
     runner.run_transcript("rollback-configure.txt")?;
     runner.restart().await?;
     runner.run_transcript("rollback.txt")?;
     runner.restart().await?;
     runner.run_transcript("rollback-resume.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_rollout_or_a_promotion_makes_a_staged_revision_current() -> anyhow::Result<()> {
+    let mut runner = TranscriptRunner::with_watched_directories().await?;
+    runner.run_transcript("protected.txt")?;
+
+    // The host loses its key, and with it everything that a rollout has put on it.
+    let fleet = &mut runner.test_cluster.cluster.fleet;
+    fleet.minions[0].process.take().context("the minion is not running")?.kill();
+    runner.run("saltern key delete minion-1 --yes && rm out")?;
+    runner.test_cluster.cluster.fleet.start_minion(0)?;
+
+    runner.run_transcript("protected-automatic.txt")?;
+    runner.run_transcript("protected-promote.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pushes_to_a_protected_environment_build_on_the_staged_revision() -> anyhow::Result<()> {
+    TranscriptRunner::start().await?.run_transcript("protected-push.txt")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

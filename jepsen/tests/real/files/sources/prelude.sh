@@ -40,6 +40,8 @@ try() { commit trial && (trap 'git reset -q --hard HEAD~ && git clean -qffd' EXI
 everywhere() { for n in 1 2 3; do [ "$(at $n files show "${@:2}")" = "$1" ] || return; done; }
 http() { curl -sS --cacert "$GIT_SSL_CAINFO" -w ' status %{http_code}\n' "$@"; }
 problems() { saltern doctor --no-local -o ndjson | grep '"sources"'; }
+# plan_of WORDS…: makes a plan for minion-1, and prints its id.
+plan_of() { saltern plan minion-1 -t 120 "$@" 2>&1 | grep -oPm1 'saltern apply \K\S+'; }
 # Has a master read a file with these lines.
 configure() { put trial.yaml "$@" && "$MASTER" check --config trial.yaml --data-dir "$LAB/absent"; }
 # edit FILE WORD NUMBER: overwrites the number after WORD, and keeps the file's inode and size.

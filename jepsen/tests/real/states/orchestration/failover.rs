@@ -90,7 +90,8 @@ async fn a_restored_cluster_repeats_no_step() -> anyhow::Result<()> {
     test_cluster.kill_master(0)?;
     let data = test_cluster.cluster.fleet.masters[0].data();
     move_path(&data, data.with_file_name("former"))?;
-    restore_backup(&test_cluster, 0, &archive)?;
+    let restored = restore_backup(&test_cluster, 0, &archive)?;
+    assert!(restored.contains(&format!("ended           orchestration {jid}")), "{restored}");
     test_cluster.start_master(0)?;
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
     test_cluster.cluster.wait_for_connected(0, 1).await?;
@@ -104,8 +105,7 @@ async fn a_restored_cluster_repeats_no_step() -> anyhow::Result<()> {
     check_reason(&view, &["step \"second\" (gated.sls:5)", "the cluster was restored"])?;
 
     // Nothing brings it back, and a new one shows that the leader and the minion are at work.
-    shell
-        .run(&format!("saltern orchestration resume {jid}; saltern automation resume --all; :"))?;
+    shell.run(&format!("saltern orchestration resume {jid}; saltern unfreeze --restore"))?;
     let again = "touch $LAB/new.go; saltern orchestration start gated --pillar '{name: new}'";
     shell.run(again).context("the restored cluster runs no orchestration")?;
     assert_eq!(show(&shell, &jid)?.summary.status, OrchestrationStatus::Stopped);

@@ -236,7 +236,10 @@ fn call_runners(lab: &PillarLab) -> Result<()> {
 fn start_a_rollout(lab: &PillarLab) -> Result<()> {
     let plan = plan(lab, "rollout")?;
     lab.check_output(
-        &format!("! saltern rollout start {plan} --check http://127.0.0.1:1/Zebra7-check --yes"),
+        &format!(
+            "! saltern rollout start {plan} --check http://127.0.0.1:1/Zebra7-check --no-rollback \
+             --yes"
+        ),
         0,
         &["curl failed on the master"],
     )?;

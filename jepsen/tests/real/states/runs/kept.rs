@@ -3,7 +3,7 @@
 use super::StateLab;
 
 /// A state that ends once the file `gate` exists.
-const BLOCK: &str = "\
+pub(super) const BLOCK: &str = "\
 block:
   cmd.run: [name: 'touch $LAB/began; until test -e $LAB/gate; do sleep 0.1; done', timeout: 300]
 ";

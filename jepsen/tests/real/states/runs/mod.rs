@@ -5,7 +5,10 @@ mod backwards;
 mod commands;
 pub mod failover;
 mod kept;
+mod last_good;
+mod open_work;
 pub mod reboot;
+mod staged_grains;
 
 use crate::support::shell::Shell;
 use saltern_api_types::{JobState, JobView};

@@ -88,7 +88,7 @@ impl Caller {
             (Question::Pillar(question), controls_only)
         } else if let Call::Freeze { .. } = call {
             // Only a cluster can freeze a host.
-            return Box::new(|| Ok(CallResponse::Freezes(Vec::new())));
+            return Box::new(|| Ok(CallResponse::Freezes(Default::default())));
         } else {
             return Box::new(|| Err(needs_cluster("a call of other minions or of the masters")));
         };

@@ -2,6 +2,9 @@
 //!
 //! Custom modules need no syncing, because every call loads them from its own revision of the
 //! files. Custom grains do, because the masters need them for targeting and for pillar.
+//!
+//! A call that only tries out a revision keeps its grains to itself, and records no sync. Rules and
+//! schedules would otherwise select minions by the output of a staged module (ADR 129).
 
 use crate::definitions::obstacles;
 use crate::run::engine::{Engine, RunContext, RunLocation, failed};
@@ -14,6 +17,7 @@ use saltern_sls::data::from_json;
 use saltern_sls::{BASE, Minion, SourceLocation};
 use saltern_system::disk::SystemDisk;
 use saltern_wire::catalog;
+use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN, STAGED_KEYWORD};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +25,16 @@ use std::sync::Arc;
 /// The name of the file in the data directory that holds the digest of each custom Python file, as
 /// of the last `saltutil.sync_*`.
 const SYNCED_DIGESTS_FILE: &str = "synced";
+
+/// Returns whether `call` may use revisions that are not current. The check of a rollout has the
+/// revisions of its plan, but not the arguments that selected them.
+fn tries_out_revisions(call: &Invocation) -> bool {
+    let is_set = |name: &str| call.keywords.get(name).is_some_and(|value| !value.is_null());
+    match call.function.as_str() {
+        PLAN | APPLY_PLAN => is_set(STAGED_KEYWORD) || is_set(AT_KEYWORD),
+        function => function == "state.check",
+    }
+}
 
 impl Engine {
     /// Creates an engine for `call`. If the function is one that syncs grains, first runs the file
@@ -36,6 +50,7 @@ impl Engine {
         register_stopper: impl Fn(StopGuard),
     ) -> Result<Self, FunctionError> {
         let engine = Self::at(context.clone(), settings.clone(), location.clone());
+        engine.run_context.keeps_sync_private.set(tries_out_revisions(call));
         register_stopper(engine.host.stop_guard());
         if !catalog::syncs_grains(&call.function) {
             return Ok(engine);
@@ -55,6 +70,7 @@ impl Engine {
         context.grains = Arc::new(grains);
         drop(engine);
         let engine = Self::at(context, settings, location);
+        engine.run_context.keeps_sync_private.set(tries_out_revisions(call));
         register_stopper(engine.host.stop_guard());
         Ok(engine)
     }
@@ -118,13 +134,16 @@ impl RunContext {
             changed.insert(dir[1..].into(), names.into());
         }
 
-        self.store_map(SYNCED_DIGESTS_FILE, &synced)?;
+        if !self.keeps_sync_private.get() {
+            self.store_map(SYNCED_DIGESTS_FILE, &synced)?;
+        }
 
         // Return the list of the requested kind. `all` is not a key, so it gets the whole map.
         Ok(changed.shift_remove(kind).unwrap_or(changed.into()).into())
     }
 
-    /// Runs the file tree's `_grains` modules and reports changed custom grains to the masters.
+    /// Runs the file tree's `_grains` modules and reports changed custom grains to the masters,
+    /// unless the call only tries out its revisions.
     ///
     /// Returns the minion's complete grains if the custom grains differ from the ones that this
     /// call started with. Returns `None` if nothing changed.
@@ -159,7 +178,9 @@ impl RunContext {
             return Ok(None);
         }
 
-        self.report_grains(&custom, &stored)?;
+        if !self.keeps_sync_private.get() {
+            self.report_grains(&custom, &stored)?;
+        }
         Ok(Some(all_grains))
     }
 

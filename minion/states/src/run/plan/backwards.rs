@@ -5,7 +5,7 @@
 //! revisions as its current ones. The minion therefore records the revisions at which each SLS was
 //! last applied, and compares their ages with those of every new run.
 //!
-//! **Invariant.** Only a rollback, or an operator's run after a restore, applies an SLS at an older
+//! **Invariant.** Only a rollback, or an operator's job after a restore, applies an SLS at an older
 //! revision than the recorded one.
 
 use super::applied::AppliedRecord;
@@ -16,7 +16,8 @@ use saltern_sls::compile::Low;
 use saltern_wire::ClusterId;
 use saltern_wire::fetch::{RevisionAge, RevisionAges, Revisions};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::hold::RunSource;
+use saltern_wire::freeze::RunSource;
+use saltern_wire::testing::planted::{self, Planted};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -171,12 +172,13 @@ impl StepBack {
     /// Describes the step for the SLS `sls`, with the remedy for a run of `state.<verb>`.
     fn describe(&self, sls: &str, verb: &str) -> String {
         let remedy = if self.follows_restore() {
-            "the cluster was restored or recovered, so publish the newer revision again, or apply \
-             the states by hand to accept the older one"
+            "the cluster was restored or recovered, so publish the newer revision again and \
+             promote it if it is staged, or apply the states from a master to accept the older one"
         } else if verb == "apply_plan" {
             "make a new plan, with --at if you mean to go back"
         } else {
-            "start the job or its orchestration again, or go back with `saltern plan --at`"
+            "start the job or its orchestration again, promote the newer revision with `saltern \
+             files promote` if it is staged, or go back with `saltern plan --at`"
         };
 
         let name = format!("{}/{}", self.older.tree, self.older.environment);
@@ -204,6 +206,7 @@ impl Applying<'_> {
             Some(step.describe(sls, self.options.verb))
         });
 
+        let reason = reason.filter(|_| !planted::is(Planted::OlderRevisionApplied));
         let Some(reason) = reason else { return Ok(()) };
         if self.mode.is_real() {
             return Err(format!("{REFUSED}no state was applied, because {reason}"));
@@ -251,7 +254,8 @@ impl Applying<'_> {
         let ages = revisions.ages.as_deref()?.clone();
         let kind = if let Some(undoes) = ages.undoes {
             RunKind::Rollback(undoes)
-        } else if context.location.source == RunSource::Automatic {
+        } else if matches!(context.location.source, RunSource::Automatic | RunSource::Local) {
+            // `salt-call` may come from cron.
             RunKind::Automatic
         } else {
             RunKind::Operator
@@ -408,8 +412,9 @@ mod tests {
         let recorded = run(1, FILES, PILLAR);
         for (chosen_in, verb, remedy) in [
             (1, "apply", "start the job or its orchestration again"),
+            (1, "apply", "`saltern files promote` if it is staged"),
             (1, "apply_plan", "make a new plan"),
-            (2, "apply", "publish the newer revision again"),
+            (2, "apply", "publish the newer revision again and promote it if it is staged"),
         ] {
             let step = recorded.step_back(&run(chosen_in, OLD_FILES, PILLAR), Automatic).unwrap();
             let message = step.describe("app", verb);

@@ -93,7 +93,8 @@ impl Applying<'_> {
     ///
     /// Fails with a message for the user if the run is refused. No state has run in that case.
     pub(super) fn run(&mut self, states: ReadyStates) -> Result<FunctionOutput, String> {
-        let low = states.into_low();
+        let (low, rendered) = states.into_parts();
+        self.rendered = rendered;
         match self.options.verb {
             "plan" => self.plan(low),
             "dismiss_leftovers" => {
@@ -308,10 +309,12 @@ impl Applying<'_> {
         if loaded.is_none() {
             self.record_sls_uses(&low);
         }
+        self.begin_cluster_run(&low);
 
         let test = self.mode.test;
         let mut observer = Observer::new(self.engine, guard);
         let (returned, run) = self.apply(low, loaded, test, &mut observer);
+        self.finish_cluster_run(&run);
         if self.mode.is_real() {
             let states = run
                 .finished()

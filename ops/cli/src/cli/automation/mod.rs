@@ -4,7 +4,6 @@
 //! `automation` manages definitions of every kind. `reactor` is about the reactions of rules. The
 //! submodules have the commands for schedules, beacons, returners and peers.
 
-pub(super) mod holds;
 pub(super) mod minions;
 mod pages;
 pub(super) mod peer;
@@ -16,12 +15,13 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use crate::output::{Format, text};
 use pages::{AutomationPage, AutomationsPage, ConfigPage, HistoryPage, TrialsPage};
+use saltern_api_types::JobPage;
 use saltern_api_types::automation::Trial;
 use saltern_api_types::endpoints::{
-    Call, Endpoint, ExplainEvent, ExportAutomations, ListAutomations, ListReactions,
+    Call, Endpoint, ExplainEvent, ExportAutomations, ListAutomations, ListJobs, ListReactions,
     PauseAutomation, PushAutomations, ResumeAutomation, RetryReaction, ShowAutomation, TryRule,
 };
-use saltern_api_types::query::ReactionsQuery;
+use saltern_api_types::query::{JobListQuery, ReactionsQuery};
 use saltern_api_types::reactor::{
     AutomationChanges, AutomationView, EventReport, PushAutomationsRequest, RetryReactionRequest,
     TryRuleRequest, is_rule, kind_word,
@@ -60,14 +60,14 @@ pub enum AutomationCommand {
     /// Stop an automation from acting
     ///
     /// Events wait for a paused rule or returner until they expire. A paused schedule does not run,
-    /// and while `peers` is paused, every peer call is refused. Open jobs continue.
+    /// and while `peers` is paused, every peer call is refused. Open jobs continue, and `--all`
+    /// names the batches among them.
     #[command(after_help = "Example:\n  saltern automation pause 'salt/minion/*/start'")]
     Pause(Selection),
     /// Let a paused automation act again
     ///
     /// A rule or a returner first handles the events that have waited for it, and a schedule
-    /// follows its policy for missed runs. After a restore or a recovery, they all continue from
-    /// now instead.
+    /// follows its policy for missed runs. This does not end the freeze after a restore.
     #[command(after_help = "Examples:\n  saltern automation resume 'salt/minion/*/start'\n  \
                             saltern automation resume --all")]
     Resume(Selection),
@@ -387,7 +387,44 @@ async fn set_paused(
     }
 
     let if_empty = if paused { "No automation is active." } else { "No automation is paused." };
-    Ok(session.screen.show_list(&changed, if_empty)?)
+    session.screen.show_list(&changed, if_empty)?;
+    if all && paused {
+        warn_of_open_batches(session).await?;
+    }
+    Ok(())
+}
+
+/// Names the batches that schedules and rules have opened, and that will start further minions.
+async fn warn_of_open_batches(session: &mut Session) -> Result<(), CliError> {
+    let mut query = JobListQuery { active: true, limit: Some(1000), ..JobListQuery::default() };
+    loop {
+        let response = session.client.send(ListJobs.query(&query)).await?;
+        let page: JobPage = session.unwrap_response(response)?;
+
+        for job in &page.jobs {
+            let Some((batch, cause)) = job.batch.zip(job.cause.as_ref()) else { continue };
+            let is_stopped = batch.status.paused || batch.status.end_reason.is_some();
+            if is_stopped || batch.held == 0 || !cause.is_automatic() {
+                continue;
+            }
+
+            // Pausing only the job would let its orchestration begin other steps.
+            let (noun, jid) =
+                cause.workflow().map_or(("job", job.jid), |(kind, jid)| (kind.noun(), jid));
+            session.screen.warn(&sanitize(&format!(
+                "job {} ({}) of {} is a batch that still starts minions; pause it with `saltern \
+                 {noun} pause {jid}`",
+                job.jid,
+                job.function,
+                cause.subject()
+            )))?;
+        }
+
+        if page.next.is_none() {
+            return Ok(());
+        }
+        query.before = page.next;
+    }
 }
 
 /// Prints one page of the reactions of `rule`, with a hint on how to get the next page.

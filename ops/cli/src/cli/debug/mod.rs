@@ -314,7 +314,7 @@ fn rollouts_without_messages(rollouts: &[RolloutSummary]) -> Value {
             "wave": summary.wave,
             "wave_count": summary.wave_count,
             "minions": summary.counts_text(),
-            "held": summary.held,
+            "frozen": summary.frozen,
             "waiting_for": summary.waiting_for,
         })
     };

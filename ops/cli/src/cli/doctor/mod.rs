@@ -12,8 +12,8 @@
 mod ca_shares;
 mod congestion;
 mod disks;
+mod freezes;
 mod gateway;
-mod holds;
 mod hosts;
 mod judge;
 mod machines;
@@ -22,6 +22,7 @@ mod orchestrations;
 mod pillar;
 mod probe;
 mod reactor;
+mod staging;
 mod transport;
 
 use super::{CliError, GlobalOptions};
@@ -206,10 +207,11 @@ pub(super) async fn examine(
     }
 
     let freezes: Vec<saltern_model::freeze::FreezeView> = client.send(ListFreezes).await?.value;
-    findings.extend(freezes.iter().map(holds::judge_freeze));
+    findings.extend(freezes.iter().filter_map(freezes::judge_freeze));
     let environments: Vec<saltern_api_types::files::EnvironmentView> =
         client.send(ListEnvironments).await?.value;
-    findings.extend(environments.iter().filter_map(holds::judge_hold));
+    findings.extend(environments.iter().filter_map(staging::judge));
+    findings.extend(environments.iter().filter_map(freezes::judge_environment));
 
     // An error is ignored, because a token that is limited to some minions may not read the rules.
     let rules = client.send(ListAutomations);

@@ -3,8 +3,10 @@
 mod pages;
 pub(super) mod push;
 mod rollback;
+mod staging;
 
 pub(crate) use push::link_rules;
+pub(super) use rollback::{show_open_work, unfreeze};
 
 use super::{CliError, Session};
 use crate::output::style::sanitize;
@@ -13,12 +15,12 @@ use pages::{Environments, FileDiffOutput, FileListOutput, FileLogOutput};
 use saltern_api_types::Answer;
 use saltern_api_types::endpoints::{
     Call, DiffRevisions, DownloadFile, Endpoint, ListEnvironments, ListFiles, ListRevisions,
-    RemoveFiles, UpdateFiles,
+    RemoveFiles, SummarizeRevisions, UpdateFiles,
 };
 use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult, RemoveSources};
 use saltern_api_types::query::{DiffQuery, EnvironmentQuery, FileListQuery, FileQuery};
-use saltern_model::environment::FileRevision;
-use saltern_model::rollback::hold_notice;
+use saltern_model::environment::{FileRevision, current_of};
+use saltern_model::rollback::freeze_notice;
 use saltern_wire::files::{Environment, SourceKind, TreeKind};
 use serde::de::DeserializeOwned;
 
@@ -73,32 +75,65 @@ pub enum FilesCommand {
         which: EnvironmentOptions,
     },
     /// List the available revisions of an environment, newest first
+    ///
+    /// The list shows how many hosts have a last good run at each revision, and which files the
+    /// revision has changed.
     #[command(after_help = "Example:\n  saltern files log --env dev")]
     Log(EnvironmentOptions),
-    /// Go back to an earlier revision of an environment
+    /// Let pushes only stage new revisions of an environment
     ///
-    /// The command shows what changes, and asks for confirmation. The environment then takes no
-    /// pushes and ignores its Git remotes and watched directories, until you run `saltern files
-    /// resume`. No minion changes until you apply states.
-    #[command(after_help = "Examples:\n  saltern files rollback\n  saltern files rollback 3f2a9c \
-                            --pillar")]
-    Rollback {
-        /// The revision to restore: its number in `saltern files log`, or a prefix of its id
-        /// [default: the previous revision with other files]
-        #[arg(value_name = "REVISION")]
-        to: Option<String>,
+    /// Jobs keep using the current revision, until a rollout of a staged one succeeds or you run
+    /// `saltern files promote`. This applies to every source, including Git remotes and watched
+    /// directories.
+    #[command(after_help = "Examples:\n  saltern files protect\n  saltern files protect --pillar")]
+    Protect(EnvironmentOptions),
+    /// Let pushes to an environment become current at once again
+    ///
+    /// The newest staged revision becomes current. The command first shows what that changes, and
+    /// asks for confirmation.
+    #[command(after_help = "Example:\n  saltern files unprotect --env dev")]
+    Unprotect {
         /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
         #[command(flatten)]
         which: EnvironmentOptions,
     },
-    /// Let an environment take changes again after a rollback
+    /// Make a staged revision current, without a rollout
     ///
-    /// Its Git remotes and watched directories are published again, so fix them first. Pushed files
-    /// stay as they are until the next push.
-    #[command(after_help = "Example:\n  saltern files resume --env dev")]
-    Resume {
+    /// The command shows what changes, and asks for confirmation. Every later state run gets the
+    /// revision, including those of schedules and rules.
+    #[command(after_help = "Examples:\n  saltern files promote\n  saltern files promote 3f2a9c \
+                            --pillar")]
+    Promote {
+        /// The revision to promote: its number in `saltern files log`, or a prefix of its id
+        /// [default: the newest staged revision]
+        #[arg(value_name = "REVISION")]
+        revision: Option<String>,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+        #[command(flatten)]
+        which: EnvironmentOptions,
+    },
+    /// Go back to an earlier revision of an environment
+    ///
+    /// The command shows what changes, and asks for confirmation. The environment then takes no
+    /// pushes and ignores its Git remotes and watched directories, until you run `saltern unfreeze
+    /// --env NAME`. Open batches, orchestrations and rollouts with another revision are paused.
+    /// Hosts get the restored revision when you apply states.
+    ///
+    /// Secrets in plain text cannot be recognized, so they come back with the earlier revision.
+    #[command(after_help = "Examples:\n  saltern files rollback\n  saltern files rollback 3f2a9c \
+                            --pillar")]
+    Rollback {
+        /// The revision to restore: its number in `saltern files log`, or a prefix of its id
+        /// [default: the newest earlier one that is last good on a host, or else the previous]
+        #[arg(value_name = "REVISION")]
+        to: Option<String>,
+        /// Restore the pillar even if it has encrypted values that were replaced or removed since
+        #[arg(long)]
+        with_old_secrets: bool,
         /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
@@ -146,10 +181,12 @@ impl FilesCommand {
         !matches!(
             self,
             Self::Push(_)
+                | Self::Protect(_)
+                | Self::Unprotect { .. }
+                | Self::Promote { .. }
                 | Self::Update
                 | Self::Remove { .. }
                 | Self::Rollback { .. }
-                | Self::Resume { .. }
         )
     }
 }
@@ -171,8 +208,8 @@ impl EnvironmentOptions {
     }
 }
 
-/// Runs a `saltern files` subcommand. Returns the exit code 1 if `update` or `resume` could not
-/// read a source, and otherwise 0.
+/// Runs a `saltern files` subcommand. Returns the exit code 1 if `update` could not read
+/// a source, and otherwise 0.
 ///
 /// Fails if a request fails, a directory cannot be pushed, the operator declines a removal, or
 /// output cannot be written.
@@ -212,14 +249,18 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             session.screen.show(&page)?;
         }
         FilesCommand::Log(which) => {
-            let page = FileLogOutput(fetch_log(&which.query(), session).await?);
+            let query = which.query();
+            let response = session.client.send(SummarizeRevisions.query(&query)).await?;
+            let page = FileLogOutput(session.unwrap_response(response)?);
             session.screen.show(&page)?;
         }
-        FilesCommand::Rollback { to, yes, which } => {
-            rollback::roll_back(which, to, yes, session).await?
+        FilesCommand::Protect(which) => staging::protect(which, session).await?,
+        FilesCommand::Unprotect { yes, which } => staging::unprotect(which, yes, session).await?,
+        FilesCommand::Promote { revision, yes, which } => {
+            staging::promote(which, revision, yes, session).await?
         }
-        FilesCommand::Resume { yes, which } => {
-            return Ok(u8::from(!rollback::resume(which, yes, session).await?));
+        FilesCommand::Rollback { to, with_old_secrets, yes, which } => {
+            rollback::roll_back(which, to, with_old_secrets, yes, session).await?
         }
         FilesCommand::Update => {
             let is_current = update_sources(session).await?;
@@ -264,17 +305,19 @@ pub(crate) async fn update_sources(session: &mut Session) -> Result<bool, CliErr
     // This request makes the client select a master that responds, which then gets the upload.
     let environments = fetch_environments(session).await?;
 
-    let mut is_held = false;
-    for EnvironmentView { tree, name, current, held, .. } in &environments {
-        if *held && current.sources.iter().any(|source| source.kind.is_configured()) {
-            session.screen.error(&sanitize(&hold_notice(*tree, name, current)))?;
-            is_held = true;
+    let mut is_frozen = false;
+    for EnvironmentView { tree, name, current, freeze, .. } in &environments {
+        if let Some(freeze) = freeze
+            && current.sources.iter().any(|source| source.kind.is_configured())
+        {
+            session.screen.error(&sanitize(&freeze_notice(*tree, name, current.commit, freeze)))?;
+            is_frozen = true;
         }
     }
-    Ok(reread_sources(session).await? && !is_held)
+    Ok(reread_sources(session).await? && !is_frozen)
 }
 
-/// Makes the selected master reread the sources of all environments that are not held, and prints
+/// Makes the selected master reread the sources of all environments that are not frozen, and prints
 /// each problem as an error. Returns whether there were no problems.
 ///
 /// Fails if the request fails or output cannot be written.
@@ -299,7 +342,7 @@ async fn resolve_revision(
         return Ok(revision);
     }
     let log = fetch_log(query, session).await?;
-    Ok(log.first().map(|current| current.commit.to_string()).unwrap_or_default())
+    Ok(current_of(&log).map(|current| current.commit.to_string()).unwrap_or_default())
 }
 
 /// Fetches the revisions of an environment, newest first. Fails if the request fails.

@@ -4,8 +4,10 @@ use crate::output::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_api_types::files::{EnvironmentView, FileChange, FileView, PushResult};
+use saltern_api_types::revisions::RevisionSummary;
 use saltern_model::environment::FileRevision;
-use saltern_model::rollback::hold_notice;
+use saltern_model::rollback::freeze_notice;
+use saltern_model::staging::StagedRevision;
 use saltern_wire::Value;
 use saltern_wire::files::Source;
 use saltern_wire::stale::StaleSource;
@@ -17,7 +19,7 @@ pub(super) struct FileListOutput(pub(super) Vec<FileView>);
 /// The output of `files diff`.
 pub(super) struct FileDiffOutput(pub(super) Vec<FileChange>);
 /// The output of `files log`.
-pub(super) struct FileLogOutput(pub(super) Vec<FileRevision>);
+pub(super) struct FileLogOutput(pub(super) Vec<RevisionSummary>);
 
 impl Printable for PushResult {
     fn document(&self) -> Value {
@@ -31,6 +33,7 @@ impl Printable for PushResult {
     fn table(&self) -> Table {
         let mut table = Table::new(&["TREE", "ENVIRONMENT", "REVISION", "CHANGED"]);
         let revision = self.commit.map(|commit| commit.short()).unwrap_or_default();
+        let revision = if self.is_staged { format!("{revision} (staged)") } else { revision };
         table.row([
             self.tree.to_string(),
             self.environment.to_string(),
@@ -52,7 +55,8 @@ impl Printable for Environments {
 
     fn nested(&self) -> String {
         let mut text = String::new();
-        for EnvironmentView { tree, name, current, masters, stale, hidden, held } in &self.0 {
+        for view in &self.0 {
+            let EnvironmentView { tree, name, current, masters, stale, hidden, freeze, .. } = view;
             let holders = if masters.is_empty() {
                 "no reachable master".into()
             } else {
@@ -64,9 +68,15 @@ impl Printable for Environments {
                 current.commit.short()
             );
 
-            if *held {
-                let notice = sanitize(&hold_notice(*tree, name, current));
+            if let Some(freeze) = freeze {
+                let notice = sanitize(&freeze_notice(*tree, name, current.commit, freeze));
                 text += &format!("    {}\n", paint(BAD, &notice));
+            }
+            if let Some(staged) = &view.staged {
+                let waiting = StagedRevision::of(*tree, name, staged).waiting_text();
+                text += &format!("    {}: {waiting}\n", paint(WARN, "protected"));
+            } else if view.protected {
+                text += "    protected: no revision is staged\n";
             }
             for source in &current.sources {
                 text += &format!("    {}\n", sanitize(&source_line(source)));
@@ -93,9 +103,15 @@ impl Printable for Environments {
             "MASTERS",
             "STALE SINCE",
         ]);
-        for EnvironmentView { tree, name, current, masters, stale, held, .. } in &self.0 {
+        for view in &self.0 {
+            let EnvironmentView { tree, name, current, masters, stale, freeze, .. } = view;
             let kinds: Vec<_> = current.sources.iter().map(|source| source.kind.as_str()).collect();
-            let revision = current.commit.short() + if *held { " (held)" } else { "" };
+            let revision = current.commit.short() + if freeze.is_some() { " (frozen)" } else { "" };
+            let revision = match &view.staged {
+                Some(staged) => format!("{revision} ({} is staged)", staged.commit.short()),
+                None if view.protected => format!("{revision} (protected)"),
+                None => revision,
+            };
             let since = current.time.to_string();
             let stale_since = stale.iter().map(|source| source.since).min();
             table.row([
@@ -221,10 +237,22 @@ impl Printable for FileLogOutput {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["REVISION", "TIME", "BY", "NUMBER", "SUBJECT"]);
-        for FileRevision { commit, version, time, by, subject, forced, .. } in &self.0 {
+        let mut table =
+            Table::new(&["REVISION", "TIME", "BY", "NUMBER", "HOSTS", "SUBJECT", "CHANGED"]);
+        for summary in &self.0 {
+            let FileRevision { commit, version, time, by, subject, forced, is_staged, .. } =
+                &summary.revision;
             let subject = if *forced { format!("{subject} (forced)") } else { subject.clone() };
-            table.row([commit.short(), time.to_string(), by.clone(), version.to_string(), subject]);
+            let subject = if *is_staged { format!("{subject} (staged)") } else { subject };
+            table.row([
+                commit.short(),
+                time.to_string(),
+                by.clone(),
+                version.to_string(),
+                summary.hosts.to_string(),
+                subject,
+                summary.changed_text(),
+            ]);
         }
         table
     }

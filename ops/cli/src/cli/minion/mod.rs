@@ -6,6 +6,7 @@ mod health;
 pub(super) mod install;
 pub(super) mod label;
 pub(super) mod moving;
+mod revisions;
 mod upgrade;
 
 use super::lookup::one_of;
@@ -15,8 +16,10 @@ use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_api_types::endpoints::{ListMinions, ShowMinion};
 use saltern_api_types::host::Condition;
+use saltern_api_types::revisions::{GoodRunView, NOT_RECORDED};
 use saltern_api_types::{MinionList, MinionView, Presence};
 use saltern_wire::agent::CLONED;
+use saltern_wire::freeze::Blocks;
 use saltern_wire::time::latency;
 use saltern_wire::{Map, MinionId, Value};
 
@@ -51,6 +54,13 @@ pub enum MinionCommand {
         /// The id of the minion
         id: MinionId,
     },
+    /// Show the last good revisions of hosts, or list the hosts that lack a revision
+    ///
+    /// A host's revisions are recorded for each SLS, whenever a whole state run has succeeded. A
+    /// host has a revision only if every SLS was last good at that revision or at a later one.
+    #[command(after_help = "Examples:\n  saltern minion revisions 'web-*'\n  saltern minion \
+                            revisions --lacking fcf90d28 --sls app")]
+    Revisions(revisions::RevisionsArgs),
     /// List the recent changes to a minion's grains, newest first
     #[command(after_help = "Example:\n  saltern minion grain-changes web-a")]
     GrainChanges {
@@ -184,6 +194,7 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
         }
         MinionCommand::Inventory(args) => health::inventory(args, session).await?,
         MinionCommand::Runs { id } => health::runs(&id, session).await?,
+        MinionCommand::Revisions(args) => return revisions::run(args, session).await,
         MinionCommand::GrainChanges { id } => health::grain_changes(&id, session).await?,
         MinionCommand::Label { id, labels } => return label::run(id, &labels, session).await,
         MinionCommand::Install(args) => return install::run(*args, session).await,
@@ -251,11 +262,16 @@ fn describe_minion(minion: &MinionView) -> String {
         minion.version.as_ref().map(|version| format!("version {}", style::sanitize(version))),
         minion.last_job.map(|jid| format!("last job {jid}")),
     ];
-    let freezes = minion.freezes.iter().map(ToString::to_string);
-    let bans = freezes.chain(minion.hold.iter().map(ToString::to_string));
+    let bans = minion.freezes.iter().map(ToString::to_string);
     let bans = bans.map(|ban| style::paint(WARN, &style::sanitize(&ban)));
     let troubles = troubles(minion).map(|label| style::paint(BAD, label));
     troubles.chain(bans).chain(parts.into_iter().flatten()).collect::<Vec<_>>().join(", ")
+}
+
+/// Describes a last good run on one line: its SLS, and its revisions of states and pillar.
+fn describe_good_run(run: &GoodRunView) -> String {
+    let pillar = if run.pillar.is_empty() { "none".to_owned() } else { run.pillar_text() };
+    style::sanitize(&format!("{}: states {}; pillar {pillar}", run.sls_text(), run.files_text()))
 }
 
 /// Returns the labels of the conditions that a minion's presence and freezes do not already show.
@@ -326,9 +342,14 @@ impl Printable for MinionListOutput {
         for minion in &self.list.minions {
             let presence = PresenceState::from_presence(minion.presence).as_str();
             let presence = minion.cloned.map_or(presence, |_| "cloned");
-            let frozen = if minion.freezes.is_empty() { "" } else { ", frozen" };
-            let held = if minion.hold.is_none() { "" } else { ", held" };
-            let mut status = vec![format!("{presence}{frozen}{held}")];
+            let frozen = if minion.freezes.iter().any(|freeze| freeze.blocks == Blocks::AllRuns) {
+                ", frozen"
+            } else if minion.freezes.is_empty() {
+                ""
+            } else {
+                ", automatic runs frozen"
+            };
+            let mut status = vec![format!("{presence}{frozen}")];
             status.extend((!minion.kind.is_native()).then(|| minion.kind.to_string()));
             status.extend(troubles(minion).map(str::to_owned));
             table.row([
@@ -370,9 +391,6 @@ impl MinionOutput {
         if let Some(cloned) = self.0.cloned {
             map.insert("cloned".into(), cloned.to_string().into());
         }
-        if let Some(hold) = &self.0.hold {
-            map.insert("hold".into(), hold.to_string().into());
-        }
         if !self.0.freezes.is_empty() {
             map.insert("freezes".into(), self.0.freezes.iter().map(ToString::to_string).collect());
         }
@@ -380,6 +398,13 @@ impl MinionOutput {
             map.shift_remove("round_trip_us").and_then(|value| value.as_u64())
         {
             map.insert("round_trip".into(), round_trip(round_trip_us).into());
+        }
+        if let Some(runs) = &self.0.last_good {
+            let texts: Value = runs.iter().map(describe_good_run).collect();
+            map.insert(
+                "last_good".into(),
+                if runs.is_empty() { NOT_RECORDED.into() } else { texts },
+            );
         }
         if let Some(coverage) = self.0.coverage {
             let presence = PresenceState::from_presence(self.0.presence).as_str();
@@ -430,12 +455,12 @@ mod tests {
             version: None,
             round_trip_us: None,
             last_job: None,
+            last_good: None,
             grains: None,
             coverage: None,
             conditions: Vec::new(),
             cloned: None,
             freezes: Vec::new(),
-            hold: None,
             storage_error: None,
             fanout_error: None,
             transport: None,

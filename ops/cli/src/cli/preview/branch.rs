@@ -14,6 +14,7 @@ use saltern_api_types::branch::{
 use saltern_api_types::files::EnvironmentView;
 use saltern_api_types::query::EnvironmentQuery;
 use saltern_config::sources::RefMapping;
+use saltern_model::environment::current_of;
 use saltern_repository::RepositoryError;
 use saltern_repository::dir::Directory;
 use saltern_wire::files::{Environment, ObjectId, Root, SourceKind, TreeKind};
@@ -197,7 +198,7 @@ impl BranchOptions {
         let files = fetch_files(query.clone(), None, String::new(), session).await?;
         let known: BTreeSet<ObjectId> = files.iter().map(|file| file.id).collect();
         let log = fetch_log(&query, session).await?;
-        let sources = log.first().map_or(&[][..], |current| &current.sources);
+        let sources = current_of(&log).map_or(&[][..], |current| &current.sources);
         let index = replaced_source(tree, sources, self.source(part))
             .map_err(|error| CliError::Usage(error.message))?;
         let source = &sources[index];

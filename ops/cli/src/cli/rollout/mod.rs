@@ -10,8 +10,8 @@ use super::{CliError, EXIT_MISSING, Session};
 use pages::{Outcome, RolloutList, RolloutPage};
 use saltern_api_types::automation::RolloutApproval;
 use saltern_api_types::endpoints::{
-    ApproveRollout, DismissRollout, Endpoint, KillRollout, ListRollouts, PauseRollout,
-    PreviewRollout, ResumeRollout, ShowRollout, StartRollout,
+    ApproveRollout, Endpoint, KillRollout, ListRollouts, PauseRollout, PreviewRollout,
+    ResumeRollout, ShowRollout, StartRollout, UnfreezeRollout,
 };
 use saltern_api_types::query::RolloutListQuery;
 use saltern_client::ClientError;
@@ -38,18 +38,19 @@ pub enum RolloutCommand {
     /// Apply a plan in waves, and stop when too many minions fail
     ///
     /// The command shows the waves, asks for confirmation, and follows the rollout. Ctrl-C only
-    /// stops following. Until the rollout has succeeded or is dismissed, schedules and rules apply
-    /// no states to its minions.
+    /// stops following. Until the rollout has succeeded or is unfrozen, schedules and rules apply
+    /// no states to its minions. If it fails, each changed minion goes back to its own last good
+    /// states and pillar.
     #[command(after_help = format!(
         "Examples:\n  saltern rollout start 20261123000630290107\n  saltern rollout start \
-         20261123000630290107 --waves 1,10%,100% --budget 2 --soak 10m --back-to previous\n\n\
+         20261123000630290107 --waves 1,10%,100% --budget 2 --soak 10m\n\n\
          {EXIT_CODES_HELP}"
     ))]
     Start(Box<StartArguments>),
     /// List the rollouts, newest first
     #[command(after_help = "Example:\n  saltern rollout list --active")]
     List {
-        /// List only the rollouts that are in progress or still hold minions
+        /// List only the rollouts that are in progress or keep minions frozen
         #[arg(long)]
         active: bool,
     },
@@ -81,15 +82,10 @@ pub enum RolloutCommand {
     Resume(Selection),
     /// End a rollout without rolling back
     ///
-    /// Minions that are applying states finish. The rollout holds its minions until you dismiss it.
+    /// Minions that are applying states finish. Automatic runs stay frozen until you run `saltern
+    /// unfreeze --rollout ID`.
     #[command(after_help = "Example:\n  saltern rollout kill 20261123000712004501")]
     Kill(ConfirmedSelection),
-    /// Release the minions of a rollout that has ended without success
-    ///
-    /// Schedules and rules then apply the current revision to them again, so fix or revert the
-    /// change first.
-    #[command(after_help = "Example:\n  saltern rollout dismiss 20261123000712004501")]
-    Dismiss(ConfirmedSelection),
 }
 
 /// The argument that names a rollout.
@@ -145,10 +141,13 @@ pub struct StartArguments {
     /// Start minions only while this maintenance window is open
     #[arg(long, value_name = "NAME")]
     window: Option<String>,
-    /// If the rollout stops, apply this revision of the state tree to the changed minions:
-    /// `previous`, a number from `saltern files log`, or a prefix of a revision's id
+    /// If the rollout fails, apply this revision of the state tree instead of each minion's last
+    /// good one: a number from `saltern files log`, or a prefix of a revision's id
     #[arg(long, value_name = "REVISION")]
     back_to: Option<String>,
+    /// If the rollout fails, let the changed minions keep the change
+    #[arg(long, conflicts_with = "back_to")]
+    no_rollback: bool,
     /// Show the waves, and start nothing
     #[arg(long, conflicts_with_all = ["yes", "is_async"])]
     dry_run: bool,
@@ -183,6 +182,7 @@ impl StartArguments {
             approve: self.approve,
             window: self.window.clone().map(AutomationId),
             back_to: self.back_to.clone(),
+            no_rollback: self.no_rollback,
         }
     }
 }
@@ -216,9 +216,6 @@ pub async fn run(command: RolloutCommand, session: &mut Session) -> Result<u8, C
         }
         RolloutCommand::Kill(selection) => {
             confirm_and_send(&selection, RolloutControl::Kill, session).await?;
-        }
-        RolloutCommand::Dismiss(selection) => {
-            confirm_and_send(&selection, RolloutControl::Dismiss, session).await?;
         }
     }
 
@@ -283,6 +280,13 @@ async fn follow(id: JobId, session: &mut Session) -> Result<u8, CliError> {
     })
 }
 
+/// Lifts the freeze of the rollout `id`, after a confirmation unless `yes` is set.
+///
+/// Fails if the operator declines, a request fails, or output cannot be written.
+pub(super) async fn unfreeze(id: JobId, yes: bool, session: &mut Session) -> Result<(), CliError> {
+    confirm_and_send(&ConfirmedSelection { id, yes }, RolloutControl::Unfreeze, session).await
+}
+
 /// Says what `control` would do and asks for confirmation, unless the operator has passed `--yes`.
 /// Then sends the command.
 async fn confirm_and_send(
@@ -308,14 +312,14 @@ async fn send(jid: JobId, control: RolloutControl, session: &mut Session) -> Res
         RolloutControl::Pause => PauseRollout { jid }.into(),
         RolloutControl::Resume => ResumeRollout { jid }.into(),
         RolloutControl::Kill => KillRollout { jid }.into(),
-        RolloutControl::Dismiss => DismissRollout { jid }.into(),
+        RolloutControl::Unfreeze => UnfreezeRollout { jid }.into(),
     };
     let response = session.client.send(call).await?;
     let view: RolloutView = session.unwrap_response(response)?;
     session.screen.show(&Outcome(&view))?;
 
-    if control == RolloutControl::Dismiss {
-        session.screen.note("The rollout holds no minions any more.")?;
+    if control == RolloutControl::Unfreeze {
+        session.screen.note("The rollout's freeze is lifted.")?;
     }
     for line in pages::advice(&view.summary) {
         session.screen.note(&line)?;

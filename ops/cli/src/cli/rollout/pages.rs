@@ -9,6 +9,7 @@ use saltern_api_types::Answer;
 use saltern_api_types::endpoints::{Call, Endpoint, ShowRollout};
 use saltern_api_types::query::RolloutQuery;
 use saltern_model::freeze::name_some;
+use saltern_model::rollout::view::RollbackTarget;
 use saltern_model::rollout::{
     MinionState, RolloutMinion, RolloutPreview, RolloutSummary, RolloutView, RolloutWait,
     WaveStatus, WaveView,
@@ -36,7 +37,7 @@ pub(super) fn headline(summary: &RolloutSummary) -> String {
 pub(super) fn advice(summary: &RolloutSummary) -> Vec<String> {
     let Some(control) = summary.needed_control() else { return Vec::new() };
     let command = format!("To {} it, run: {}", control.as_str(), control.command_line(summary.id));
-    summary.hold_text().into_iter().chain([command]).collect()
+    summary.freeze_text().into_iter().chain([command]).collect()
 }
 
 /// Describes the waves that a rollout would have, and what it would do after failures.
@@ -52,7 +53,17 @@ pub(super) fn describe_preview(preview: &RolloutPreview) -> String {
         text += &format!("In no wave, because they did not return for the plan: {unplanned}\n");
     }
 
-    text + &sanitize(&preview.stop_text()) + "\n"
+    text += &(sanitize(&preview.stop_text()) + "\n");
+    for step in &preview.back_to {
+        text += &(rollback_text(step) + "\n");
+    }
+    text
+}
+
+/// Describes one step of a rollback.
+fn rollback_text(step: &RollbackTarget) -> String {
+    let job = step.jid.map(|jid| format!(", in job {jid}")).unwrap_or_default();
+    sanitize(&format!("Rollback: {step}{job}"))
 }
 
 impl Printable for RolloutPreview {
@@ -129,7 +140,9 @@ impl Printable for RolloutPage<'_> {
     fn nested(&self) -> String {
         let summary = &self.view.summary;
         let mut frame = frame_with_title(self.view, headline(summary), self.now);
-        frame.notes.splice(0..0, [origin_text(summary), options_text(self.view)]);
+        let mut notes = vec![origin_text(summary), options_text(self.view)];
+        notes.extend(self.view.back_to.iter().map(rollback_text));
+        frame.notes.splice(0..0, notes);
         frame.text()
     }
 
@@ -315,7 +328,7 @@ fn options_text(view: &RolloutView) -> String {
         view.check_site.as_ref().map(|site| format!("check at {site}")),
         view.approve.then(|| "with approval".to_owned()),
         view.window.as_ref().map(|window| format!("window {window}")),
-        view.back_to.as_ref().map(|target| format!("back to {target}")),
+        view.back_to.is_empty().then(|| "no rollback".to_owned()),
     ];
     format!("Options: {}.", options.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }
@@ -323,7 +336,8 @@ fn options_text(view: &RolloutView) -> String {
 /// Builds a table with one row for each rollout.
 fn summaries_table(rollouts: &[RolloutSummary]) -> Table {
     let mut table = Table::new(&[
-        "ID", "STATUS", "WAVE", "CHANGED", "FAILED", "BUDGET", "HELD", "TARGET", "USER", "STARTED",
+        "ID", "STATUS", "WAVE", "CHANGED", "FAILED", "BUDGET", "FROZEN", "TARGET", "USER",
+        "STARTED",
     ]);
     for rollout in rollouts {
         table.row([
@@ -333,7 +347,7 @@ fn summaries_table(rollouts: &[RolloutSummary]) -> Table {
             format!("{}/{}", rollout.changed, rollout.minions),
             rollout.failed.to_string(),
             rollout.budget.to_string(),
-            rollout.held.to_string(),
+            rollout.frozen.to_string(),
             rollout.target.clone(),
             rollout.user.clone(),
             to_second(rollout.started),

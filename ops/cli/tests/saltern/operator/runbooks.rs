@@ -14,7 +14,8 @@ use std::process::{Command, Output};
 /// The prefixes of the runbook commands that the test runs. All other commands are skipped.
 const RUNNABLE_PREFIXES: &[&str] = &[
     "saltern automation export",
-    "saltern automation resume --all",
+    "saltern automation list",
+    "saltern freezes",
     "saltern reactor list",
     "saltern orchestration list",
     "saltern schedule list",

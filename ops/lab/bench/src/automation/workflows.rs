@@ -6,7 +6,7 @@ use crate::fleet::testbed::FLEET_TIMEOUT;
 use crate::peer;
 use anyhow::{Context, ensure};
 use saltern_api_types::SubmitJobRequest;
-use saltern_api_types::endpoints::{DismissRollout, Endpoint, StartRollout, SubmitJob};
+use saltern_api_types::endpoints::{Endpoint, StartRollout, SubmitJob, UnfreezeRollout};
 use saltern_client::sse::EventStream;
 use saltern_fleet::bring_up::Cluster;
 use saltern_fleet::measure::percentile;
@@ -116,7 +116,7 @@ pub(super) async fn rollout(
 
         wait_for_tag(&mut events, &format!("saltern/rollout/{id}/stopped")).await?;
         let stopped_micros = clock.wall_unix_micros();
-        client.send(DismissRollout { jid: id }).await?;
+        client.send(UnfreezeRollout { jid: id }).await?;
 
         // Each round may add only one line, or the rollout has exceeded its budget.
         let lines = std::fs::read_to_string(&failures)?;

@@ -226,7 +226,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "plan @text, mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             time_limit: any=None @word, leftovers=False @flag, at=None @text"
+             time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -320,7 +320,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             time_limit: any=None @word, leftovers=False @flag, at=None @text"
+             time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text"
         ),
         runner: Runner::Engine,
         flags: &[

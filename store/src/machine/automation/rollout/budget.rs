@@ -18,6 +18,7 @@ use saltern_model::rollout::record::RolloutJob;
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{Rollout, StopReason};
 use saltern_wire::JobId;
+use saltern_wire::freeze::Blocks;
 use saltern_wire::job::Job;
 use saltern_wire::plan::APPLY_PLAN;
 use saltern_wire::testing::planted::{self, Planted};
@@ -28,9 +29,9 @@ pub(super) fn owner(index: &Index, jid: JobId) -> Option<&Rollout> {
     index.automations.rollouts.get(&id)
 }
 
-/// Returns the minions that are frozen.
+/// Returns the minions on which a freeze blocks all runs.
 pub(crate) fn frozen(index: &Index) -> RoaringBitmap {
-    index.freezes.values().fold(RoaringBitmap::new(), |all, row| all | &row.minions)
+    crate::table::freeze::minions(&index.freezes, Blocks::AllRuns)
 }
 
 /// Returns the minions whose return a rollout awaits for its current `job`, which is `open`. A
@@ -56,8 +57,12 @@ pub(in crate::machine) fn admit(index: &Index, jid: JobId) -> Option<(RoaringBit
         return Some((RoaringBitmap::new(), 0));
     }
 
-    // A rollback repairs the failed minions first.
     let mut candidates = &open.queued - frozen(index);
+    if let Some(exempt) = exempt(rollout, open) {
+        candidates &= exempt;
+    }
+
+    // A rollback repairs the failed minions first.
     let failed = &candidates & rollout.failed();
     if !failed.is_empty() {
         candidates = failed;
@@ -87,7 +92,9 @@ fn unfinished(rollout: &Rollout, open: &OpenJob) -> RoaringBitmap {
 /// Returns the number of places in the budget that are taken while `open` is the current job.
 pub(super) fn places_taken(index: &Index, rollout: &Rollout, open: &OpenJob) -> u64 {
     let broken = match rollout.rollback_job() {
-        Some(_) => broken_by_rollback(rollout, open),
+        // Only the concurrency limits the minions that are exempt from the budget.
+        Some(_) if exempt(rollout, open).is_some() => RoaringBitmap::new(),
+        Some(_) => rollout.broken_by_rollback(&open.failed),
         None => failed(index, rollout),
     };
     (broken | unfinished(rollout, open)).len()
@@ -132,9 +139,8 @@ pub(super) fn reason_to_stop(index: &Index, rollout: &Rollout) -> Option<StopRea
     has_failed.then_some(StopReason::LateFailure)
 }
 
-/// Returns the minions that were healthy until they failed in the rollback, whose job is `open`.
-/// They have a budget of their own, because an earlier revision can do harm too.
-pub(super) fn broken_by_rollback(rollout: &Rollout, open: &OpenJob) -> RoaringBitmap {
-    let failed = rollout.rollback_job().map(|job| &job.failed | &open.failed);
-    failed.unwrap_or_default() - rollout.failed()
+/// Returns the only minions that may still start `open`, the current job of `rollout`, if that is a
+/// step of a rollback whose own budget is used up. Returns `None` otherwise.
+pub(super) fn exempt(rollout: &Rollout, open: &OpenJob) -> Option<RoaringBitmap> {
+    rollout.rollback_job().and_then(|_| rollout.exempt_from_spent_budget(&open.failed))
 }

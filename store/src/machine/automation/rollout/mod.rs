@@ -17,8 +17,8 @@
 //! - A rollout stops in the log entry that records the failure which uses up its budget, or any
 //!   failure of a minion that had passed its health checks.
 //! - A rollout stops in the log entry that completes a wave whose changed minions have all failed.
-//! - A minion starts to apply the plan at most once, and the earlier revision at most once.
-//! - A rollout holds its minions from its start until it succeeds or is dismissed.
+//! - A minion starts to apply the plan at most once, and each step of the rollback at most once.
+//! - A rollout freezes the automatic runs of its minions until it succeeds or is unfrozen.
 
 mod budget;
 mod stages;
@@ -34,7 +34,7 @@ use crate::clock::ClusterClock;
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::{ApplyError, Transaction, access, batch, hold, job};
+use crate::machine::{ApplyError, Transaction, access, batch, freeze, job};
 use crate::table;
 use saltern_model::access::{Actor, Grant};
 use saltern_model::audit::AuditTarget;
@@ -45,8 +45,11 @@ use saltern_model::reason::{Interruption, Reason};
 use saltern_model::refusal::RolloutRefusal;
 use saltern_model::rollout::record::{Stage, Wave};
 use saltern_model::rollout::view::JobPurpose;
-use saltern_model::rollout::{Rollout, RolloutControl, RolloutSpec, StopReason, WAVES_MAX};
+use saltern_model::rollout::{
+    ROLLBACK_STEPS_MAX, Rollout, RolloutControl, RolloutSpec, StopReason, WAVES_MAX,
+};
 use saltern_wire::event::Origin;
+use saltern_wire::files::ObjectId;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
 use std::time::Duration;
@@ -54,7 +57,7 @@ use std::time::Duration;
 /// The maximum number of stored rollouts. All are held in memory.
 const ROLLOUTS_MAX: usize = 256;
 
-/// Starts a rollout on behalf of `actor`, holds its minions, and replies with its id.
+/// Starts a rollout on behalf of `actor`, freezes its minions, and replies with its id.
 ///
 /// Fails as [`check_start`] does, and with `Limit` if too many rollouts exist.
 pub(super) fn start(
@@ -65,6 +68,7 @@ pub(super) fn start(
 ) -> Result<Reply, ApplyError> {
     check_start(tx.index, tx.time, &actor, spec)?;
     let is_consistent = (1..=WAVES_MAX).contains(&waves.len())
+        && spec.back_to.len() <= ROLLBACK_STEPS_MAX
         && spec.budget > 0
         && spec.unfinished_max() > 0
         && waves.iter().all(|wave| wave.minions.is_subset(&spec.minions));
@@ -73,8 +77,8 @@ pub(super) fn start(
     }
     let evicted = record_to_evict(tx.index)?;
 
-    let mut revisions: Vec<_> = spec.back_to.iter().map(|target| target.commit).collect();
-    revisions.extend(spec.revisions.files.values().chain(spec.revisions.pillar.values()).copied());
+    let revisions =
+        spec.revisions.files.values().chain(spec.revisions.pillar.values()).copied().collect();
     let opened = Workflow {
         jid: spec.id,
         kind: WorkflowKind::Rollout,
@@ -90,7 +94,7 @@ pub(super) fn start(
     if let Some(id) = evicted {
         table::rollout::delete(&mut tx.overlay, &mut tx.index.automations.rollouts, id);
     }
-    hold::take(tx, spec.id, &actor.name, &spec.minions);
+    freeze::freeze_for_rollout(tx, spec.id, &actor.name, &spec.minions);
     let rollout = Rollout::new(spec.clone(), waves.to_vec(), actor, tx.time);
     announce(tx, &rollout, "started", Some(&rollout.actor.name));
     store(tx, rollout);
@@ -100,7 +104,8 @@ pub(super) fn start(
 /// Checks that `actor` could start the rollout `spec` at `time`.
 ///
 /// Fails with `Denied` if a permission is missing, with `NotFound` if the window or a revision does
-/// not exist, and with `Conflict` if another rollout holds a minion or has rolled this plan back.
+/// not exist, and with `Conflict` if another rollout has frozen a minion or rolled this plan back.
+/// Fails with `Invalid` if the plan has a staged revision of a frozen environment.
 pub(crate) fn check_start(
     index: &Index,
     time: LogicalTime,
@@ -110,7 +115,11 @@ pub(crate) fn check_start(
     let grant = access::current_grant(index, time, actor)?;
     for purpose in spec.purposes() {
         may_run(index, &grant, actor, spec, purpose)?;
-        crate::machine::files::require_usable(index, &spec.revisions_for(purpose))?;
+    }
+    crate::machine::files::require_usable(index, &spec.revisions)?;
+    crate::machine::staging::require_none_frozen(index, &spec.revisions)?;
+    for step in &spec.back_to {
+        crate::machine::files::require_usable(index, &spec.rollback_revisions(step))?;
     }
     if let Some(url) = &spec.request.check_url {
         let allowed = match &spec.sealed_url {
@@ -124,7 +133,7 @@ pub(crate) fn check_start(
     if let Some(name) = &spec.request.window {
         window::require(index, name)?;
     }
-    hold::check_free(index, &spec.minions)?;
+    freeze::check_no_rollout(index, &spec.minions)?;
 
     // A minion applies a plan only once, so it would report success and keep the earlier revision.
     let plan = spec.request.plan.jid;
@@ -176,9 +185,17 @@ fn record_to_evict(index: &Index) -> Result<Option<JobId>, CommandError> {
         .ok_or(CommandError::Rollout(RolloutRefusal::TooMany { max: ROLLOUTS_MAX }))
 }
 
-/// Returns whether `rollout` has ended and holds no minion, so that its record only informs.
+/// Returns the commits that rollbacks go back to. Those of a rollout that has stopped stay usable
+/// until its freeze is lifted, for a repair by hand.
+pub(crate) fn rollback_commits(index: &Index) -> impl Iterator<Item = &ObjectId> {
+    let rollouts = index.automations.rollouts.values();
+    let active = rollouts.filter(move |rollout| !is_history(index, rollout));
+    active.flat_map(|rollout| rollout.spec.rollback_commits())
+}
+
+/// Returns whether `rollout` has ended and has no freeze, so that its record only informs.
 fn is_history(index: &Index, rollout: &Rollout) -> bool {
-    rollout.has_ended() && !hold::exists(index, rollout.spec.id)
+    rollout.has_ended() && !freeze::is_owned_by_rollout(index, rollout.spec.id)
 }
 
 /// Carries out the command of `actor` on the rollout `id`.
@@ -205,13 +222,13 @@ pub(super) fn describe_control(id: JobId, control: RolloutControl) -> (&'static 
         RolloutControl::Pause => "rollout.pause",
         RolloutControl::Resume => "rollout.resume",
         RolloutControl::Kill => "rollout.kill",
-        RolloutControl::Dismiss => "rollout.dismiss",
+        RolloutControl::Unfreeze => "rollout.unfreeze",
     };
     (action, AuditTarget::name(id))
 }
 
-/// Carries out an authorized command of the operator `by`. Repeating a pause, a resumption or a
-/// dismissal changes nothing.
+/// Carries out an authorized command of the operator `by`. Repeating a pause, a resumption or an
+/// unfreezing changes nothing.
 pub(super) fn apply_control(
     tx: &mut Transaction<'_>,
     id: JobId,
@@ -220,6 +237,11 @@ pub(super) fn apply_control(
 ) -> Result<(), ApplyError> {
     let mut rollout = find(tx.index, id)?.clone();
     check_status(&rollout, control)?;
+
+    // An operator who pauses the rollout again takes over the pause of a freeze.
+    if matches!(control, RolloutControl::Pause | RolloutControl::Resume) {
+        rollout.is_paused_by_freeze = false;
+    }
 
     match control {
         RolloutControl::Approve { .. } => {
@@ -238,12 +260,12 @@ pub(super) fn apply_control(
             announce(tx, &rollout, "resumed", Some(by));
         }
         RolloutControl::Kill => stages::abort(tx, &mut rollout, StopReason::Killed(by.to_owned()))?,
-        RolloutControl::Dismiss if hold::exists(tx.index, id) => {
-            hold::release(tx, id);
-            rollout.dismissed = Some(tx.time);
-            announce(tx, &rollout, "dismissed", Some(by));
+        RolloutControl::Unfreeze if freeze::is_owned_by_rollout(tx.index, id) => {
+            freeze::lift_for_rollout(tx, id);
+            rollout.unfrozen = Some(tx.time);
+            announce(tx, &rollout, "unfrozen", Some(by));
         }
-        RolloutControl::Pause | RolloutControl::Resume | RolloutControl::Dismiss => {}
+        RolloutControl::Pause | RolloutControl::Resume | RolloutControl::Unfreeze => {}
     }
 
     // An operator may also have paused the current job by its own id.
@@ -258,13 +280,29 @@ pub(super) fn apply_control(
     Ok(())
 }
 
+/// Pauses the rollout `id` because the operator `by` has frozen an environment of its plan, and
+/// withdraws the turns that its minions have not taken. The rollout must not have stopped.
+pub(in crate::machine) fn pause_for_freeze(tx: &mut Transaction<'_>, id: JobId, by: &str) {
+    let Some(mut rollout) = tx.index.automations.rollouts.get(&id).cloned() else { return };
+    if rollout.paused_by.is_none() {
+        rollout.paused_by = Some(by.to_owned());
+        rollout.is_paused_by_freeze = true;
+        announce(tx, &rollout, "paused", Some(by));
+    }
+
+    if let Some(job) = rollout.current_job().filter(|job| job.purpose == JobPurpose::Apply) {
+        batch::withdraw_offers(tx, job.jid);
+    }
+    store(tx, rollout);
+}
+
 /// Checks that the status of `rollout` allows `control`.
 fn check_status(rollout: &Rollout, control: RolloutControl) -> Result<(), CommandError> {
     let id = rollout.spec.id;
     let status = rollout.status();
     let refusal = match control {
-        RolloutControl::Dismiss if rollout.has_ended() => return Ok(()),
-        RolloutControl::Dismiss => RolloutRefusal::NotEnded { rollout: id, status },
+        RolloutControl::Unfreeze if rollout.has_ended() => return Ok(()),
+        RolloutControl::Unfreeze => RolloutRefusal::NotEnded { rollout: id, status },
         _ if rollout.has_ended() => RolloutRefusal::Ended { rollout: id, control, status },
         RolloutControl::Approve { .. } if rollout.stage != Stage::AwaitingApproval => {
             RolloutRefusal::NoApprovalNeeded { rollout: id, status }
@@ -280,7 +318,7 @@ fn check_status(rollout: &Rollout, control: RolloutControl) -> Result<(), Comman
     Err(refusal.into())
 }
 
-/// Ends the open rollout `id` without rolling back. It keeps its hold.
+/// Ends the open rollout `id` without rolling back. It keeps its freeze.
 pub(super) fn interrupt(
     tx: &mut Transaction<'_>,
     id: JobId,
@@ -344,7 +382,7 @@ pub(in crate::machine) fn tick(tx: &mut Transaction<'_>) -> Result<(), StoreErro
     let retention = Duration::from_secs(tx.index.settings.keep_jobs_seconds);
     let mut expired = Vec::new();
     for (id, rollout) in &tx.index.automations.rollouts {
-        let last_change = tx.index.clock.real_time(rollout.dismissed.unwrap_or(rollout.since));
+        let last_change = tx.index.clock.real_time(rollout.unfrozen.unwrap_or(rollout.since));
         if is_history(tx.index, rollout) && tx.time.since(last_change) > retention {
             expired.push(*id);
         }

@@ -7,6 +7,8 @@
 //!       └──────────────── AwaitingApproval ◀───────────────┘
 //!
 //!   stopped ─▶ the current job ends ─▶ Due(Rollback) ─▶ Running ─▶ Ended
+//!                                           ▲             │ steps are left
+//!                                           └─────────────┘
 //! ```
 //!
 //! The functions here change a copy of the record, which their caller stores. They may settle
@@ -18,7 +20,7 @@ use crate::error::StoreError;
 use crate::index::OpenJob;
 use crate::machine::automation::window;
 use crate::machine::automation::workflow::{self, CLUSTER_USER};
-use crate::machine::{Transaction, batch, hold, job, names};
+use crate::machine::{Transaction, batch, freeze, job, names};
 use crate::table;
 use roaring::RoaringBitmap;
 use saltern_model::reason::Reason;
@@ -29,8 +31,8 @@ use saltern_wire::job::Progress;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, Ordinal, cast};
 
-/// The maximum number of jobs of one rollout. A wave needs a further job only if minions had to
-/// give their turn back, or if all of the wave was absent.
+/// The maximum number of jobs of one rollout before its rollback. A wave needs a further job only
+/// if minions had to give their turn back, or if all of the wave was absent.
 const JOBS_MAX: usize = 200;
 
 /// Brings the rollout that has opened the job `jid` up to date with that job. Call this whenever a
@@ -58,7 +60,7 @@ fn needs_update(tx: &Transaction<'_>, rollout: &Rollout) -> bool {
     let Some(job) = rollout.current_job() else { return true };
     let Some(open) = tx.index.open.get(&job.jid) else { return true };
     let limits_batch = job.purpose != JobPurpose::Check
-        && (is_batch_stopped(rollout, open) || !lost_turns(tx, rollout, open).is_empty());
+        && (is_batch_stopped(tx, rollout, open) || !lost_turns(tx, rollout, open).is_empty());
 
     limits_batch
         || open.is_killed()
@@ -187,6 +189,11 @@ fn stop_if_failed(tx: &mut Transaction<'_>, rollout: &mut Rollout) {
 pub(super) fn stop(tx: &mut Transaction<'_>, rollout: &mut Rollout, reason: StopReason) {
     if rollout.stop.is_none() && !rollout.has_ended() {
         rollout.stop = Some(Stop { time: tx.time, reason });
+
+        // The plan cannot spread any more, and a freeze must not hold up the rollback.
+        if std::mem::take(&mut rollout.is_paused_by_freeze) {
+            rollout.paused_by = None;
+        }
         announce(tx, rollout, "stopping", None);
     }
 }
@@ -198,7 +205,7 @@ fn limit_batch(
     jid: JobId,
 ) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get(&jid) else { return Ok(()) };
-    if is_batch_stopped(rollout, open) {
+    if is_batch_stopped(tx, rollout, open) {
         return batch::stop_after_failure(tx, jid);
     }
 
@@ -208,12 +215,15 @@ fn limit_batch(
 }
 
 /// Returns whether no further minion may start `open`, the current batch job of `rollout`.
-fn is_batch_stopped(rollout: &Rollout, open: &OpenJob) -> bool {
-    if rollout.is_rolling_back() {
-        budget::broken_by_rollback(rollout, open).len() >= rollout.spec.budget
-    } else {
-        rollout.stop.is_some()
+fn is_batch_stopped(tx: &Transaction<'_>, rollout: &Rollout, open: &OpenJob) -> bool {
+    if !rollout.is_rolling_back() {
+        return rollout.stop.is_some();
     }
+
+    budget::exempt(rollout, open).is_some_and(|exempt| {
+        let available = exempt - budget::frozen(tx.index);
+        available.is_disjoint(&open.queued) && available.is_disjoint(&open.waiting)
+    })
 }
 
 /// Returns the minions that lose their turn in `open`, the current batch job of `rollout`, because
@@ -221,6 +231,9 @@ fn is_batch_stopped(rollout: &Rollout, open: &OpenJob) -> bool {
 fn lost_turns(tx: &Transaction<'_>, rollout: &Rollout, open: &OpenJob) -> RoaringBitmap {
     let frozen = budget::frozen(tx.index);
     let mut minions = &open.waiting & &frozen;
+    if let Some(exempt) = budget::exempt(rollout, open) {
+        minions |= &open.waiting - exempt;
+    }
 
     // A refusal that arrives late can take a place that has been offered to another minion. That
     // one stays in its wave, and gets another job.
@@ -257,17 +270,26 @@ pub(super) fn finish(
     purpose: JobPurpose,
 ) -> Result<(), StoreError> {
     match purpose {
-        JobPurpose::Rollback => {
-            let passed = rollout.rollback_job().map(|job| &job.passed - &job.failed);
-            if rollout.changed().is_subset(&passed.unwrap_or_default()) {
-                end(tx, rollout, RolloutStatus::RolledBack)
-            } else {
-                end(tx, rollout, RolloutStatus::RollbackFailed)
-            }
-        }
+        JobPurpose::Rollback => finish_step(tx, rollout),
         JobPurpose::Apply | JobPurpose::Check if rollout.stop.is_some() => wind_up(tx, rollout),
         JobPurpose::Apply => finish_applying(tx, rollout),
         JobPurpose::Check => finish_checking(tx, rollout),
+    }
+}
+
+/// Goes on to the next step of the rollback, or ends `rollout`. A minion that has failed one step
+/// still takes its others, because each of them restores other SLS.
+fn finish_step(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<(), StoreError> {
+    if let Some(step) = rollout.next_step(rollout.step + 1) {
+        rollout.step = step;
+        rollout.enter(Stage::Due(JobPurpose::Rollback), tx.time);
+        return Ok(());
+    }
+
+    if rollout.changed().is_subset(&rollout.rolled_back()) {
+        end(tx, rollout, RolloutStatus::RolledBack)
+    } else {
+        end(tx, rollout, RolloutStatus::RollbackFailed)
     }
 }
 
@@ -329,7 +351,8 @@ pub(super) fn pass_wave(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Resu
         wave.passed = Some(tx.time);
     }
     if rollout.wave + 1 >= rollout.waves.len() {
-        hold::release(tx, rollout.spec.id);
+        freeze::lift_for_rollout(tx, rollout.spec.id);
+        crate::machine::staging::promote_plan(tx, rollout)?;
         return end(tx, rollout, RolloutStatus::Succeeded);
     }
 
@@ -345,10 +368,11 @@ pub(super) fn pass_wave(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Resu
 
 /// Rolls back or ends a stopped rollout that waits for no minion any more.
 fn wind_up(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<(), StoreError> {
-    if !rollout.needs_rollback() {
+    let Some(step) = rollout.next_step(0).filter(|_| rollout.calls_for_rollback()) else {
         return end(tx, rollout, RolloutStatus::Stopped);
-    }
+    };
 
+    rollout.step = step;
     rollout.enter(Stage::Due(JobPurpose::Rollback), tx.time);
     announce(tx, rollout, "rolling_back", None);
     Ok(())

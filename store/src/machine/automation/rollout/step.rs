@@ -88,7 +88,8 @@ fn open_job(
         return Ok(stages::abort(tx, rollout, StopReason::Error(message))?);
     }
 
-    rollout.jobs.push(RolloutJob::new(&job, purpose, rollout.wave));
+    let record = RolloutJob::new(&job, purpose, rollout);
+    rollout.jobs.push(record);
     rollout.enter(Stage::Running, tx.time);
     if purpose == JobPurpose::Apply
         && let Some(wave) = rollout.waves.get_mut(rollout.wave)

@@ -1,4 +1,4 @@
-//! A rollout that waits for its maintenance window, and holds its minions meanwhile.
+//! A rollout that waits for its maintenance window, and freezes its minions meanwhile.
 
 use super::orchestration::show;
 use crate::support::backup_steps::{restore_backup, save_backup};
@@ -9,8 +9,9 @@ use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_model::automation::orchestration::OrchestrationStatus;
 use std::path::Path;
 
-/// The start of what an automatic run returns on a held minion.
-const LEFT_OUT: &str = "Left out: no state was applied, because this minion is held by rollout";
+/// The start of what an automatic run returns on a minion of a rollout.
+const LEFT_OUT: &str =
+    "Left out: no state was applied, because this minion is frozen for automatic runs";
 
 /// The command that runs a function on minion-1 through its masters.
 const SALT_CALL: &str = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml $LAB/bin/salt-call";
@@ -28,15 +29,15 @@ const AUTOMATION_FILES: [(&str, &str); 4] = [
 
 /// A cluster of three masters and two minions. Its methods are the steps of one test, and build on
 /// each other. The highstate writes the file `<minion id>.out`.
-struct HoldScenario {
+struct FreezeScenario {
     test_cluster: RealCluster,
     shell: Shell,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rollout_holds_its_minions_while_it_waits_for_its_window() -> anyhow::Result<()> {
+async fn a_rollout_freezes_its_minions_while_it_waits_for_its_window() -> anyhow::Result<()> {
     let test_cluster = RealCluster::start(3, 2).await?;
-    let mut scenario = HoldScenario { shell: Shell::of(&test_cluster)?, test_cluster };
+    let mut scenario = FreezeScenario { shell: Shell::of(&test_cluster)?, test_cluster };
     scenario.push_states("one")?;
     scenario.push_definitions(NEVER)?;
     let plan = scenario.plan()?;
@@ -45,7 +46,7 @@ async fn a_rollout_holds_its_minions_while_it_waits_for_its_window() -> anyhow::
     scenario.test_cluster.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let deployment = scenario.shell.start_job("minion-2 state.deploy")?;
     let rollout = scenario.start_rollout(&plan)?;
-    scenario.the_hold_and_the_window_are_shown(&rollout)?;
+    scenario.the_freeze_and_the_window_are_shown(&rollout)?;
     scenario.conflicting_requests_are_refused(&plan, &rollout)?;
 
     let archive = scenario.test_cluster.dir.path().join("backup.archive");
@@ -53,26 +54,26 @@ async fn a_rollout_holds_its_minions_while_it_waits_for_its_window() -> anyhow::
 
     let leader = scenario.test_cluster.leader(0).await?;
     scenario.test_cluster.kill_master(leader)?;
-    scenario.shell.retry("saltern --consistent holds")?;
+    scenario.shell.retry("saltern --consistent freezes")?;
     scenario.a_minion_that_returns_does_not_catch_up(&deployment)?;
     scenario.automatic_runs_are_left_out()?;
     scenario.a_run_that_finds_the_minion_busy_is_left_out()?;
     scenario.only_automatic_orchestrations_are_left_out()?;
     scenario.the_runs_of_operators_go_on()?;
-    scenario.holds_and_freezes_end_separately(&rollout)?;
+    scenario.freezes_end_separately(&rollout)?;
     scenario.a_rollout_that_succeeds_releases_its_minions()?;
     scenario.a_late_automatic_run_undoes_nothing()?;
 
     scenario.restore(&archive, leader).await?;
-    scenario.a_restored_cluster_keeps_the_hold(&rollout)
+    scenario.a_restored_cluster_keeps_the_freeze(&rollout)
 }
 
-impl HoldScenario {
-    fn the_hold_and_the_window_are_shown(&self, rollout: &str) -> anyhow::Result<()> {
-        self.check("saltern --consistent holds", 0, &["minion-1", "minion-2", rollout])?;
-        let held = format!("held by rollout {rollout}");
+impl FreezeScenario {
+    fn the_freeze_and_the_window_are_shown(&self, rollout: &str) -> anyhow::Result<()> {
+        self.check("saltern --consistent freezes", 0, &["minion-1", "minion-2", rollout])?;
+        let frozen = format!("frozen for automatic runs by rollout {rollout}");
         for line in ["minion list", "minion show minion-1"] {
-            self.check(&format!("saltern --consistent {line}"), 0, &[&held])?;
+            self.check(&format!("saltern --consistent {line}"), 0, &[&frozen])?;
         }
 
         self.shell.retry("saltern window list | grep \"night .* for 1m  *closed until 2\"")?;
@@ -85,7 +86,10 @@ impl HoldScenario {
             fleet.masters[0].address,
             fleet.ports().api
         );
-        for series in ["saltern_minions_held 2", "saltern_window_open{window=\"night\"} 0"] {
+        for series in [
+            "saltern_minions_frozen_for_automatic_runs 2",
+            "saltern_window_open{window=\"night\"} 0",
+        ] {
             self.shell.retry(&format!("{metrics} | grep -Fx '{series}'"))?;
         }
         Ok(())
@@ -94,7 +98,7 @@ impl HoldScenario {
     fn conflicting_requests_are_refused(&self, plan: &str, rollout: &str) -> anyhow::Result<()> {
         let start = format!("! saltern rollout start {plan} --yes --async");
         let remedy = "; wait for that rollout to succeed or, once it has stopped, run `saltern";
-        self.check(&start, 0, &["minion-1, minion-2 are held by rollout", remedy])?;
+        self.check(&start, 0, &["minion-1, minion-2 are frozen for automatic runs", remedy])?;
 
         let empty = "echo '{}' > empty.yaml; ! saltern automation push empty.yaml --yes";
         self.check(empty, 0, &["cannot delete the window night, because", rollout])?;
@@ -121,7 +125,7 @@ impl HoldScenario {
             let jid = self.run_schedule(schedule)?;
             self.wait_until_left_out(&jid)?;
         }
-        self.check("saltern schedule history apply", 0, &["a rollout held 2 minions"])?;
+        self.check("saltern schedule history apply", 0, &["2 minions frozen"])?;
 
         self.run("saltern run minion-1 -t 120 schedule.add own function=state.apply hours=1")?;
         let own = "saltern job list --scheduled -o table | grep -om1 '[0-9]\\{20\\}'";
@@ -147,7 +151,7 @@ impl HoldScenario {
     }
 
     fn only_automatic_orchestrations_are_left_out(&self) -> anyhow::Result<()> {
-        // The held step is in a child, which must inherit its source.
+        // The stopped step is in a child, which must inherit its source.
         self.run("salt-run event.send shop/orchestrate")?;
         let oldest = "saltern orchestration list -o table | grep -o '^[0-9]\\{20\\}' | sort | \
                       grep -m1 .";
@@ -159,7 +163,7 @@ impl HoldScenario {
         let child = view.steps[0].jids.first().context("the step has no child")?;
         let view = show(&self.shell, &child.to_string())?;
         let comment = &view.steps[0].comment;
-        ensure!(comment.starts_with("Left out, because a rollout holds: minion-1"), "{view:#?}");
+        ensure!(comment.starts_with("Left out, because of a freeze: minion-1"), "{view:#?}");
         self.run("test ! -e minion-1.out")?;
 
         self.run("saltern orchestration start parent && rm minion-1.out").map(drop)
@@ -167,22 +171,23 @@ impl HoldScenario {
 
     fn the_runs_of_operators_go_on(&self) -> anyhow::Result<()> {
         let touch = "state.single file.managed $LAB/by-hand queue=True";
-        let notice = "the hold stops only automatic runs, and not this job";
+        let notice = "that does not stop this job";
         self.check(&format!("salt minion-1 {touch} && rm by-hand"), 0, &[notice])?;
-        let warning = "This minion is held by rollout";
+        let warning = "This minion is frozen for automatic runs by rollout";
         self.check(&format!("{SALT_CALL} {touch} && rm by-hand"), 0, &[warning])?;
 
         let jid = self.run_schedule("dry")?;
         self.shell.retry(&format!("saltern job show {jid} -o json | grep 'file_|-'")).map(drop)
     }
 
-    fn holds_and_freezes_end_separately(&self, rollout: &str) -> anyhow::Result<()> {
+    fn freezes_end_separately(&self, rollout: &str) -> anyhow::Result<()> {
         self.run(&format!("saltern rollout kill {rollout} --yes"))?;
         self.run("saltern freeze '*' --reason repair && saltern unfreeze minion-2")?;
-        self.check("saltern --consistent holds", 0, &["minion-1", "minion-2"])?;
+        self.check("saltern --consistent freezes", 0, &["minion-1", "minion-2"])?;
 
-        self.shell.retry(&format!("saltern rollout dismiss {rollout} --yes"))?;
-        self.check("saltern --consistent holds", 0, &["No rollout holds a minion"])?;
+        self.shell.retry(&format!("saltern unfreeze --rollout {rollout} --yes"))?;
+        let left = self.check("saltern --consistent freezes", 0, &["minion-1 is frozen by"])?;
+        ensure!(!left.contains(rollout), "{left}");
         self.run("saltern unfreeze minion-1").map(drop)
     }
 
@@ -234,18 +239,17 @@ impl HoldScenario {
     }
 
     /// The backup has the rollout that was waiting for its window, and the states `one`.
-    fn a_restored_cluster_keeps_the_hold(&self, rollout: &str) -> anyhow::Result<()> {
+    fn a_restored_cluster_keeps_the_freeze(&self, rollout: &str) -> anyhow::Result<()> {
         self.shell.retry(&format!("saltern rollout show {rollout} | grep restored"))?;
-        self.check("saltern window list", 0, &["paused"])?;
-        self.run("saltern automation resume --all")?;
+        self.run("saltern unfreeze --restore")?;
         self.wait_until_left_out(&self.run_schedule("apply")?)?;
         self.run("grep -x three minion-1.out && grep -x two minion-2.out")?;
 
         self.run("saltern key delete minion-2 --yes")?;
-        let held = self.check("saltern holds", 0, &["minion-1", rollout])?;
-        ensure!(!held.contains("minion-2"), "{held}");
+        let frozen = self.check("saltern freezes", 0, &["minion-1", rollout])?;
+        ensure!(!frozen.contains("minion-2"), "{frozen}");
 
-        self.run(&format!("saltern rollout dismiss {rollout} --yes"))?;
+        self.run(&format!("saltern unfreeze --rollout {rollout} --yes"))?;
         self.push_states("four")?;
         self.run_schedule("apply")?;
         self.shell.retry("grep -x four $LAB/minion-1.out").map(drop)
@@ -323,7 +327,7 @@ saltern automation push automation.yaml --yes"
             "saltern rollout start {plan} --waves 100% --healthy-for 0s --soak 0s --window night \
              --yes --async"
         ))?;
-        self.run("saltern --consistent holds | grep -om1 '[0-9]\\{20\\}'")
+        self.run("saltern --consistent freezes | grep -om1 '[0-9]\\{20\\}'")
     }
 
     /// Runs the schedule `name` now, and returns the jid of its job.

@@ -1,0 +1,104 @@
+//! Keeps the last good revisions of a stock minion, from its returns (ADR 127).
+//!
+//! Salt's returns name neither revisions nor environments. A run is therefore recorded only if the
+//! gateway is sure of both: it is the minion's only state job, and has only one environment to
+//! choose from. The minion's own schedules and `salt-call` are never recorded.
+
+use crate::context::{Context, Minion, unreadable};
+use crate::pinning::{self, RunningJob};
+use saltern_wire::files::Environment;
+use saltern_wire::job::Outcome;
+use saltern_wire::last_good::{GoodRun, LastGood, LastGoodReport};
+use saltern_wire::plan::DEPLOY;
+use saltern_wire::session::{Call, CallError};
+use saltern_wire::state_call::{RunMode, Selection, StateCall};
+use saltern_wire::{JobId, Value};
+use std::time::Duration;
+
+/// The longest time for which the record delays a return.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The functions that apply whole SLS files.
+const FUNCTIONS: [&str; 4] = ["state.apply", "state.sls", "state.highstate", DEPLOY];
+
+/// The arguments with which a run or its return leaves states out.
+const PARTIAL_KEYWORDS: [&str; 3] = ["exclude", "terse", "localconfig"];
+
+/// Updates the record of `minion` with its `outcome` of the job `jid`, which must still be waiting
+/// for that outcome. A failure is only logged, because it must not keep the return from the log.
+pub(super) async fn note_return(context: &Context, minion: &Minion, jid: JobId, outcome: &Outcome) {
+    let result = tokio::time::timeout(REPORT_TIMEOUT, update(context, minion, jid, outcome)).await;
+    if let Err(error) = result.unwrap_or(Err(CallError::Unknown)) {
+        tracing::debug!(minion = %minion.id, %error, "cannot record the last good revisions");
+    }
+}
+
+async fn update(
+    context: &Context,
+    minion: &Minion,
+    jid: JobId,
+    outcome: &Outcome,
+) -> Result<(), CallError> {
+    let mut jobs = pinning::running_jobs(context, minion)?;
+    jobs.retain(RunningJob::is_state_run);
+    let Some(job) = jobs.iter().find(|job| job.jid == jid) else { return Ok(()) };
+
+    let (stored, version) =
+        context.tables().last_good_with_version(minion.ordinal).map_err(unreadable)?;
+    let mut record = stored.clone();
+    let is_alone = jobs.len() == 1;
+    add_return(&mut record, job, outcome, is_alone);
+    if record == stored {
+        return Ok(());
+    }
+
+    let report = LastGoodReport { record, replaces: Some(version) };
+    context.call(minion, Call::LastGood(Box::new(report))).await.map(drop)
+}
+
+/// Updates `record` with the `outcome` of `job`. `is_alone` is whether the minion has no other
+/// state job, whose files it might have got.
+fn add_return(record: &mut LastGood, job: &RunningJob, outcome: &Outcome, is_alone: bool) {
+    let RunningJob { call, revisions, .. } = job;
+    let Some(StateCall { mode: RunMode::Apply, selection, .. }) = StateCall::of(call) else {
+        return;
+    };
+    if selection == Selection::AdHoc {
+        return;
+    }
+    let Some(results) = outcome.value.as_object() else { return };
+
+    // Each SLS may have come from any of these environments.
+    let keyword = |name: &str| call.keywords.get(name).and_then(Value::as_str).map(str::to_owned);
+    let environments: Vec<String> = match keyword("saltenv") {
+        Some(saltenv) => vec![saltenv],
+        None => revisions.files.keys().map(ToString::to_string).collect(),
+    };
+    let names = results.values().filter_map(|result| result["__sls__"].as_str());
+    let sls = names.flat_map(|name| {
+        environments.iter().map(move |environment| (environment.clone(), name.to_owned()))
+    });
+    let used_pillar = Vec::from_iter(keyword("pillarenv"));
+    let Some(mut run) = GoodRun::at(revisions, sls, &used_pillar) else { return };
+    if selection == Selection::Highstate {
+        run = run.into_highstate(keyword("saltenv").as_deref());
+    }
+
+    // No run could ever clear an unknown SLS in an environment that does not have it.
+    if environments.len() > 1 {
+        for (environment, names) in &mut run.sls {
+            let is_default = *environment == Environment::base();
+            names.retain(|name| is_default || record.has_good_run(environment, name));
+        }
+    }
+    record.begin(&run);
+
+    // Further positional arguments could be any of the partial ones.
+    let is_whole = FUNCTIONS.contains(&call.function.as_str())
+        && call.arguments.len() <= 1
+        && !PARTIAL_KEYWORDS.iter().any(|name| call.keywords.contains_key(*name));
+    let has_succeeded = outcome.success && results.values().all(|result| result["result"] == true);
+    if is_alone && environments.len() == 1 && is_whole && has_succeeded {
+        record.merge(GoodRun { job: Some(job.jid), ..run });
+    }
+}

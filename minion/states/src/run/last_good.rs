@@ -1,0 +1,112 @@
+//! Decides whether a state run is good, and records it as the last good run of its SLS (ADR 127).
+//!
+//! A run is good if it has really applied whole SLS files from the masters, and all of it has
+//! succeeded, including its health checks.
+
+use super::apply::Applying;
+use super::engine::Engine;
+use super::prefetch::environment_of;
+use saltern_sls::compile::Low;
+use saltern_sls::run::{FinishedState, Run};
+use saltern_wire::last_good::{GoodRun, LastGood, LastGoodReport};
+use saltern_wire::session::Call;
+use saltern_wire::{ClusterId, Value};
+
+/// The verbs whose states come from their arguments instead of the state tree.
+const AD_HOC_VERBS: [&str; 4] = ["single", "high", "template", "template_str"];
+
+/// The arguments with which a run is not the host's highstate.
+const SELECTING_ARGUMENTS: [&str; 4] = ["mods", "topfn", "whitelist", "exclude"];
+
+/// A real run of SLS files of a cluster, which is good if it succeeds and is whole.
+pub(super) struct ClusterRun {
+    founding_cluster: ClusterId,
+    run: GoodRun,
+    /// Whether the run applies every state of its SLS.
+    is_whole: bool,
+}
+
+impl Applying<'_> {
+    /// Notes that the run is about to apply `low`, and marks the SLS that are new or that it takes
+    /// back as unknown. Must be called before the first state, since the run may be killed.
+    pub(super) fn begin_cluster_run(&mut self, low: &Low) {
+        self.cluster_run = self.describe_cluster_run(low);
+        if let Some(ClusterRun { founding_cluster, run, .. }) = &self.cluster_run {
+            self.engine.update_last_good(*founding_cluster, |record| record.begin(run));
+        }
+    }
+
+    /// Notes that the states of `run` have finished. A state with its own `test` argument has only
+    /// predicted its changes, so the run is then not whole.
+    pub(super) fn finish_cluster_run(&mut self, run: &Run) {
+        let is_predicted = |finished: &FinishedState| {
+            finished.report.result.is_none() && finished.report.has_changes()
+        };
+        if let Some(cluster_run) = &mut self.cluster_run {
+            cluster_run.is_whole &= !run.finished().iter().any(is_predicted);
+        }
+    }
+
+    /// Returns `None` unless this is a real run of SLS files of a cluster.
+    fn describe_cluster_run(&self, low: &Low) -> Option<ClusterRun> {
+        if !self.mode.is_real() || AD_HOC_VERBS.contains(&self.options.verb) {
+            return None;
+        }
+        let args = self.options.args;
+        let context = &self.engine.run_context;
+        let revisions = context.remote.as_ref()?.revisions().ok()?;
+        let founding_cluster = revisions.ages.as_ref()?.founding_cluster;
+
+        // An SLS without states of its own counts too, unless it may have been excluded.
+        let exclude = args.non_empty("exclude");
+        let with_states = low.states().map(|state| (environment_of(state), state.sls.clone()));
+        let rendered = self.rendered.sls.iter().filter(|_| exclude.is_none()).cloned();
+        let pillar = context.template_data.master_pillar.borrow().clone();
+        let pillar = pillar.map(|pillar| pillar.environments.clone()).unwrap_or_default();
+        let mut run = GoodRun {
+            job: self.engine.host.context.job.filter(|jid| !jid.is_local()),
+            is_by_rollout: self.options.health_period.is_some(),
+            ..GoodRun::at(revisions, with_states.chain(rendered), &pillar)?
+        };
+        if SELECTING_ARGUMENTS.iter().all(|name| args.non_empty(name).is_none()) {
+            run = run.into_highstate(self.options.call.saltenv.as_deref());
+        }
+
+        let is_whole = args.get("id_").is_none()
+            && !exclude.is_some_and(excludes_ids)
+            && !self.rendered.has_disabled_states;
+        Some(ClusterRun { founding_cluster, run, is_whole })
+    }
+}
+
+impl Engine {
+    /// Records `succeeded`, a run in which no state and no health check has failed.
+    pub(super) fn record_good_run(&self, succeeded: ClusterRun) {
+        let ClusterRun { founding_cluster, run, is_whole } = succeeded;
+        if is_whole && !self.host.is_stopped() {
+            self.update_last_good(founding_cluster, |record| record.merge(run));
+        }
+    }
+
+    /// Applies `change` to the host's record, and passes the result to the agent. The agent lets a
+    /// run wait briefly for a new record, and then repeats the report by itself.
+    fn update_last_good(&self, founding_cluster: ClusterId, change: impl FnOnce(&mut LastGood)) {
+        let report = |record: LastGood| {
+            let Some(masters) = &self.run_context.templates.masters else { return };
+            let call = Call::LastGood(Box::new(LastGoodReport { record, replaces: None }));
+            if let Err(reason) = masters.send_and_wait(call) {
+                tracing::debug!(
+                    reason = reason.to_string(),
+                    "this host's last good revisions are not reported yet"
+                );
+            }
+        };
+        crate::last_good::update(&self.data_dir, founding_cluster, change, report);
+    }
+}
+
+/// Returns whether the argument `exclude` names single states, and not only whole SLS files.
+fn excludes_ids(exclude: &Value) -> bool {
+    let items = exclude.as_array().map_or(std::slice::from_ref(exclude), Vec::as_slice);
+    items.iter().any(|item| !item.is_string() && item.get("sls").is_none())
+}
