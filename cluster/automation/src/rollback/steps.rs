@@ -758,7 +758,7 @@ mod tests {
 
     #[test]
     fn a_stopped_rollout_neither_confirms_nor_spoils_the_change_that_it_repeats() {
-        let [first, second, succeeded] = [1, 2, 3].map(|number| JobId::mint(time(number), 0));
+        let [first, second, succeeded] = [1, 2, 3].map(|slot| JobId::mint(time(1), slot));
         let changed = |ordinal: u32, job: JobId| {
             host(ordinal, "app", vec![Run { job: Some(job), ..run("app", PLANNED, PLANNED) }])
         };

@@ -124,7 +124,11 @@ impl Fixture {
         for Expectation { command, output, .. } in expectations {
             Wait::here()
                 .until_ok(async || {
-                    let actual = self.saltern(&command)?;
+                    // A restore adds the record of its gap to the history of each rule.
+                    let mut actual = self.saltern(&command)?;
+                    if let Some(records) = actual.as_array_mut() {
+                        records.retain(|record| record["skipped"] != "gap");
+                    }
                     ensure!(contains_json(&actual, &output), "{command}: {actual} lacks {output}");
                     Ok(())
                 })
