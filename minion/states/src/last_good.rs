@@ -96,7 +96,7 @@ mod tests {
         let run = json!({"sls": {"base": ["app"]}, "files": {}, "pillar": {}});
         let run = serde_json::from_value(run).unwrap();
 
-        update(dir.path(), cluster, |record| record.begin(&run), drop);
+        update(dir.path(), cluster, |record| record.begin(&run, &[], false), drop);
 
         assert_eq!(load(&SystemDisk, dir.path(), cluster).unwrap().unknown.len(), 1);
     }

@@ -23,6 +23,9 @@ const UNKNOWN_BYTES_MAX: usize = 32 << 10;
 /// The size of an encoded [`UnknownSls`] without its environment and name, in bytes.
 const UNKNOWN_SLS_BYTES: usize = 40;
 
+/// The size that a `saltenv` adds to an encoded [`UnknownSls`] besides its name, in bytes.
+const SALTENV_BYTES: usize = 10;
+
 /// The last good runs of one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastGood {
@@ -45,6 +48,9 @@ pub struct UnknownSls {
     /// Whether it came with a highstate, so that it goes when it leaves the top file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_of_highstate: bool,
+    /// The environment to which the call had limited that highstate, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saltenv: Option<Environment>,
 }
 
 /// A real run of whole SLS files in which everything has succeeded.
@@ -207,9 +213,13 @@ impl GoodRun {
         })
     }
 
-    /// Returns whether this run is a highstate that has not left out `environment`.
-    fn is_highstate_of(&self, environment: &Environment) -> bool {
-        self.is_highstate && self.saltenv.iter().all(|own| own == environment)
+    /// Returns whether this run is a highstate that replaces the SLS which an earlier one, limited
+    /// to `saltenv` if that is given, has had from `environment`.
+    fn replaces_highstate(&self, saltenv: Option<&Environment>, environment: &Environment) -> bool {
+        // A highstate without `saltenv` may not read the top file of every environment.
+        let has_read =
+            self.saltenv.iter().all(|own| own == environment) && self.sls.contains_key(environment);
+        self.is_highstate && (self.saltenv.as_ref() == saltenv || has_read)
     }
 
     /// Returns whether this run and `next` can be recorded as one.
@@ -225,6 +235,7 @@ impl GoodRun {
             environment: environment.clone(),
             name: name.clone(),
             is_of_highstate: self.is_highstate,
+            saltenv: self.saltenv.clone(),
         });
         unknown.collect()
     }
@@ -238,21 +249,34 @@ impl GoodRun {
     }
 
     /// Returns whether this run has had a newer revision than `other` for the SLS of `environment`,
-    /// or a newer pillar.
-    fn is_ahead_of(&self, other: &Self, environment: &Environment) -> bool {
+    /// or a newer pillar. See [`LastGood::begin`] for `used_pillar` and `is_rollback`.
+    fn is_ahead_of(
+        &self,
+        other: &Self,
+        environment: &Environment,
+        used_pillar: &[String],
+        is_rollback: bool,
+    ) -> bool {
         let is_newer = |tree: TreeKind, environment: &Environment| {
             let both = self.revision(tree, environment).zip(other.revision(tree, environment));
             both.is_some_and(|(own, other)| own.commit != other.commit && own.age > other.age)
         };
-        is_newer(TreeKind::Files, environment)
-            || other.pillar.keys().any(|environment| is_newer(TreeKind::Pillar, environment))
+        let has_newer_pillar = |name: &Environment| {
+            if is_rollback {
+                return !other.pillar.contains_key(name) || is_newer(TreeKind::Pillar, name);
+            }
+            let is_used = used_pillar.iter().any(|used| used == name.as_str());
+            (is_used || *name == Environment::base()) && is_newer(TreeKind::Pillar, name)
+        };
+        is_newer(TreeKind::Files, environment) || self.pillar.keys().any(has_newer_pillar)
     }
 }
 
 impl UnknownSls {
     /// Returns the approximate size of the encoded entry, in bytes.
     fn bytes(&self) -> usize {
-        UNKNOWN_SLS_BYTES + self.environment.as_str().len() + self.name.len()
+        let saltenv = self.saltenv.as_ref().map_or(0, |name| SALTENV_BYTES + name.as_str().len());
+        UNKNOWN_SLS_BYTES + self.environment.as_str().len() + self.name.len() + saltenv
     }
 }
 
@@ -263,8 +287,9 @@ impl LastGood {
     /// counts. With a `saltenv`, it does so only for that environment. If the record gets too
     /// large, the SLS of its oldest other runs become unknown.
     pub fn merge(&mut self, run: GoodRun) {
-        self.unknown.retain(|UnknownSls { environment, name, is_of_highstate }| {
-            let is_replaced = *is_of_highstate && run.is_highstate_of(environment);
+        self.unknown.retain(|UnknownSls { environment, name, is_of_highstate, saltenv }| {
+            let is_replaced =
+                *is_of_highstate && run.replaces_highstate(saltenv.as_ref(), environment);
             !is_replaced && !run.has_sls(environment, name)
         });
         if self.contains(&run) {
@@ -289,7 +314,11 @@ impl LastGood {
     /// Notes that `run` is about to start. Marks those of its SLS as unknown that have no good run,
     /// or that it takes back to an older revision or an older pillar. They stay unknown if `run`
     /// fails, so that a good run of another SLS does not give the host their revision.
-    pub fn begin(&mut self, run: &GoodRun) {
+    ///
+    /// Of the pillar, only `base` and the environments `used_pillar` count. If the run
+    /// `is_rollback`, all of them count, even those that it lacks, because it may return to a time
+    /// before the host used them.
+    pub fn begin(&mut self, run: &GoodRun, used_pillar: &[String], is_rollback: bool) {
         let listed: BTreeSet<(&Environment, &String)> =
             self.unknown.iter().map(|sls| (&sls.environment, &sls.name)).collect();
         let mut new = run.to_unknown();
@@ -298,8 +327,9 @@ impl LastGood {
                 && !listed.contains(&(&sls.environment, &sls.name))
         });
 
-        let taken_back =
-            self.supersede(run, |earlier, environment| earlier.is_ahead_of(run, environment));
+        let taken_back = self.supersede(run, |earlier, environment| {
+            earlier.is_ahead_of(run, environment, used_pillar, is_rollback)
+        });
         self.add_unknown(taken_back);
         self.add_unknown(new);
         self.shrink();
@@ -371,6 +401,7 @@ impl LastGood {
                     environment: environment.clone(),
                     name: name.clone(),
                     is_of_highstate: earlier.is_highstate,
+                    saltenv: earlier.saltenv.clone(),
                 });
             }
             earlier.sls.retain(|_, names| !names.is_empty());
@@ -383,14 +414,8 @@ impl LastGood {
     /// still in the top file.
     fn drop_replaced_highstates(&mut self, run: &GoodRun) {
         for earlier in self.runs.iter_mut().filter(|earlier| earlier.is_highstate) {
-            if earlier.saltenv == run.saltenv {
-                earlier.sls.clear();
-            }
-
-            // A highstate without `saltenv` may not read the top file of every environment.
-            earlier.sls.retain(|environment, _| {
-                !run.is_highstate_of(environment) || !run.sls.contains_key(environment)
-            });
+            let saltenv = earlier.saltenv.as_ref();
+            earlier.sls.retain(|environment, _| !run.replaces_highstate(saltenv, environment));
         }
         self.runs.retain(|earlier| !earlier.sls.is_empty());
     }
@@ -552,8 +577,65 @@ mod tests {
             (run("app", 6, 4), "db/app"),
         ] {
             let mut record = merged([run("app,db", 5, 5)]);
-            record.begin(&next);
+            record.begin(&next, &[], false);
             assert_eq!(record.runs, [run(left, 5, 5)], "{next:?}");
+        }
+    }
+
+    /// Returns a run of `app` at the files 5, and at this revision of the pillar `dev`, if any.
+    fn with_dev_pillar(number: Option<u8>) -> GoodRun {
+        let mut run = run("app", 5, 5);
+        if let Some(number) = number {
+            let revision = dated(number)[&Environment::base()];
+            run.pillar.insert(Environment::new("dev").unwrap(), revision);
+        }
+        run
+    }
+
+    #[test]
+    fn an_older_pillar_that_the_host_does_not_use_leaves_its_good_run() {
+        for (used, is_kept) in [("prod", true), ("dev", false)] {
+            let mut record = merged([with_dev_pillar(Some(2))]);
+
+            record.begin(&with_dev_pillar(Some(1)), &[used.to_owned()], false);
+
+            assert_eq!(record.has_good_run(&Environment::base(), "app"), is_kept, "{used}");
+        }
+    }
+
+    #[test]
+    fn a_rollback_to_before_the_host_used_a_pillar_environment_takes_it_back() {
+        for (dev, is_rollback, is_kept) in [
+            (None, true, false),
+            (Some(1), true, false),
+            (Some(2), true, true),
+            (None, false, true),
+        ] {
+            let mut record = merged([with_dev_pillar(Some(2))]);
+
+            record.begin(&with_dev_pillar(dev), &[], is_rollback);
+
+            assert_eq!(record.unknown.is_empty(), is_kept, "{dev:?} {is_rollback}");
+        }
+    }
+
+    #[test]
+    fn a_highstate_keeps_the_unknown_sls_of_an_environment_that_it_has_not_read() {
+        let of_dev = |names: &str| run(names, 1, 1).into_highstate(Some("dev"));
+
+        for (failed, good, is_kept) in [
+            (of_dev("dev:db"), highstate("app", 2, 1), true),
+            (of_dev("dev:db"), highstate("app,dev:x", 2, 1), false),
+            (of_dev("dev:db"), of_dev("dev:x"), false),
+            (highstate("dev:db", 1, 1), highstate("app", 2, 1), false),
+            (highstate("db", 1, 1), of_dev("app,dev:x"), true),
+        ] {
+            let mut record = LastGood::default();
+            record.begin(&failed, &[], false);
+
+            record.merge(good.clone());
+
+            assert_eq!(unknown(&record) == ["db"], is_kept, "{failed:?} {good:?}");
         }
     }
 
@@ -583,7 +665,7 @@ mod tests {
     fn an_sls_that_was_taken_back_is_unknown_until_it_succeeds_or_leaves_the_top_file() {
         let mut record = merged([highstate("app,old", 5, 5), run("db", 5, 5)]);
 
-        record.begin(&run("app,db,old", 4, 5));
+        record.begin(&run("app,db,old", 4, 5), &[], false);
         assert_eq!(unknown(&record), ["app", "db", "old"]);
         record.merge(highstate("app", 6, 5));
         assert_eq!(unknown(&record), ["db"]);
@@ -595,8 +677,8 @@ mod tests {
     fn an_sls_that_has_never_succeeded_is_unknown_until_it_does_or_leaves_the_top_file() {
         let mut record = merged([run("db", 1, 1)]);
 
-        record.begin(&highstate("db,old", 2, 1));
-        record.begin(&run("app,old", 2, 1));
+        record.begin(&highstate("db,old", 2, 1), &[], false);
+        record.begin(&run("app,old", 2, 1), &[], false);
         record.merge(run("motd", 2, 1));
         assert_eq!(unknown(&record), ["app", "old"]);
         record.merge(highstate("db", 3, 1));
@@ -610,7 +692,7 @@ mod tests {
         let names: Vec<String> = (0..5000).map(|number| format!("sls{number}")).collect();
         let mut record = merged([run(&names.join(","), 5, 5)]);
 
-        record.begin(&run(&names.join(","), 4, 5));
+        record.begin(&run(&names.join(","), 4, 5), &[], false);
 
         assert!(!record.unknown.is_empty() && record.bytes() <= UNKNOWN_BYTES_MAX);
     }

@@ -173,6 +173,7 @@ mod tests {
             environment,
             name: "app".into(),
             is_of_highstate: true,
+            saltenv: None,
         });
         let lacking = |sls: &[&str]| behind_in(&revisions(), TreeKind::Files, 3, sls, &record);
 

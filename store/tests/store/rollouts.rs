@@ -48,6 +48,7 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
         back_to: Vec::new(),
         minions: minions.iter().copied().collect(),
         already_good: Default::default(),
+        new_sls: Default::default(),
         excerpt: RolloutExcerpt::default(),
     };
     let waves = vec![Wave { minions: spec.minions.clone(), ..Wave::default() }];

@@ -11,7 +11,7 @@ use saltern_model::access::{Actor, Grant, ReadScope};
 use saltern_model::environment::FileRevision;
 use saltern_model::freeze::name_some;
 use saltern_model::rollback::History;
-use saltern_model::rollout::record::RollbackStep;
+use saltern_model::rollout::record::{NewSls, RollbackStep};
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{ROLLBACK_STEPS_MAX, RolloutSpec};
 use saltern_model::staging::StagedRevision;
@@ -30,16 +30,19 @@ use steps::{Change, Commits, Gap, HOST_STEPS_MAX, Host, Rollback, Run, StoppedRo
 const SLS_NAME_BYTES_MAX: usize = 255;
 
 /// The rollback of a rollout that is ready to be started.
+#[derive(Default)]
 pub(crate) struct RollbackDraft {
     pub steps: Vec<RollbackStep>,
     /// The minions on which all planned SLS are already good at the plan's revisions.
     pub already_good: RoaringBitmap,
+    /// The planned SLS that have no good run.
+    pub new_sls: NewSls,
     /// The sentences about the parts of the change that the steps do not take back.
     pub notices: Vec<String>,
 }
 
 /// Computes the rollback of `spec` if `actor` starts it. `minions` has the ordinals of its minions
-/// in the order of the waves.
+/// in the order of the waves. With `no_rollback`, only `already_good` is filled in.
 ///
 /// Fails if the request names a revision that cannot be selected, or if the tables cannot be read.
 pub(crate) async fn draft(
@@ -90,6 +93,11 @@ pub(crate) async fn draft(
         Ok(rollback)
     };
     let mut rollback = context.jobs.matching().run(&actor.name, compute).await??;
+    if spec.request.no_rollback {
+        let already_good = rollback.already_good;
+        return Ok(RollbackDraft { already_good, ..RollbackDraft::default() });
+    }
+
     for staged in tables.staged_among(&spec.revisions) {
         if let Some(current) = tables.current_revisions(staged.tree).get(&staged.environment) {
             replace_staged(&mut rollback.steps, &staged, *current);
@@ -113,12 +121,13 @@ pub(crate) async fn draft(
     let mut notices = Vec::new();
     for (gap, minions) in &rollback.gaps {
         let names = name_some(&tables.sorted_names(minions));
-        notices.push(describe_gap(*gap, &names, &rollback.new_sls));
+        notices.push(describe_gap(*gap, &names, &rollback.new_sls.names));
     }
     if !rollback.steps.is_empty() {
         notices.extend(pillar_notices(context, spec, &rollback.steps).await);
     }
-    Ok(RollbackDraft { steps: rollback.steps, already_good: rollback.already_good, notices })
+    let Rollback { steps, already_good, new_sls, .. } = rollback;
+    Ok(RollbackDraft { steps, already_good, new_sls, notices })
 }
 
 /// Gives the commit `current` to each of `steps` that would keep the plan's revision `staged`. A
@@ -183,8 +192,8 @@ fn stopped_rollouts(tables: &Tables) -> Result<Vec<StoppedRollout>, StoreError> 
         let applying = rollout.jobs.iter().filter(|job| job.purpose == JobPurpose::Apply);
         let jobs = applying.map(|job| job.jid).collect();
         let is_highstate = mods_of(&rollout.spec).is_empty();
-        let RolloutSpec { back_to: steps, already_good, .. } = rollout.spec;
-        all.push(StoppedRollout { jobs, is_highstate, steps, already_good });
+        let RolloutSpec { back_to: steps, already_good, new_sls, .. } = rollout.spec;
+        all.push(StoppedRollout { jobs, is_highstate, steps, already_good, new_sls });
     }
     Ok(all)
 }

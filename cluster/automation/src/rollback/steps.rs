@@ -19,7 +19,7 @@
 
 use roaring::RoaringBitmap;
 use saltern_model::rollout::ROLLBACK_STEPS_MAX;
-use saltern_model::rollout::record::{RollbackStep, SlsList};
+use saltern_model::rollout::record::{NewSls, RollbackStep, SlsList};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::{JobId, LogicalTime};
@@ -40,7 +40,7 @@ const HOST_BYTES_MAX: usize = BYTES_MAX / 8;
 /// The estimated size of a commit and its environment in a step, in bytes.
 const COMMIT_BYTES: usize = 64;
 
-/// The maximum number of SLS without a good run that are remembered for a notice.
+/// The maximum number of SLS without a good run that are remembered.
 const NEW_SLS_MAX: usize = 100;
 
 /// The commit of each environment of one tree.
@@ -75,6 +75,8 @@ pub(super) struct StoppedRollout {
     pub steps: Vec<RollbackStep>,
     /// The hosts on which its change was good before it started.
     pub already_good: RoaringBitmap,
+    /// The SLS that had no good run before it started.
+    pub new_sls: NewSls,
 }
 
 /// One minion of the rollout.
@@ -155,8 +157,8 @@ pub(super) struct Rollback {
     groups: BTreeMap<Vec<StepKey>, Group>,
     /// The ordinals of the hosts that have each gap.
     pub gaps: BTreeMap<Gap, RoaringBitmap>,
-    /// Some of the SLS behind [`Gap::NewSls`].
-    pub new_sls: BTreeSet<String>,
+    /// The planned SLS without a good run, on the hosts where others have one.
+    pub new_sls: NewSls,
     /// The hosts on which all planned SLS are good at the plan's revisions.
     pub already_good: RoaringBitmap,
 }
@@ -167,9 +169,35 @@ impl Rollback {
         let runs = change.trusted_runs(host);
         let planned = change.planned_sls(host, &runs);
 
+        // A plan does not show the environment of an SLS. If several have its name, the host has
+        // the one of the newest run.
+        let mut unclaimed = planned.clone();
+        let mut claims = Vec::new();
+        for run in runs.iter().rev() {
+            let own: Vec<String> = unclaimed.extract_if(.., |name| run.has(name)).collect();
+            claims.push((run, own));
+        }
+        claims.reverse();
+        let has_good_run = unclaimed.len() < planned.len();
+
+        // Later rollouts need to know what was good before this one, however it goes back.
+        if has_good_run && !unclaimed.is_empty() {
+            let room = NEW_SLS_MAX.saturating_sub(self.new_sls.names.len());
+            self.new_sls.names.extend(unclaimed.into_iter().take(room));
+            self.new_sls.minions.insert(host.ordinal);
+        } else if has_good_run
+            && matches!(
+                change.replay(host, &claims, Corrections::Included),
+                Err(Gap::SameRevisions)
+            )
+        {
+            self.already_good.insert(host.ordinal);
+        }
+
         let added = match &change.back_to {
             Some(selected) => self.add_selected(change, host, selected, &runs, &planned),
-            None => self.add_own(change, host, &runs, &planned),
+            None if has_good_run => self.add_own(change, host, &claims),
+            None => Err(Gap::NoGoodRun),
         };
         if let Err(gap) = added {
             self.note(gap, host);
@@ -230,44 +258,26 @@ impl Rollback {
         Ok(())
     }
 
-    /// Adds the steps that take each of the `planned` SLS of `host` to its last good run.
+    /// Adds the steps that take each planned SLS of `host` to its last good run. See
+    /// [`Change::replay`] for `claims`.
     fn add_own(
         &mut self,
         change: &Change,
         host: &Host,
-        runs: &[Run],
-        planned: &[String],
+        claims: &[(&Run, Vec<String>)],
     ) -> Result<(), Gap> {
-        // A plan does not show the environment of an SLS. If several have its name, the host has
-        // the one of the newest run.
-        let mut unclaimed = planned.to_vec();
-        let mut claims = Vec::new();
-        for run in runs.iter().rev() {
-            let own: Vec<String> = unclaimed.extract_if(.., |name| run.has(name)).collect();
-            claims.push((run, own));
-        }
-        claims.reverse();
-        if unclaimed.len() == planned.len() {
-            return Err(Gap::NoGoodRun);
-        }
-
-        let mut steps = change.replay(host, &claims, Corrections::Included);
-        if unclaimed.is_empty() && matches!(steps, Err(Gap::SameRevisions)) {
-            self.already_good.insert(host.ordinal);
-        }
+        let mut steps = change.replay(host, claims, Corrections::Included);
 
         // The SLS that a plan names may or may not include others. A correction that may be
         // needless must not cost the host its rollback.
         if steps.is_err() && !change.mods.is_empty() {
-            steps = Ok(change.replay(host, &claims, Corrections::LeftOut)?);
+            steps = Ok(change.replay(host, claims, Corrections::LeftOut)?);
             self.note(Gap::Uncorrected, host);
         }
 
         self.join_group(host, steps?);
-        if !unclaimed.is_empty() {
+        if self.new_sls.minions.contains(host.ordinal) {
             self.note(Gap::NewSls, host);
-            let room = NEW_SLS_MAX.saturating_sub(self.new_sls.len());
-            self.new_sls.extend(unclaimed.into_iter().take(room));
         }
         Ok(())
     }
@@ -540,7 +550,9 @@ impl StoppedRollout {
                 sls = BTreeMap::from([(list.saltenv.clone(), list.mods.iter().cloned().collect())]);
             } else {
                 for names in sls.values_mut() {
-                    names.retain(|name| !listed.contains(name));
+                    names.retain(|name| {
+                        !listed.contains(name) && !self.new_sls.contains(ordinal, name)
+                    });
                 }
             }
 
@@ -642,8 +654,9 @@ mod tests {
 
     /// Returns a stopped rollout of the SLS `mods`, which has applied them in `job`.
     fn stopped(job: JobId, mods: &str, rollback: Rollback) -> StoppedRollout {
-        let Rollback { steps, already_good, .. } = rollback;
-        StoppedRollout { jobs: vec![job], is_highstate: mods.is_empty(), steps, already_good }
+        let Rollback { steps, already_good, new_sls, .. } = rollback;
+        let is_highstate = mods.is_empty();
+        StoppedRollout { jobs: vec![job], is_highstate, steps, already_good, new_sls }
     }
 
     fn rollback(change: &Change, hosts: &[Host]) -> Rollback {
@@ -724,7 +737,7 @@ mod tests {
             (Gap::NewSls, vec![4]),
         ];
         assert_eq!(gaps(&rollback), expected);
-        assert!(rollback.new_sls.iter().eq(["new"]));
+        assert!(rollback.new_sls.names.iter().eq(["new"]));
     }
 
     #[test]
@@ -776,6 +789,40 @@ mod tests {
 
         assert_eq!(steps(&next), ["plan@3/4 [1]", "plan@100/100 [3]"]);
         assert_eq!(gaps(&next), [(Gap::NoGoodRun, vec![2])]);
+    }
+
+    #[test]
+    fn a_stopped_rollout_with_a_selected_revision_does_not_spoil_what_was_already_good() {
+        let job = JobId::mint(time(1), 0);
+        let back_to = Some((Environment::base(), ObjectId([5; 20])));
+        let good = run("app", PLANNED, PLANNED);
+        let hosts = [host(1, "app", vec![good.clone()])];
+        let earlier = rollback(&Change { back_to, ..change("app") }, &hosts);
+        let mut change = Change { stopped: vec![stopped(job, "app", earlier)], ..change("app") };
+        change.revisions.files = commits(PLANNED + 1);
+
+        let next = rollback(&change, &[host(1, "app", vec![Run { job: Some(job), ..good }])]);
+
+        assert_eq!(steps(&next), ["plan@100/100 [1]"]);
+    }
+
+    #[test]
+    fn a_stopped_rollout_leaves_no_good_run_of_an_sls_that_it_has_introduced() {
+        let job = JobId::mint(time(1), 0);
+        let hosts = [
+            host(1, "app new", vec![highstate("app", 3, 3)]),
+            host(2, "app new", vec![highstate("app new", 3, 3)]),
+        ];
+        let earlier = rollback(&change(""), &hosts);
+        let change = Change { stopped: vec![stopped(job, "", earlier)], ..change("new") };
+        let changed = |ordinal: u32| {
+            host(ordinal, "new", vec![Run { job: Some(job), ..highstate("app new", 4, 4) }])
+        };
+
+        let next = rollback(&change, &[changed(1), changed(2)]);
+
+        assert_eq!(steps(&next), ["plan@3/3 [2]"]);
+        assert_eq!(gaps(&next), [(Gap::NoGoodRun, vec![1])]);
     }
 
     #[test]

@@ -91,7 +91,12 @@ fn add_return(record: &mut LastGood, job: &RunningJob, outcome: &Outcome, is_alo
             names.retain(|name| is_default || record.has_good_run(environment, name));
         }
     }
-    record.begin(&run);
+
+    // Without `pillarenv`, the pillar may have come from any environment.
+    let all_pillar: Vec<String> = run.pillar.keys().map(ToString::to_string).collect();
+    let possible_pillar = if used_pillar.is_empty() { all_pillar } else { used_pillar };
+    let is_rollback = revisions.ages.as_ref().is_some_and(|ages| ages.undoes.is_some());
+    record.begin(&run, &possible_pillar, is_rollback);
 
     // Further positional arguments could be any of the partial ones.
     let is_whole = FUNCTIONS.contains(&call.function.as_str())

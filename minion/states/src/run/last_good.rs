@@ -22,6 +22,10 @@ const SELECTING_ARGUMENTS: [&str; 4] = ["mods", "topfn", "whitelist", "exclude"]
 pub(super) struct ClusterRun {
     founding_cluster: ClusterId,
     run: GoodRun,
+    /// The environments that the run's pillar came from.
+    used_pillar: Vec<String>,
+    /// Whether earlier revisions were chosen for the run on purpose.
+    is_rollback: bool,
     /// Whether the run applies every state of its SLS.
     is_whole: bool,
 }
@@ -31,8 +35,12 @@ impl Applying<'_> {
     /// back as unknown. Must be called before the first state, since the run may be killed.
     pub(super) fn begin_cluster_run(&mut self, low: &Low) {
         self.cluster_run = self.describe_cluster_run(low);
-        if let Some(ClusterRun { founding_cluster, run, .. }) = &self.cluster_run {
-            self.engine.update_last_good(*founding_cluster, |record| record.begin(run));
+        if let Some(ClusterRun { founding_cluster, run, used_pillar, is_rollback, .. }) =
+            &self.cluster_run
+        {
+            self.engine.update_last_good(*founding_cluster, |record| {
+                record.begin(run, used_pillar, *is_rollback)
+            });
         }
     }
 
@@ -55,7 +63,9 @@ impl Applying<'_> {
         let args = self.options.args;
         let context = &self.engine.run_context;
         let revisions = context.remote.as_ref()?.revisions().ok()?;
-        let founding_cluster = revisions.ages.as_ref()?.founding_cluster;
+        let ages = revisions.ages.as_deref()?;
+        let founding_cluster = ages.founding_cluster;
+        let is_rollback = ages.undoes.is_some();
 
         // An SLS without states of its own counts too, unless it may have been excluded.
         let exclude = args.non_empty("exclude");
@@ -75,14 +85,14 @@ impl Applying<'_> {
         let is_whole = args.get("id_").is_none()
             && !exclude.is_some_and(excludes_ids)
             && !self.rendered.has_disabled_states;
-        Some(ClusterRun { founding_cluster, run, is_whole })
+        Some(ClusterRun { founding_cluster, run, used_pillar: pillar, is_rollback, is_whole })
     }
 }
 
 impl Engine {
     /// Records `succeeded`, a run in which no state and no health check has failed.
     pub(super) fn record_good_run(&self, succeeded: ClusterRun) {
-        let ClusterRun { founding_cluster, run, is_whole } = succeeded;
+        let ClusterRun { founding_cluster, run, is_whole, .. } = succeeded;
         if is_whole && !self.host.is_stopped() {
             self.update_last_good(founding_cluster, |record| record.merge(run));
         }

@@ -24,7 +24,7 @@ use saltern_wire::sensitive::Sensitive;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value, cast};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The arguments of a plan that select its states, and that `state.check` also takes.
 const SELECTING_ARGUMENTS: [&str; 5] = ["mods", "exclude", "saltenv", "pillarenv", "pillar"];
@@ -64,6 +64,9 @@ pub struct RolloutSpec {
     /// revisions. Their runs by this rollout stay good if it stops.
     #[serde(default, with = "bitmap", skip_serializing_if = "RoaringBitmap::is_empty")]
     pub already_good: RoaringBitmap,
+    /// The planned SLS that had no good run. The steps do not stand for a good run of them.
+    #[serde(default, skip_serializing_if = "NewSls::is_empty")]
+    pub new_sls: NewSls,
     /// The ordinals of all minions of the plan, including those that are in no wave. The rollout
     /// freezes those whose keys are still accepted.
     #[serde(with = "bitmap")]
@@ -90,6 +93,28 @@ pub struct RollbackStep {
     /// The ordinals of the minions that take this step if they have been changed.
     #[serde(with = "bitmap")]
     pub minions: RoaringBitmap,
+}
+
+/// The SLS that a rollout adds to minions on which its other SLS have good runs.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct NewSls {
+    /// The names of the SLS, up to a limit. All minions share one set, to keep the record small.
+    pub names: BTreeSet<String>,
+    /// The ordinals of the minions that get at least one new SLS.
+    #[serde(with = "bitmap")]
+    pub minions: RoaringBitmap,
+}
+
+impl NewSls {
+    /// Returns whether the rollout adds no SLS.
+    pub fn is_empty(&self) -> bool {
+        self.names.is_empty() && self.minions.is_empty()
+    }
+
+    /// Returns whether the SLS `name` counts as new on the minion `ordinal`.
+    pub fn contains(&self, ordinal: u32, name: &str) -> bool {
+        self.minions.contains(ordinal) && self.names.contains(name)
+    }
 }
 
 /// Some SLS of one environment.

@@ -426,6 +426,7 @@ fn start_rollout(
         back_to: Vec::new(),
         minions: RoaringBitmap::from([ordinal.0]),
         already_good: RoaringBitmap::new(),
+        new_sls: Default::default(),
         excerpt: RolloutExcerpt::default(),
     };
     let waves = vec![Wave { minions: spec.minions.clone(), ..Wave::default() }];

@@ -153,6 +153,7 @@ impl Scene {
                 back_to: Vec::new(),
                 minions: ordinals.clone(),
                 already_good: RoaringBitmap::new(),
+                new_sls: Default::default(),
                 excerpt: RolloutExcerpt::default(),
             };
             Rollout::new(spec, Vec::new(), ann.clone(), LogicalTime::ZERO)
