@@ -101,6 +101,7 @@ impl TestCluster {
             forced: false,
             hidden: Vec::new(),
             restores: None,
+            replaces: None,
         }
     }
 

@@ -16,10 +16,6 @@ use saltern_wire::plan::{APPLY_PLAN, PLAN};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The texts that begin and end an encrypted value of GPG and of SOPS.
-const CIPHERTEXT_MARKS: [(&str, &str); 2] =
-    [("-----BEGIN PGP MESSAGE-----", "-----END PGP MESSAGE-----"), ("ENC[", "]")];
-
 /// The maximum number of changed files that are searched for encrypted values. The search delays
 /// the start of a rollout.
 const SEARCHED_FILES_MAX: usize = 1000;
@@ -67,18 +63,28 @@ fn ciphertexts(view: &View, paths: &[String]) -> Result<BTreeSet<[u8; 32]>, Repo
     let mut digests = BTreeSet::new();
     for path in paths {
         let content = view.read(path)?.unwrap_or_default();
-        let text = String::from_utf8_lossy(&content);
-
-        // The metadata of SOPS changes with every edit.
-        let data = text.split("\nsops:\n").next().unwrap_or_default();
-        for (begin, end) in CIPHERTEXT_MARKS {
-            for value in data.split(begin).skip(1).filter_map(|rest| rest.split(end).next()) {
-                let unindented: String = value.split_whitespace().collect();
-                digests.insert(*blake3::hash(unindented.as_bytes()).as_bytes());
-            }
-        }
+        digests.extend(ciphertexts_in(&String::from_utf8_lossy(&content)));
     }
     Ok(digests)
+}
+
+/// Returns the digests of the encrypted values of GPG and of SOPS in the file `text`.
+fn ciphertexts_in(text: &str) -> BTreeSet<[u8; 32]> {
+    // The metadata of SOPS changes with every edit. In a file for GPG, `sops` is an ordinary key.
+    let sops_data = text.split("\nsops:\n").next().unwrap_or_default();
+    let searches = [
+        (text, "-----BEGIN PGP MESSAGE-----", "-----END PGP MESSAGE-----"),
+        (sops_data, "ENC[", "]"),
+    ];
+
+    let mut digests = BTreeSet::new();
+    for (data, begin, end) in searches {
+        for value in data.split(begin).skip(1).filter_map(|rest| rest.split(end).next()) {
+            let unindented: String = value.split_whitespace().collect();
+            digests.insert(*blake3::hash(unindented.as_bytes()).as_bytes());
+        }
+    }
+    digests
 }
 
 /// Replaces each value of `earlier` that has a secret which `current` no longer has, by the value
@@ -191,5 +197,22 @@ mod tests {
 
         assert!(error.cause().contains("cannot roll back the pillar key 'db:key'"), "{error:?}");
         assert!(!error.cause().contains("revoked-secret"));
+    }
+
+    #[test]
+    fn a_sops_key_hides_only_the_metadata_of_sops() {
+        let gpg = |value: &str| {
+            ciphertexts_in(&format!(
+                "#!yaml|gpg\nsops:\n  version: 3\nkey: |\n  -----BEGIN PGP MESSAGE-----\n  \
+                 {value}\n  -----END PGP MESSAGE-----\n"
+            ))
+        };
+        let sops = |value: &str, mac: &str| {
+            ciphertexts_in(&format!("key: ENC[{value}]\nsops:\n  mac: ENC[{mac}]\n"))
+        };
+
+        assert_ne!(gpg("old"), gpg("new"));
+        assert_ne!(sops("old", "first"), sops("new", "first"));
+        assert_eq!(sops("old", "first"), sops("old", "second"));
     }
 }

@@ -79,6 +79,7 @@ pub async fn receive(
         forced: false,
         hidden: Vec::new(),
         restores: None,
+        replaces: None,
     };
     let advanced = sources.files.advance(Some(pusher.actor.clone()), advance, None).await;
 

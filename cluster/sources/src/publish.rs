@@ -323,6 +323,7 @@ impl Sources {
                     forced,
                     hidden,
                     restores: None,
+                    replaces: None,
                 },
                 request_id,
             )

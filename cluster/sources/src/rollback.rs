@@ -89,6 +89,7 @@ impl Sources {
             forced: false,
             hidden,
             restores: Some(restored.version),
+            replaces: Some(current.version),
         };
         let actor = Some(pusher.actor.clone());
         let index = self.files.advance(actor, advance, Some(request_id)).await?;

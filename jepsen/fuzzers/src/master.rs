@@ -205,6 +205,7 @@ impl Master {
             forced: false,
             hidden: Vec::new(),
             restores: None,
+            replaces: None,
         };
         self.node.files.advance(None, advance, None).await?;
         Ok(())

@@ -104,6 +104,7 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         forced: false,
         hidden: Vec::new(),
         restores: None,
+        replaces: None,
     };
 
     files.advance(None, advance, None).await

@@ -131,6 +131,7 @@ pub async fn push_tree(
         forced: false,
         hidden: Vec::new(),
         restores: None,
+        replaces: None,
     };
 
     files.advance(None, advance, None).await

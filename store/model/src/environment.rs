@@ -164,6 +164,10 @@ pub struct Advance {
     /// The `version` of the earlier revision that this one restores, if it is a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
+    /// The `version` of the current revision against which a rollback was checked. A promotion
+    /// changes the current revision, but not the newest one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<u64>,
 }
 
 /// A Raft command that changes the environments of the state tree or the pillar tree.

@@ -471,12 +471,25 @@ fn require_freezable(
     })
 }
 
-/// Checks that `advance` restores exactly the usable revision `version` of the environment.
+/// Checks that `advance` restores exactly the usable revision `version` of the environment, and
+/// that no other revision has become current since the rollback was checked.
 fn require_restorable(
     row: &EnvironmentRow,
     version: u64,
     advance: &Advance,
 ) -> Result<(), CommandError> {
+    if let Some(current) = row.current()
+        && advance.replaces.is_some_and(|replaces| replaces != current.version)
+    {
+        return Err(FilesRefusal::ChangedMeanwhile {
+            tree: row.tree,
+            environment: row.name.clone(),
+            by: current.by.clone(),
+            commit: current.commit,
+        }
+        .into());
+    }
+
     let is_usable = row.revisions.iter().any(|old| {
         old.version == version && old.commit == advance.commit && old.sources == advance.sources
     });

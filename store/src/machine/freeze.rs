@@ -80,7 +80,8 @@ pub(super) fn apply(
                 timeline::put(&mut tx.overlay, TimerKind::Freeze, until, &freeze.id.to_be_bytes());
             }
 
-            start(tx, FreezeRow { freeze, scope: FreezeScope::Minions, minions: minions.clone() });
+            let scope = FreezeScope::Minions;
+            start(tx, FreezeRow { freeze, scope, minions: minions.clone(), actor: None });
         }
         FreezeAction::Unfreeze { force } => {
             let lifted = remove_minions(tx, &minions, |freeze| {
@@ -101,7 +102,7 @@ pub(super) fn apply(
 }
 
 /// Freezes an environment against new revisions on behalf of `actor`, in the place of its earlier
-/// freeze. `reason` is empty for a rollback, which leaves a freeze with a reason as it is.
+/// freeze. `reason` is empty for a rollback, which keeps a freeze that has a reason.
 pub(super) fn freeze_environment(
     tx: &mut Transaction<'_>,
     tree: TreeKind,
@@ -110,19 +111,21 @@ pub(super) fn freeze_environment(
     reason: &str,
 ) {
     let earlier = freeze::of_environment(&tx.index.freezes, tree, name);
-    if reason.is_empty() && earlier.is_some_and(|row| !row.freeze.reason.is_empty()) {
+    if let Some(kept) = earlier.filter(|row| reason.is_empty() && !row.freeze.reason.is_empty()) {
+        let row = FreezeRow { actor: actor.cloned(), ..kept.clone() };
+        freeze::put(&mut tx.overlay, &mut tx.index.freezes, row);
         return;
     }
 
     let owner = FreezeOwner::Operator(name_of(tx, actor));
     let freeze = Freeze { reason: reason.into(), ..new_freeze(tx, owner, Blocks::NewRevisions) };
-    replace(tx, freeze, FreezeScope::Environment { tree, name: name.clone() });
+    replace(tx, freeze, FreezeScope::Environment { tree, name: name.clone() }, actor);
 }
 
 /// Freezes the automatic work of the whole cluster, after a restore or a recovery.
 pub(super) fn freeze_cluster(tx: &mut Transaction<'_>) {
     let freeze = new_freeze(tx, FreezeOwner::Restore, Blocks::AutomaticRuns);
-    replace(tx, freeze, FreezeScope::Cluster);
+    replace(tx, freeze, FreezeScope::Cluster, None);
 }
 
 /// Deletes `row`, the freeze of an environment or of the cluster, on behalf of the operator `by`.
@@ -157,7 +160,7 @@ pub(super) fn freeze_for_rollout(
     let owner = FreezeOwner::Rollout { id, by: truncate_audit_text(by) };
     let freeze = new_freeze(tx, owner, Blocks::AutomaticRuns);
     let minions = minions & &tx.index.accepted;
-    let row = FreezeRow { freeze, scope: FreezeScope::Minions, minions };
+    let row = FreezeRow { freeze, scope: FreezeScope::Minions, minions, actor: None };
     freeze::put(&mut tx.overlay, &mut tx.index.freezes, row);
 }
 
@@ -184,12 +187,12 @@ fn new_freeze(tx: &Transaction<'_>, owner: FreezeOwner, blocks: Blocks) -> Freez
 }
 
 /// Makes `freeze` the only freeze of `scope`, which is an environment or the cluster.
-fn replace(tx: &mut Transaction<'_>, freeze: Freeze, scope: FreezeScope) {
+fn replace(tx: &mut Transaction<'_>, freeze: Freeze, scope: FreezeScope, actor: Option<&Actor>) {
     let earlier = tx.index.freezes.values().find(|row| row.scope == scope);
     if let Some(id) = earlier.map(|row| row.freeze.id) {
         freeze::delete(&mut tx.overlay, &mut tx.index.freezes, id);
     }
-    start(tx, FreezeRow { freeze, scope, minions: RoaringBitmap::new() });
+    start(tx, FreezeRow { freeze, scope, minions: RoaringBitmap::new(), actor: actor.cloned() });
 }
 
 /// Stores and announces a new freeze.
@@ -372,7 +375,7 @@ fn nothing_lifted(index: &Index, minions: &RoaringBitmap) -> CommandError {
 }
 
 fn announce(tx: &mut Transaction<'_>, change: FreezeChange, row: FreezeRow, by: Option<&str>) {
-    let FreezeRow { freeze, scope, minions } = row;
+    let FreezeRow { freeze, scope, minions, .. } = row;
     let by = by.map(str::to_owned);
     tx.effects.push(Effect::Freeze { change, freeze: Box::new(freeze), scope, minions, by });
 }

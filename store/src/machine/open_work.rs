@@ -88,15 +88,45 @@ pub(super) fn pause_if_overtaken(tx: &mut Transaction<'_>, job: &Job) -> Result<
         return Ok(());
     }
 
-    let by = tx.index.freezes.values().find_map(|row| {
+    pause_late_work(tx, job.jid, WorkKind::Batch, |unwanted| unwanted.reach_of_job(job))
+}
+
+/// Pauses the orchestration `jid`, which has just been started at `revisions`, if a rollback has
+/// overtaken it on its way into the log.
+///
+/// Fails only on a storage error.
+pub(super) fn pause_orchestration_if_overtaken(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    revisions: &Revisions,
+) -> Result<(), StoreError> {
+    pause_late_work(tx, jid, WorkKind::Orchestration, |unwanted| unwanted.reach(revisions, None))
+}
+
+/// Pauses the new work `jid` if the rollback of a frozen environment would have paused it, had it
+/// been open by then. `reach_of` tells how the work may read an unwanted revision.
+fn pause_late_work(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    kind: WorkKind,
+    reach_of: impl Fn(&Unwanted<'_>) -> Option<Reach>,
+) -> Result<(), StoreError> {
+    let reached = tx.index.freezes.values().filter_map(|row| {
         let FreezeScope::Environment { tree, name } = &row.scope else { return None };
         let current = tx.index.environments.get(&(*tree, name.clone()))?.current()?;
         let unwanted = Unwanted { tree: *tree, environment: name, restored: Some(current.commit) };
-        let is_direct = matches!(unwanted.reach_of_job(job), Some(Reach::Direct));
-        row.freeze.owner.user().filter(|_| is_direct).map(str::to_owned)
+        let reach = reach_of(&unwanted)?;
+        let by = row.freeze.owner.user()?.to_owned();
+        Some((reach, row.actor.clone(), by))
     });
-    let work = OpenWork { jid: job.jid, kind: WorkKind::Batch, is_spared: false };
-    by.map_or(Ok(()), |by| pause_one(tx, work, &by))
+    let reached: Vec<_> = reached.collect();
+
+    for (reach, actor, by) in reached {
+        if !is_spared(&tx.overlay, tx.index, tx.time, actor.as_ref(), jid, reach)? {
+            return pause_one(tx, OpenWork { jid, kind, is_spared: false }, &by);
+        }
+    }
+    Ok(())
 }
 
 /// Pauses `work` on behalf of the operator `by`, if its kind allows that.
@@ -138,12 +168,7 @@ pub(crate) fn find(
     }
 
     let work = |jid: JobId, kind: WorkKind, reach: Reach| -> Result<OpenWork, StoreError> {
-        let is_spared = kind.can_pause()
-            && match reach {
-                Reach::Direct => false,
-                Reach::Possible => !may_pause(read, index, time, actor, jid)?,
-                Reach::Indirect => true,
-            };
+        let is_spared = kind.can_pause() && is_spared(read, index, time, actor, jid, reach)?;
         Ok(OpenWork { jid, kind, is_spared })
     };
 
@@ -172,6 +197,22 @@ pub(crate) fn find(
         found.push(work(*jid, kind, if follows_owner { Reach::Direct } else { reach })?);
     }
     Ok(found)
+}
+
+/// Returns whether a freeze or a rollback by `actor` lets the work `jid` with `reach` continue.
+fn is_spared(
+    read: &impl Read,
+    index: &Index,
+    time: LogicalTime,
+    actor: Option<&Actor>,
+    jid: JobId,
+    reach: Reach,
+) -> Result<bool, StoreError> {
+    Ok(match reach {
+        Reach::Direct => false,
+        Reach::Possible => !may_pause(read, index, time, actor, jid)?,
+        Reach::Indirect => true,
+    })
 }
 
 /// Returns whether `actor` could pause the work `jid` with the ordinary command.

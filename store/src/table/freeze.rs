@@ -5,6 +5,7 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
+use saltern_model::access::Actor;
 use saltern_model::freeze::FreezeScope;
 use saltern_wire::JobId;
 use saltern_wire::codec::Encoded;
@@ -27,6 +28,10 @@ pub(crate) struct FreezeRow {
     /// The ordinals of the frozen minions. A stored row has some exactly if its scope is `Minions`.
     #[serde(with = "saltern_wire::job::bitmap")]
     pub(crate) minions: RoaringBitmap,
+    /// The operator who last froze or rolled back the environment, and whose permissions decide
+    /// which late work is paused. `None` for other scopes, and if a master has done it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) actor: Option<Actor>,
 }
 
 impl Encoded for FreezeRow {

@@ -44,6 +44,7 @@ impl Tables {
             freeze,
             scope: FreezeScope::Minions,
             minions: live.index.accepted.clone(),
+            actor: None,
         });
         live.index.freezes.values().chain(&precaution).filter_map(view).collect()
     }

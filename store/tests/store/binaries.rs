@@ -42,6 +42,7 @@ fn upload_of(number: u8) -> Advance {
         forced: false,
         hidden: Vec::new(),
         restores: None,
+        replaces: None,
     }
 }
 

@@ -52,6 +52,7 @@ fn advance(replica: &TestReplica, number: u8) -> Advance {
         forced: false,
         hidden: Vec::new(),
         restores: None,
+        replaces: None,
     }
 }
 

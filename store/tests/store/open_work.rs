@@ -174,6 +174,55 @@ fn a_batch_that_a_rollback_has_overtaken_begins_paused() {
 }
 
 #[test]
+fn an_orchestration_that_a_rollback_has_overtaken_begins_paused() {
+    let storage = TestStorage::memory();
+    let mut scene = scene_on(&storage);
+    let bad = scene.0.tables.revisions();
+    roll_back(&mut scene);
+    let good = scene.0.tables.revisions();
+
+    for (revisions, test, expected) in [
+        (bad.clone(), false, OrchestrationStatus::Paused),
+        (bad, true, OrchestrationStatus::Starting),
+        (good, false, OrchestrationStatus::Starting),
+    ] {
+        let jid = start_orchestration(&mut scene, revisions, test);
+
+        assert_eq!(scene.0.tables.orchestration(jid).unwrap().unwrap().summary.status, expected);
+    }
+}
+
+#[test]
+fn a_late_batch_that_names_no_environment_is_paused_only_for_those_who_control_it() {
+    for (actor, is_paused) in [(bearer(1, "ci"), false), (admin("ann"), true)] {
+        let storage = TestStorage::memory();
+        let mut scene = scene_on(&storage);
+        scene.0.run(create_token(1, "ci", grant_for_dev(), 3_600_000)).unwrap();
+        let dev = Environment::new("dev").unwrap();
+        let change = |number: u8, previous: Option<u64>, restores: Option<u64>| Advance {
+            environment: dev.clone(),
+            ..Scene::change(number, previous, restores)
+        };
+        let version =
+            |scene: &Scene| scene.0.tables.environment(TREE, &dev).map(|dev| dev.current.version);
+        scene.propose(change(8, None, None)).unwrap();
+        let good = version(&scene);
+        scene.propose(change(9, good, None)).unwrap();
+        let late = Job { batched: true, ..job_of(&mut scene, "state.apply app", &[1, 2, 3]) };
+
+        let advance = change(8, version(&scene), good);
+        let held_until = scene.0.now.plus(Duration::from_secs(30));
+        let rollback = FilesCommand::Advance { advance, holders: vec![MasterId(1)], held_until };
+        scene.0.run_as(actor, Command::Files(rollback)).unwrap();
+        let size = BatchSize::Minions(1);
+        let policy = BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 };
+        scene.0.run(Command::Job(JobCommand::OpenBatch { job: sign(&late), policy })).unwrap();
+
+        assert_eq!(scene.0.tables.batch_of(&late.jid).unwrap().status.paused, is_paused);
+    }
+}
+
+#[test]
 fn work_that_cannot_spread_the_revision_is_left_alone() {
     let storage = TestStorage::memory();
     let mut scene = scene_on(&storage);
@@ -220,17 +269,8 @@ fn a_freeze_pauses_an_orchestration_unless_it_is_a_dry_run() {
     let storage = TestStorage::memory();
     let mut scene = scene_on(&storage);
     let [real, dry] = [false, true].map(|test| {
-        scene.0.advance_seconds(1);
-        let jid = JobId::mint(scene.0.now, 2);
-        let mut command = orchestrations::start_command(jid);
-        if let Command::Automation(AutomationCommand::Run(action)) = &mut command
-            && let RunnerWork::Orchestrate(start) = &mut action.work
-        {
-            start.test = test;
-            start.revisions = scene.0.tables.revisions();
-        }
-        scene.0.run_as(admin("ann"), command).unwrap();
-        jid
+        let revisions = scene.0.tables.revisions();
+        start_orchestration(&mut scene, revisions, test)
     });
 
     let work = work_in(scene.0.run_as(admin("bob"), freeze_command()));
@@ -239,6 +279,30 @@ fn a_freeze_pauses_an_orchestration_unless_it_is_a_dry_run() {
     let summary = |jid| scene.0.tables.orchestration(jid).unwrap().unwrap().summary;
     assert_eq!(summary(real).paused_by.as_deref(), Some("bob"));
     assert_eq!(summary(dry).status, OrchestrationStatus::Starting);
+}
+
+fn start_orchestration(scene: &mut Scene, revisions: Revisions, test: bool) -> JobId {
+    scene.0.advance_seconds(1);
+    let jid = JobId::mint(scene.0.now, 2);
+    let mut command = orchestrations::start_command(jid);
+    if let Command::Automation(AutomationCommand::Run(action)) = &mut command
+        && let RunnerWork::Orchestrate(start) = &mut action.work
+    {
+        start.test = test;
+        start.revisions = revisions;
+    }
+    scene.0.run_as(admin("ann"), command).unwrap();
+    jid
+}
+
+/// Returns permissions that allow a rollback of `dev`, but no state run.
+fn grant_for_dev() -> Grant {
+    Grant {
+        functions: vec!["test.*".into()],
+        targets: vec!["*".into()],
+        push: vec!["+files/dev".into()],
+        ..Grant::from_role(Role::Operator)
+    }
 }
 
 fn admin(name: &str) -> Actor {
@@ -347,12 +411,6 @@ fn a_freeze_of_base_only_names_work_in_another_environment() {
 
 #[test]
 fn a_freeze_of_dev_pauses_work_that_does_not_name_it_only_for_those_who_control_it() {
-    let limited = Grant {
-        functions: vec!["test.*".into()],
-        targets: vec!["*".into()],
-        push: vec!["+files/dev".into()],
-        ..Grant::from_role(Role::Operator)
-    };
     for (actor, is_spared) in [(bearer(1, "ci"), true), (admin("ann"), false)] {
         let storage = TestStorage::memory();
         let mut scene = scene_on(&storage);
@@ -367,12 +425,13 @@ fn a_freeze_of_dev_pauses_work_that_does_not_name_it_only_for_those_who_control_
             forced: false,
             hidden: Vec::new(),
             restores: None,
+            replaces: None,
         };
         let held_until = scene.0.now.plus(Duration::from_secs(30));
         scene
             .run(FilesCommand::Advance { advance, holders: vec![MasterId(1)], held_until })
             .unwrap();
-        scene.0.run(create_token(1, "ci", limited.clone(), 3_600_000)).unwrap();
+        scene.0.run(create_token(1, "ci", grant_for_dev(), 3_600_000)).unwrap();
         let unnamed = open_batch(&mut scene, "state.apply app", 1);
         let named = open_batch(&mut scene, "state.apply app saltenv=dev", 1);
 

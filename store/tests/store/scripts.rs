@@ -547,6 +547,7 @@ impl ScriptRunner {
             forced: false,
             hidden: Vec::new(),
             restores: None,
+            replaces: None,
         };
         let held_until = self.replicas[0].now.plus(Duration::from_secs(30));
         let holders = vec![MasterId(1)];

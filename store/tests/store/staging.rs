@@ -46,6 +46,11 @@ impl Scene {
     }
 
     pub fn advance(&mut self, number: u8, previous: Option<u64>, restores: Option<u64>) -> Applied {
+        self.propose(Self::change(number, previous, restores))
+    }
+
+    /// Builds the change that gives `base` the fake commit `number`.
+    pub fn change(number: u8, previous: Option<u64>, restores: Option<u64>) -> Advance {
         let source = Source {
             kind: SourceKind::Push,
             name: "main".into(),
@@ -55,7 +60,7 @@ impl Scene {
             master: None,
             top_file: None,
         };
-        let advance = Advance {
+        Advance {
             tree: TREE,
             environment: Environment::base(),
             previous,
@@ -65,7 +70,11 @@ impl Scene {
             forced: false,
             hidden: Vec::new(),
             restores,
-        };
+            replaces: None,
+        }
+    }
+
+    pub fn propose(&mut self, advance: Advance) -> Applied {
         let held_until = self.0.now.plus(Duration::from_secs(30));
         self.run(FilesCommand::Advance { advance, holders: vec![MasterId(1)], held_until })
     }
@@ -230,4 +239,20 @@ fn a_revision_is_current_from_its_promotion_and_not_from_its_push() {
     assert!(of(2)[0].start > pushed && !of(2)[0].is_empty());
     assert_eq!(of(1)[0].end, of(2)[0].start);
     assert!(of(3).is_empty());
+}
+
+#[test]
+fn a_rollback_that_a_promotion_has_overtaken_is_refused() {
+    let mut scene = Scene::new();
+    scene.push([2, 3]);
+    scene.promote(Some(2)).unwrap();
+    let rollback = Scene::change(1, Some(scene.version_of(3)), Some(scene.version_of(1)));
+    let late = Advance { replaces: Some(scene.version_of(2)), ..rollback.clone() };
+
+    scene.promote(Some(3)).unwrap();
+
+    assert_refused(scene.propose(late), "was changed at the same time");
+    assert_eq!(scene.current(), commit(3));
+    scene.propose(Advance { replaces: Some(scene.version_of(3)), ..rollback }).unwrap();
+    assert_eq!(scene.current(), commit(1));
 }

@@ -105,6 +105,7 @@ pub(super) fn publish(world: &World, number: u8) {
         forced: false,
         hidden: Vec::new(),
         restores: None,
+        replaces: None,
     };
 
     let held_until = world.replica.now().plus(Duration::from_secs(30));

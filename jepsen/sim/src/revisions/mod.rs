@@ -137,6 +137,7 @@ pub async fn roll_back(
         forced: false,
         hidden: Vec::new(),
         restores: Some(restored.version),
+        replaces: Some(record.current.version),
     };
     files.advance(None, advance, Some(request)).await
 }

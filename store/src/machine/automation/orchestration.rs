@@ -15,7 +15,7 @@ use super::workflow::{self, CLUSTER_USER};
 use super::{history, runner};
 use crate::command::Effect;
 use crate::error::StoreError;
-use crate::machine::{ApplyError, Transaction, batch, files, names};
+use crate::machine::{ApplyError, Transaction, batch, files, names, open_work};
 use crate::table::orchestration as table;
 use saltern_model::automation::orchestration::{
     DEPTH_MAX, Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest,
@@ -117,6 +117,11 @@ pub(super) fn start(
     revisions.chosen.get_or_insert(tx.time);
     let request = OrchestrationRequest { call: started.call.clone(), revisions };
     table::put(&mut tx.overlay, jid, 0, &request);
+
+    // A child is paused and resumed with its parent.
+    if record.summary.parent.is_none() && !start.test {
+        open_work::pause_orchestration_if_overtaken(tx, jid, &start.revisions)?;
+    }
     Ok(())
 }
 

@@ -43,6 +43,7 @@ fn protected_scene() -> Scene {
             forced: false,
             hidden: Vec::new(),
             restores: None,
+            replaces: None,
         };
         let held_until = scene.consensus.replica().now().plus(Duration::from_secs(30));
         apply(FilesCommand::Advance { advance, holders: vec![MasterId(1)], held_until });
