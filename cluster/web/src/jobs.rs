@@ -713,3 +713,15 @@ pub async fn change(
     // With `revision`, the next page waits until its master has applied this change.
     Ok(redirect(&job_path(jid).query("revision", freshness.revision)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minion_that_was_left_out_has_a_warning_badge() {
+        let text = progress_badge(Progress::LeftOut).into_string();
+
+        assert!(text.contains("class=\"state warn\"") && text.contains(" left out<"), "{text}");
+    }
+}

@@ -117,6 +117,15 @@ pub fn check_state_apply(fleet: &StockFleet, id: &str) -> anyhow::Result<()> {
     let apply = format!("salt {id} state.apply");
 
     fleet.shell.check_output(&apply, 0, &["Succeeded: 3 (changed=3)"])?;
+
+    // The run was the minion's only state job, so its revisions are recorded before its return.
+    let newest = |options: &str| {
+        fleet.shell.run(&format!("saltern files log {options} | awk 'NR == 2 {{ print $1 }}'"))
+    };
+    let revisions = format!("{} (current)  {} (current)", newest("")?, newest("--pillar")?);
+    let list = format!("saltern minion revisions {id}");
+    fleet.shell.check_output(&list, 0, &["highstate (1 SLS)", &revisions])?;
+
     fleet.shell.check_output(
         &format!(
             "cd $LAB/{id} && cmp large ../salt/app/large && cat motd && \

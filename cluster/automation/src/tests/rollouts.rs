@@ -884,6 +884,7 @@ async fn a_start_is_refused_with_the_reason_or_happens_once() {
         (json!({ "plan": empty }), "no accepted minion has returned for plan"),
         (json!({ "back_to": "0202" }), "has the same files as the plan, so going back"),
         (json!({ "back_to": "ffff" }), "has no revision"),
+        (json!({ "back_to": "previous" }), "has no revision \"previous\""),
         (json!({ "window": "never" }), "no maintenance window is named"),
     ] {
         assert_has(&fleet.refusal(admin("ann"), options).await, expected);

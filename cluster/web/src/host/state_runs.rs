@@ -152,3 +152,44 @@ fn runs_table(host: &Host, runs: &[StateRun]) -> Markup {
     let caption = format!("{shown} of {}, newest first", plural(runs.len(), "recorded run"));
     table(&caption, &["Time", "~Function", "Result", "~States", "~Job"], rows)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn last_good_runs_are_listed_newest_first() {
+        let jid = "20261123180000000001";
+        let revision =
+            |digit: &str, status: &str| json!({"commit": digit.repeat(40), "status": status});
+        let runs = json!([
+            {
+                "sls": {"base": ["app", "db"]}, "is_highstate": true, "job": jid,
+                "files": {"base": revision("1", "unknown")},
+                "pillar": {"base": revision("2", "not_current")},
+            },
+            {
+                "sls": {"base": ["motd"]}, "is_highstate": false, "job": null,
+                "files": {"base": revision("3", "current")},
+                "pillar": {"base": revision("4", "current")},
+            },
+        ]);
+        let runs: Vec<GoodRunView> = serde_json::from_value(runs).expect("two runs");
+
+        let text = last_good_table(&runs).into_string();
+
+        let (newer, older) = text.split_once("highstate (2 SLS)").expect("the highstate");
+        let cells = "motd</th><td>333333333333 (current)</td><td>444444444444 (current)</td>";
+        assert!(newer.contains(cells) && !newer.contains("href"), "{text}");
+        let cells = "<td>111111111111 (no longer known)</td><td>222222222222</td>";
+        assert!(older.contains(cells) && older.contains(&format!("/ui/jobs/{jid}")), "{text}");
+    }
+
+    #[test]
+    fn a_host_without_a_good_run_has_a_notice_and_no_table() {
+        let text = last_good_table(&[]).into_string();
+
+        assert!(text.contains("are not recorded") && !text.contains("<table"), "{text}");
+    }
+}

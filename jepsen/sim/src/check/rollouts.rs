@@ -110,12 +110,11 @@ impl<'a> Ledger<'a> {
     /// Returns the number of the first of `waves` in which minions have started to apply the plan,
     /// and none has succeeded so far.
     fn unhealthy_wave(&self, waves: &'a [Vec<String>]) -> Option<usize> {
-        let position = waves.iter().position(|members| {
-            let keys = || members.iter().map(|member| (Stage::Apply, member.as_str()));
-            keys().any(|key| self.starts.contains_key(&key))
-                && !keys().any(|key| self.successes.contains_key(&key))
-        });
-        position.map(|position| position + 1)
+        first_unhealthy_wave(
+            waves,
+            |minion| self.starts.contains_key(&(Stage::Apply, minion)),
+            |minion| self.successes.contains_key(&(Stage::Apply, minion)),
+        )
     }
 
     /// Checks that the wave of `minion`, which starts to apply the plan now, may have begun.
@@ -231,6 +230,20 @@ impl<'a> Ledger<'a> {
         };
         Some(format!("{minion} {problem}"))
     }
+}
+
+/// Returns the number, from 1, of the first of `waves` in which a minion has started to apply the
+/// plan, and none has succeeded. A rollout must stop at that wave.
+pub(super) fn first_unhealthy_wave<'a>(
+    waves: &'a [Vec<String>],
+    has_started: impl Fn(&'a str) -> bool,
+    has_succeeded: impl Fn(&'a str) -> bool,
+) -> Option<usize> {
+    let position = waves.iter().position(|members| {
+        members.iter().any(|member| has_started(member.as_str()))
+            && !members.iter().any(|member| has_succeeded(member.as_str()))
+    });
+    position.map(|position| position + 1)
 }
 
 /// Returns the violations of all rollouts in `history`, whose lines must be in the order in which

@@ -105,6 +105,8 @@ pub enum Fact {
     },
     /// The operator is about to start a rollout. Every earlier one has ended.
     RolloutStarting,
+    /// The masters report that the rollout has ended, and had the minions of these waves.
+    RolloutEnded(Vec<Vec<String>>),
     /// The masters report that the rollout has succeeded.
     RolloutSucceeded,
     /// The masters report that the rollout has ended, and is rolled back.

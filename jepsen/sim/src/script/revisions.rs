@@ -6,6 +6,7 @@
 //! go on after a refusal. The checker's counts show whether enough has happened.
 
 use super::Session;
+use super::rollouts::wave_members;
 use crate::history::Op;
 use crate::history::revisions::Fact;
 use crate::operator::TTL_MS;
@@ -18,6 +19,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use roaring::RoaringBitmap;
 use saltern_api_types::SubmitJobRequest;
+use saltern_model::access::ReadScope;
 use saltern_model::automation::AutomationId;
 use saltern_model::environment::FilesCommand;
 use saltern_model::rollout::{RolloutControl, RolloutRequest, RolloutStatus};
@@ -139,9 +141,16 @@ impl Publisher {
         // A restored cluster may not know the rollout.
         let ended = session.wait_for(|tables| {
             let status = tables.rollout_status(id);
-            Ok(status.is_none_or(RolloutStatus::has_ended).then_some(status))
+            if !status.is_none_or(RolloutStatus::has_ended) {
+                return Ok(None);
+            }
+            let view = tables.rollout(id, &ReadScope::default())?;
+            Ok(Some((status, view.as_ref().map(wave_members))))
         });
-        let status = ended.await?;
+        let (status, waves) = ended.await?;
+        if let Some(waves) = waves {
+            self.note(Fact::RolloutEnded(waves));
+        }
         if status == Some(RolloutStatus::Succeeded) {
             self.note(Fact::RolloutSucceeded);
         } else if status == Some(RolloutStatus::RolledBack) {

@@ -154,6 +154,12 @@ async fn wait_for_approval_or_end(session: &mut Session, id: JobId) -> anyhow::R
     Ok(view.await?)
 }
 
+/// Returns the names of the minions in each wave of `view`.
+pub(super) fn wave_members(view: &RolloutView) -> Vec<Vec<String>> {
+    let name = |minion: &RolloutMinion| minion.minion.to_string();
+    view.waves.iter().map(|wave| wave.minions.iter().map(name).collect()).collect()
+}
+
 /// Converts the `view` of an ended rollout for the checker. Fails if the rollout was killed.
 fn report(view: &RolloutView) -> anyhow::Result<Report> {
     let ending = match view.summary.status {
@@ -172,7 +178,7 @@ fn report(view: &RolloutView) -> anyhow::Result<Report> {
     let minions = || view.waves.iter().flat_map(|wave| &wave.minions);
     Ok(Report {
         ending,
-        waves: view.waves.iter().map(|wave| wave.minions.iter().map(name).collect()).collect(),
+        waves: wave_members(view),
         failed: minions().filter(|minion| minion.failed).map(name).collect(),
         absent: minions().filter(|minion| minion.state == MinionState::Absent).map(name).collect(),
     })

@@ -49,7 +49,7 @@ async fn twenty_thousand_unchanged_files_cost_a_job_one_scan() -> anyhow::Result
 
     ensure!(timed("test.ping", 1)? < 1.0, "a job that reads no files caused a scan");
     ensure!((1.0..2.0).contains(&timed("state.apply", 1)?), "a job did not cause exactly one scan");
-    ensure!(timed("state.apply", 30)? < 30.0, "simultaneous jobs shared no scan");
+    ensure!(timed("state.apply", 30)? <= 15.0, "simultaneous jobs shared too few scans");
     Ok(())
 }
 

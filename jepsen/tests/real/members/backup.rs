@@ -159,6 +159,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     let restored = restore_backup(&test_cluster, 0, &archive)?;
     let (_, cancelled) = restored.split_once("unfinished jobs: ").context("no count of jobs")?;
     ensure!(!cancelled.starts_with('0'), "{restored}");
+    ensure!(restored.contains(&format!("ended           job {}", open.jid)), "{restored}");
     test_cluster.start_master(0)?;
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
     let token = test_cluster.cluster.join_token(2).await?;

@@ -5,6 +5,7 @@ use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::RealCluster;
 use saltern_jepsen::real::browser::Browser;
+use saltern_wait::Wait;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 
@@ -49,7 +50,11 @@ async fn a_rollout_waits_for_its_operators_and_survives_its_leader() -> anyhow::
     scenario.test_cluster.kill_master(leader)?;
     scenario.the_web_ui_approves_the_second_wave(&id)?;
     scenario.the_last_wave_waits_while_the_rollout_is_paused(&id)?;
-    scenario.frozen_and_offline_minions_are_skipped_and_named()
+
+    let survivor = (leader + 1) % 3;
+    scenario.wait_for_skipped_metric(survivor, 0.0)?;
+    scenario.frozen_and_offline_minions_are_skipped_and_named()?;
+    scenario.wait_for_skipped_metric(survivor, 2.0)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -191,6 +196,15 @@ impl RolloutScenario {
         self.check(&start, 3, &skipped)?;
         self.expect_applied("three", &[1, 4])?;
         self.check("saltern freezes", 0, &["minion-2 is frozen", "disk swap"]).map(drop)
+    }
+
+    /// Waits until `master` reports that the last rollout to succeed has left out `count` minions.
+    fn wait_for_skipped_metric(&self, master: usize, count: f64) -> anyhow::Result<()> {
+        Wait::new("the metric counts the skipped minions").blocking_until_ok(|| {
+            let found = self.test_cluster.metric(master, "saltern_rollout_skipped_minions")?;
+            ensure!((found - count).abs() < 0.5, "it is {found} instead of {count}");
+            Ok(())
+        })
     }
 
     /// The first minion becomes sick after its own wave has passed all checks. That stops the

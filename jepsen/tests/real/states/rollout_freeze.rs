@@ -64,7 +64,8 @@ async fn a_rollout_freezes_its_minions_while_it_waits_for_its_window() -> anyhow
     scenario.a_rollout_that_succeeds_releases_its_minions()?;
     scenario.a_late_automatic_run_undoes_nothing()?;
 
-    scenario.restore(&archive, leader).await?;
+    let restored = scenario.restore(&archive, leader).await?;
+    ensure!(restored.contains(&format!("ended           rollout {rollout}")), "{restored}");
     scenario.a_restored_cluster_keeps_the_freeze(&rollout)
 }
 
@@ -222,8 +223,8 @@ impl FreezeScenario {
     }
 
     /// Replaces the cluster with one master that is restored from `archive`. The master `dead` has
-    /// been killed already.
-    async fn restore(&mut self, archive: &Path, dead: usize) -> anyhow::Result<()> {
+    /// been killed already. Returns the output of the restore.
+    async fn restore(&mut self, archive: &Path, dead: usize) -> anyhow::Result<String> {
         let test_cluster = &mut self.test_cluster;
         for master in (0..3).filter(|master| *master != dead) {
             test_cluster.kill_master(master)?;
@@ -231,11 +232,11 @@ impl FreezeScenario {
 
         let data = test_cluster.cluster.fleet.masters[0].data();
         move_path(&data, data.with_file_name("former"))?;
-        restore_backup(test_cluster, 0, archive)?;
+        let restored = restore_backup(test_cluster, 0, archive)?;
         test_cluster.start_master(0)?;
         test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
         test_cluster.cluster.wait_for_connected(0, 2).await?;
-        Ok(())
+        Ok(restored)
     }
 
     /// The backup has the rollout that was waiting for its window, and the states `one`.

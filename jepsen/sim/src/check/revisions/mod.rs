@@ -3,6 +3,7 @@
 //! - A rollback returns each host to its own last good states and pillar.
 //! - Only a rollback, or an operator after a restore, takes a host to an older revision.
 //! - A push to a protected environment is staged, and no automatic run applies a staged revision.
+//! - A wave with no healthy host stops the rollout.
 //! - Between a restore and its release, no rule or schedule acts and no automatic run applies
 //!   states. The release keeps the pauses.
 //!
@@ -13,6 +14,7 @@
 //! stopped rollout has made. A rollback may then return to any good run since the last certain one.
 
 use super::Violation;
+use super::rollouts::first_unhealthy_wave;
 use crate::history::revisions::{Fact, Numbers, Origin, RunEnd};
 use crate::history::{Op, Operation};
 use saltern_wire::files::TreeKind;
@@ -133,6 +135,37 @@ struct Restore {
     is_released: bool,
 }
 
+/// The runs in the waves of the latest rollout.
+#[derive(Default)]
+struct WaveRuns {
+    /// The time of the rollout's start or of a later restore, in nanoseconds. A job that a minion
+    /// got earlier may belong to another rollout.
+    since_ns: u64,
+    /// The hosts that have applied the plan.
+    applied: BTreeSet<String>,
+    /// The hosts on which that has succeeded.
+    good: BTreeSet<String>,
+    /// The number of the first wave with no healthy host, once the rollout has ended.
+    unhealthy_wave: Option<usize>,
+}
+
+impl WaveRuns {
+    fn since(operation: &Operation) -> Self {
+        Self { since_ns: operation.begun_ns, ..Self::default() }
+    }
+
+    /// Notes a run of the plan on the host that has recorded `operation`.
+    fn add(&mut self, operation: &Operation, end: RunEnd) {
+        let is_good = matches!(end, RunEnd::Good { .. });
+        if operation.begun_ns >= self.since_ns && (is_good || end == RunEnd::Bad) {
+            self.applied.insert(operation.process.clone());
+        }
+        if is_good {
+            self.good.insert(operation.process.clone());
+        }
+    }
+}
+
 /// The past of one host.
 #[derive(Default)]
 struct Host {
@@ -222,6 +255,7 @@ struct Checker {
     paused_for_good: BTreeSet<String>,
     restore: Option<Restore>,
     hosts: BTreeMap<String, Host>,
+    wave_runs: WaveRuns,
     violations: Vec<Violation>,
     situations: Situations,
 }
@@ -263,17 +297,27 @@ impl Checker {
             }
             Fact::Ran { origin, end, has } => self.add_run(operation, origin, end, has),
             Fact::RolloutStarting => {
+                self.wave_runs = WaveRuns::since(operation);
                 for host in self.hosts.values_mut() {
                     host.rollout = Part { targets: host.candidates.clone(), ..Part::default() };
                 }
             }
-            Fact::RolloutSucceeded => self.hosts.values_mut().for_each(Host::trust_rollout),
+            Fact::RolloutEnded(ref waves) => self.check_waves(waves),
+            Fact::RolloutSucceeded => {
+                if let Some(number) = self.wave_runs.unhealthy_wave {
+                    self.report(format!(
+                        "a rollout succeeded after wave {number}, which had no healthy host"
+                    ));
+                }
+                self.hosts.values_mut().for_each(Host::trust_rollout);
+            }
             Fact::RolloutRolledBack => self.check_all_are_back(),
             Fact::PausedForGood(ref name) => drop(self.paused_for_good.insert(name.clone())),
             Fact::Restored => {
                 let (at_ns, first_age) = (operation.begun_ns, self.published.len());
                 self.restore = Some(Restore { at_ns, first_age, paused: None, is_released: false });
                 self.staged.clear();
+                self.wave_runs = WaveRuns::since(operation);
                 self.hosts.values_mut().for_each(Host::restore);
             }
             Fact::Releasing(ref paused) => {
@@ -304,6 +348,9 @@ impl Checker {
         if matches!(origin, Origin::Rollout | Origin::Rollback) {
             host.rollout.has_begun = true;
         }
+        if origin == Origin::Rollout {
+            self.wave_runs.add(operation, end);
+        }
 
         if let Some(numbers) = applied {
             self.check_staging(name, origin, numbers);
@@ -322,6 +369,20 @@ impl Checker {
 
         host.has = has;
         self.hosts.insert(name.to_owned(), host);
+    }
+
+    /// Checks that no host has applied the plan after one of `waves` that had no healthy host.
+    fn check_waves(&mut self, waves: &[Vec<String>]) {
+        let WaveRuns { applied, good, unhealthy_wave, .. } = &mut self.wave_runs;
+        *unhealthy_wave =
+            first_unhealthy_wave(waves, |name| applied.contains(name), |name| good.contains(name));
+        let Some(number) = *unhealthy_wave else { return };
+
+        for name in waves.iter().skip(number).flatten().filter(|name| applied.contains(*name)) {
+            let cause =
+                format!("{name} applied a plan after wave {number}, which had no healthy host");
+            self.violations.push(Violation::Revision(cause));
+        }
     }
 
     /// Checks that the rollback that has applied `numbers` to `host` has chosen its last good run.

@@ -1,4 +1,4 @@
-//! Tests the checker of revisions on made-up histories of one host.
+//! Tests the checker of revisions on made-up histories.
 
 use super::*;
 use crate::history::History;
@@ -36,6 +36,9 @@ fn fact(line: &str) -> Fact {
         "automation" => ran(Origin::Automation),
         "own" => ran(Origin::OwnSchedule),
         "start" => Fact::RolloutStarting,
+        "ended" => {
+            Fact::RolloutEnded(words[1..].iter().map(|name| vec![name.to_string()]).collect())
+        }
         "succeeded" => Fact::RolloutSucceeded,
         "rolled-back" => Fact::RolloutRolledBack,
         "pause" => Fact::PausedForGood(words[1].into()),
@@ -47,13 +50,14 @@ fn fact(line: &str) -> Fact {
 }
 
 /// Returns a history in which a host has a good run at files 1 and pillar 1, files 2 and pillar 2
-/// are staged, and `lines` follow.
+/// are staged, and `lines` follow. A line such as `b: wave good 2 2` is about another host.
 fn history(lines: &str) -> Vec<Operation> {
     let start = "push files 1, current files 1, push pillar 1, current pillar 1, own good 1 1, \
                  stage files 2, stage pillar 2";
     let history = History::default();
     for (line, at) in start.split(", ").chain(lines.split(", ")).zip(0..) {
-        history.note("minion-1", Op::Revision { fact: fact(line) }, 0, Duration::from_secs(at));
+        let (host, line) = line.split_once(": ").unwrap_or(("minion-1", line));
+        history.note(host, Op::Revision { fact: fact(line) }, 0, Duration::from_secs(at));
     }
     history.operations()
 }
@@ -105,6 +109,18 @@ fn an_automatic_run_must_not_apply_a_staged_revision() {
         ("own good 2 1, current files 2", "applied the staged files 2"),
         ("automation bad 1 2", "applied the staged pillar 2"),
         ("leak files 3", "was not staged"),
+    ]);
+}
+
+#[test]
+fn a_wave_with_no_healthy_host_must_stop_the_rollout() {
+    assert_verdicts(&[
+        ("start, a: wave good 2 2, b: wave good 2 2, ended a b, succeeded", ""),
+        ("start, a: wave bad 2 2, ended a b", ""),
+        ("start, b: wave good 2 2, ended a b, succeeded", ""),
+        ("start, a: wave bad 2 2, b: wave good 2 2, ended a b", "b applied a plan after wave 1"),
+        ("start, a: wave good 2 2, b: wave bad 2 2, ended a b, succeeded", "after wave 2"),
+        ("start, a: wave bad 2 2, ended a b, start, b: wave good 2 2, ended a b, succeeded", ""),
     ]);
 }
 
