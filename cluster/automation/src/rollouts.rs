@@ -13,7 +13,7 @@ use saltern_delivery::watch::{ViewError, changes};
 use saltern_model::access::{Actor, ReadScope};
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::freeze::name_some;
-use saltern_model::rollout::record::{NewSls, RolloutExcerpt, Wave, removed_notice};
+use saltern_model::rollout::record::{RolloutExcerpt, Wave, removed_notice};
 use saltern_model::rollout::{RolloutPreview, RolloutRequest, RolloutSpec};
 use saltern_model::sealed_call::{seal_job_call, seal_url};
 use saltern_store::command::{Applied, AutomationCommand, Command, CommandError, Reply};
@@ -157,8 +157,7 @@ async fn draft(
         by_admin: plan.job.by_admin,
         back_to: Vec::new(),
         minions: plan.expected.clone(),
-        already_good: RoaringBitmap::new(),
-        new_sls: NewSls::default(),
+        earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
     }
     .with_excerpt();
@@ -168,8 +167,7 @@ async fn draft(
     notices.extend(removed_notice(&tables.sorted_names(&removed)));
     let rollback = rollback::draft(context, actor, &spec, ordered.clone()).await?;
     spec.back_to = rollback.steps;
-    spec.already_good = rollback.already_good;
-    spec.new_sls = rollback.new_sls;
+    spec.earlier_runs = rollback.earlier_runs;
     notices.extend(rollback.notices);
 
     let planned = tables.sorted_names(&ordered.into_iter().collect());

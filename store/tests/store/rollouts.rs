@@ -47,8 +47,7 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
         concurrency: None,
         back_to: Vec::new(),
         minions: minions.iter().copied().collect(),
-        already_good: Default::default(),
-        new_sls: Default::default(),
+        earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
     };
     let waves = vec![Wave { minions: spec.minions.clone(), ..Wave::default() }];

@@ -1,17 +1,20 @@
 //! Works out where the minions of a rollout go back to if it fails (ADR 128).
 //!
-//! This module reads the tables, and says what a rollback cannot take back. [`steps`] decides.
+//! This module reads the tables, and says what a rollback cannot take back. [`steps`] decides, and
+//! [`earlier`] keeps the runs of a rollout that has stopped from counting as good.
 
+mod earlier;
 mod steps;
 
 use crate::context::Context;
+use earlier::StoppedRollout;
 use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_model::access::{Actor, Grant, ReadScope};
 use saltern_model::environment::FileRevision;
 use saltern_model::freeze::name_some;
 use saltern_model::rollback::History;
-use saltern_model::rollout::record::{NewSls, RollbackStep};
+use saltern_model::rollout::record::{EarlierRuns, HostRun, RollbackStep};
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{ROLLBACK_STEPS_MAX, RolloutSpec};
 use saltern_model::staging::StagedRevision;
@@ -24,7 +27,7 @@ use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogicalTime, MinionId, Ordinal, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use steps::{Change, Commits, Gap, HOST_STEPS_MAX, Host, Rollback, Run, StoppedRollout};
+use steps::{Change, Commits, Gap, HOST_STEPS_MAX, Host, Rollback};
 
 /// The maximum length of the name of an SLS in a minion's plan, in bytes. The minion chooses it.
 const SLS_NAME_BYTES_MAX: usize = 255;
@@ -33,16 +36,14 @@ const SLS_NAME_BYTES_MAX: usize = 255;
 #[derive(Default)]
 pub(crate) struct RollbackDraft {
     pub steps: Vec<RollbackStep>,
-    /// The minions on which all planned SLS are already good at the plan's revisions.
-    pub already_good: RoaringBitmap,
-    /// The planned SLS that have no good run.
-    pub new_sls: NewSls,
+    /// The good runs that the rollout will replace.
+    pub earlier_runs: Vec<EarlierRuns>,
     /// The sentences about the parts of the change that the steps do not take back.
     pub notices: Vec<String>,
 }
 
 /// Computes the rollback of `spec` if `actor` starts it. `minions` has the ordinals of its minions
-/// in the order of the waves. With `no_rollback`, only `already_good` is filled in.
+/// in the order of the waves. With `no_rollback`, only `earlier_runs` is filled in.
 ///
 /// Fails if the request names a revision that cannot be selected, or if the tables cannot be read.
 pub(crate) async fn draft(
@@ -93,9 +94,9 @@ pub(crate) async fn draft(
         Ok(rollback)
     };
     let mut rollback = context.jobs.matching().run(&actor.name, compute).await??;
+    let earlier_runs = rollback.replaced.take_groups();
     if spec.request.no_rollback {
-        let already_good = rollback.already_good;
-        return Ok(RollbackDraft { already_good, ..RollbackDraft::default() });
+        return Ok(RollbackDraft { earlier_runs, ..RollbackDraft::default() });
     }
 
     for staged in tables.staged_among(&spec.revisions) {
@@ -121,13 +122,12 @@ pub(crate) async fn draft(
     let mut notices = Vec::new();
     for (gap, minions) in &rollback.gaps {
         let names = name_some(&tables.sorted_names(minions));
-        notices.push(describe_gap(*gap, &names, &rollback.new_sls.names));
+        notices.push(describe_gap(*gap, &names, &rollback.new_sls));
     }
     if !rollback.steps.is_empty() {
         notices.extend(pillar_notices(context, spec, &rollback.steps).await);
     }
-    let Rollback { steps, already_good, new_sls, .. } = rollback;
-    Ok(RollbackDraft { steps, already_good, new_sls, notices })
+    Ok(RollbackDraft { steps: rollback.steps, earlier_runs, notices })
 }
 
 /// Gives the commit `current` to each of `steps` that would keep the plan's revision `staged`. A
@@ -191,9 +191,7 @@ fn stopped_rollouts(tables: &Tables) -> Result<Vec<StoppedRollout>, StoreError> 
     for rollout in stopped.filter_map(|summary| tables.rollout_record(summary.id)) {
         let applying = rollout.jobs.iter().filter(|job| job.purpose == JobPurpose::Apply);
         let jobs = applying.map(|job| job.jid).collect();
-        let is_highstate = mods_of(&rollout.spec).is_empty();
-        let RolloutSpec { back_to: steps, already_good, new_sls, .. } = rollout.spec;
-        all.push(StoppedRollout { jobs, is_highstate, steps, already_good, new_sls });
+        all.push(StoppedRollout { jobs, earlier_runs: rollout.spec.earlier_runs });
     }
     Ok(all)
 }
@@ -215,11 +213,11 @@ fn sls_in(value: &Value) -> Vec<String> {
     names
 }
 
-fn run_of(good: &GoodRun) -> Run {
+fn run_of(good: &GoodRun) -> HostRun {
     let commits = |revisions: &BTreeMap<Environment, DatedRevision>| -> Commits {
         revisions.iter().map(|(name, revision)| (name.clone(), revision.commit)).collect()
     };
-    Run {
+    HostRun {
         sls: good.sls.clone(),
         superseded: good.superseded.clone(),
         is_highstate: good.is_highstate,

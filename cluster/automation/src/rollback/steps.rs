@@ -17,12 +17,13 @@
 //!   revisions that the plan has, or that were current at the same time.
 //! - No host can take more than a small part of the limits, nor displace a larger group of hosts.
 
+use super::earlier::{COMMIT_BYTES, Replaced, StoppedRollout, trusted_runs};
 use roaring::RoaringBitmap;
 use saltern_model::rollout::ROLLBACK_STEPS_MAX;
-use saltern_model::rollout::record::{NewSls, RollbackStep, SlsList};
+use saltern_model::rollout::record::{HostRun, RollbackStep, SlsList};
+use saltern_wire::LogicalTime;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::{JobId, LogicalTime};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -37,10 +38,7 @@ pub(super) const HOST_STEPS_MAX: usize = ROLLBACK_STEPS_MAX / 8;
 /// The maximum size of the names and commits in the steps of one host, in bytes.
 const HOST_BYTES_MAX: usize = BYTES_MAX / 8;
 
-/// The estimated size of a commit and its environment in a step, in bytes.
-const COMMIT_BYTES: usize = 64;
-
-/// The maximum number of SLS without a good run that are remembered.
+/// The maximum number of SLS without a good run that are kept as examples for a notice.
 const NEW_SLS_MAX: usize = 100;
 
 /// The commit of each environment of one tree.
@@ -67,18 +65,6 @@ pub(super) struct Change {
     pub stopped: Vec<StoppedRollout>,
 }
 
-/// An earlier rollout that has stopped. Its change is not good, even where it has passed.
-pub(super) struct StoppedRollout {
-    /// The jobs that applied its plan.
-    pub jobs: Vec<JobId>,
-    pub is_highstate: bool,
-    pub steps: Vec<RollbackStep>,
-    /// The hosts on which its change was good before it started.
-    pub already_good: RoaringBitmap,
-    /// The SLS that had no good run before it started.
-    pub new_sls: NewSls,
-}
-
 /// One minion of the rollout.
 pub(super) struct Host {
     pub ordinal: u32,
@@ -87,23 +73,7 @@ pub(super) struct Host {
     /// The SLS in its return for the plan, in order. It is empty if the return shows no states.
     pub planned: Vec<String>,
     /// Its last good runs, oldest first.
-    pub runs: Vec<Run>,
-}
-
-/// A good run of a host.
-#[derive(Clone)]
-pub(super) struct Run {
-    /// The SLS for which this is the last good run.
-    pub sls: BTreeMap<Environment, BTreeSet<String>>,
-    /// The other SLS that repeating the run may apply.
-    pub superseded: BTreeMap<Environment, BTreeSet<String>>,
-    pub is_highstate: bool,
-    /// The environment to which a highstate was limited.
-    pub saltenv: Option<Environment>,
-    pub files: Commits,
-    pub pillar: Commits,
-    /// The job that brought the host to these revisions.
-    pub job: Option<JobId>,
+    pub runs: Vec<HostRun>,
 }
 
 /// The reason why a rollback leaves out a host, or a part of the change on it.
@@ -157,17 +127,18 @@ pub(super) struct Rollback {
     groups: BTreeMap<Vec<StepKey>, Group>,
     /// The ordinals of the hosts that have each gap.
     pub gaps: BTreeMap<Gap, RoaringBitmap>,
-    /// The planned SLS without a good run, on the hosts where others have one.
-    pub new_sls: NewSls,
-    /// The hosts on which all planned SLS are good at the plan's revisions.
-    pub already_good: RoaringBitmap,
+    /// Some of the planned SLS without a good run, on the hosts that have [`Gap::NewSls`].
+    pub new_sls: BTreeSet<String>,
+    /// The good runs that the rollout will replace, however it goes back.
+    pub replaced: Replaced,
 }
 
 impl Rollback {
     /// Notes the steps that `host` needs, or the reason why it has none.
     pub(super) fn add(&mut self, change: &Change, host: &Host) {
-        let runs = change.trusted_runs(host);
+        let runs = trusted_runs(&change.stopped, host.ordinal, &host.runs);
         let planned = change.planned_sls(host, &runs);
+        self.replaced.add(host.ordinal, &runs, &planned);
 
         // A plan does not show the environment of an SLS. If several have its name, the host has
         // the one of the newest run.
@@ -180,23 +151,9 @@ impl Rollback {
         claims.reverse();
         let has_good_run = unclaimed.len() < planned.len();
 
-        // Later rollouts need to know what was good before this one, however it goes back.
-        if has_good_run && !unclaimed.is_empty() {
-            let room = NEW_SLS_MAX.saturating_sub(self.new_sls.names.len());
-            self.new_sls.names.extend(unclaimed.into_iter().take(room));
-            self.new_sls.minions.insert(host.ordinal);
-        } else if has_good_run
-            && matches!(
-                change.replay(host, &claims, Corrections::Included),
-                Err(Gap::SameRevisions)
-            )
-        {
-            self.already_good.insert(host.ordinal);
-        }
-
         let added = match &change.back_to {
             Some(selected) => self.add_selected(change, host, selected, &runs, &planned),
-            None if has_good_run => self.add_own(change, host, &claims),
+            None if has_good_run => self.add_own(change, host, &claims, unclaimed),
             None => Err(Gap::NoGoodRun),
         };
         if let Err(gap) = added {
@@ -239,7 +196,7 @@ impl Rollback {
         change: &Change,
         host: &Host,
         selected: &(Environment, ObjectId),
-        runs: &[Run],
+        runs: &[HostRun],
         planned: &[String],
     ) -> Result<(), Gap> {
         let files = Commits::from([selected.clone()]);
@@ -259,12 +216,13 @@ impl Rollback {
     }
 
     /// Adds the steps that take each planned SLS of `host` to its last good run. See
-    /// [`Change::replay`] for `claims`.
+    /// [`Change::replay`] for `claims`. `new_sls` has the planned SLS without a good run.
     fn add_own(
         &mut self,
         change: &Change,
         host: &Host,
-        claims: &[(&Run, Vec<String>)],
+        claims: &[(&HostRun, Vec<String>)],
+        new_sls: Vec<String>,
     ) -> Result<(), Gap> {
         let mut steps = change.replay(host, claims, Corrections::Included);
 
@@ -276,7 +234,9 @@ impl Rollback {
         }
 
         self.join_group(host, steps?);
-        if self.new_sls.minions.contains(host.ordinal) {
+        if !new_sls.is_empty() {
+            let room = NEW_SLS_MAX.saturating_sub(self.new_sls.len());
+            self.new_sls.extend(new_sls.into_iter().take(room));
             self.note(Gap::NewSls, host);
         }
         Ok(())
@@ -357,25 +317,8 @@ fn bytes_of(step: &RollbackStep) -> usize {
 }
 
 impl Change {
-    /// Returns the runs of `host`. A run by a rollout that has stopped is replaced by the runs to
-    /// which that rollout would have taken the host back, unless it only repeated good runs.
-    fn trusted_runs(&self, host: &Host) -> Vec<Run> {
-        let mut runs = Vec::new();
-        for run in &host.runs {
-            let has_job =
-                |rollout: &&StoppedRollout| run.job.is_some_and(|job| rollout.jobs.contains(&job));
-            match self.stopped.iter().find(has_job) {
-                Some(rollout) if !rollout.already_good.contains(host.ordinal) => {
-                    runs.extend(rollout.runs_before(run, host.ordinal));
-                }
-                Some(_) | None => runs.push(run.clone()),
-            }
-        }
-        runs
-    }
-
     /// Returns the SLS that the plan applies on `host`, whose good runs are `runs`.
-    fn planned_sls(&self, host: &Host, runs: &[Run]) -> Vec<String> {
+    fn planned_sls(&self, host: &Host, runs: &[HostRun]) -> Vec<String> {
         if !host.planned.is_empty() {
             return host.planned.clone();
         }
@@ -389,7 +332,7 @@ impl Change {
     }
 
     /// Returns whether `run` has all that the plan names, so that the plan's call repeats it.
-    fn is_selected_like(&self, run: &Run) -> bool {
+    fn is_selected_like(&self, run: &HostRun) -> bool {
         if self.mods.is_empty() {
             return run.is_highstate
                 && (run.saltenv.is_none() || run.saltenv == self.saltenv)
@@ -401,7 +344,7 @@ impl Change {
     }
 
     /// Returns whether `run` has the states and the pillar of the plan.
-    fn has_revisions_of(&self, run: &Run) -> bool {
+    fn has_revisions_of(&self, run: &HostRun) -> bool {
         run.pillar == self.revisions.pillar
             && run.files.iter().all(|(name, commit)| self.revisions.files.get(name) == Some(commit))
     }
@@ -425,7 +368,7 @@ impl Change {
     fn replay(
         &self,
         host: &Host,
-        claims: &[(&Run, Vec<String>)],
+        claims: &[(&HostRun, Vec<String>)],
         corrections: Corrections,
     ) -> Result<Vec<RollbackStep>, Gap> {
         let mut steps: Vec<RollbackStep> = Vec::new();
@@ -535,56 +478,10 @@ impl Change {
     }
 }
 
-impl StoppedRollout {
-    /// Returns the runs that the host `ordinal` had for the SLS of `run`, before this rollout made
-    /// that run.
-    fn runs_before(&self, run: &Run, ordinal: u32) -> Vec<Run> {
-        let steps = || self.steps.iter().filter(|step| step.minions.contains(ordinal));
-        let listed: BTreeSet<&String> =
-            steps().filter_map(|step| step.sls.as_ref()).flat_map(|list| &list.mods).collect();
-
-        let mut runs = Vec::new();
-        for (position, step) in steps().enumerate() {
-            let mut sls = run.sls.clone();
-            if let Some(list) = &step.sls {
-                sls = BTreeMap::from([(list.saltenv.clone(), list.mods.iter().cloned().collect())]);
-            } else {
-                for names in sls.values_mut() {
-                    names.retain(|name| {
-                        !listed.contains(name) && !self.new_sls.contains(ordinal, name)
-                    });
-                }
-            }
-
-            // The later steps may have been corrections of this one.
-            let mut superseded = run.superseded.clone();
-            for list in steps().skip(position + 1).filter_map(|later| later.sls.as_ref()) {
-                superseded.entry(list.saltenv.clone()).or_default().extend(list.mods.clone());
-            }
-
-            runs.push(Run {
-                sls,
-                superseded,
-                is_highstate: self.is_highstate && step.sls.is_none(),
-                saltenv: run.saltenv.clone(),
-                files: step.files.clone(),
-                pillar: step.pillar.clone(),
-                job: None,
-            });
-        }
-        runs
-    }
-}
-
-impl Run {
-    fn has(&self, sls: &str) -> bool {
-        self.sls.values().any(|names| names.contains(sls))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_wire::JobId;
 
     /// The number of the plan's revision in both trees. Revision N was current until the time N.
     const PLANNED: u8 = 100;
@@ -631,9 +528,9 @@ mod tests {
     }
 
     /// Returns a run of `sls`. The names after a `/` are the superseded ones.
-    fn run(sls: &str, files: u8, pillar: u8) -> Run {
+    fn run(sls: &str, files: u8, pillar: u8) -> HostRun {
         let (sls, superseded) = sls.split_once('/').unwrap_or((sls, ""));
-        Run {
+        HostRun {
             sls: BTreeMap::from([(Environment::base(), names(sls))]),
             superseded: BTreeMap::from([(Environment::base(), names(superseded))]),
             is_highstate: false,
@@ -644,19 +541,17 @@ mod tests {
         }
     }
 
-    fn highstate(sls: &str, files: u8, pillar: u8) -> Run {
-        Run { is_highstate: true, ..run(sls, files, pillar) }
+    fn highstate(sls: &str, files: u8, pillar: u8) -> HostRun {
+        HostRun { is_highstate: true, ..run(sls, files, pillar) }
     }
 
-    fn host(ordinal: u32, planned: &str, runs: Vec<Run>) -> Host {
+    fn host(ordinal: u32, planned: &str, runs: Vec<HostRun>) -> Host {
         Host { ordinal, accepted: LogicalTime::ZERO, planned: names(planned), runs }
     }
 
-    /// Returns a stopped rollout of the SLS `mods`, which has applied them in `job`.
-    fn stopped(job: JobId, mods: &str, rollback: Rollback) -> StoppedRollout {
-        let Rollback { steps, already_good, new_sls, .. } = rollback;
-        let is_highstate = mods.is_empty();
-        StoppedRollout { jobs: vec![job], is_highstate, steps, already_good, new_sls }
+    /// Returns a stopped rollout that started with `rollback`, and has applied its plan in `job`.
+    fn stopped(job: JobId, mut rollback: Rollback) -> StoppedRollout {
+        StoppedRollout { jobs: vec![job], earlier_runs: rollback.replaced.take_groups() }
     }
 
     fn rollback(change: &Change, hosts: &[Host]) -> Rollback {
@@ -737,7 +632,7 @@ mod tests {
             (Gap::NewSls, vec![4]),
         ];
         assert_eq!(gaps(&rollback), expected);
-        assert!(rollback.new_sls.names.iter().eq(["new"]));
+        assert!(rollback.new_sls.iter().eq(["new"]));
     }
 
     #[test]
@@ -758,9 +653,9 @@ mod tests {
     fn the_change_of_a_stopped_rollout_is_not_good_even_where_it_has_passed() {
         let job = JobId::mint(time(1), 0);
         let earlier = rollback(&change(""), &[host(1, "app", vec![highstate("app", 3, 4)])]);
-        let change = Change { stopped: vec![stopped(job, "", earlier)], ..change("") };
+        let change = Change { stopped: vec![stopped(job, earlier)], ..change("") };
         let changed = |ordinal| {
-            host(ordinal, "app", vec![Run { job: Some(job), ..highstate("app", 50, 50) }])
+            host(ordinal, "app", vec![HostRun { job: Some(job), ..highstate("app", 50, 50) }])
         };
 
         let rollback = rollback(&change, &[changed(1), changed(2)]);
@@ -773,16 +668,16 @@ mod tests {
     fn a_stopped_rollout_neither_confirms_nor_spoils_the_change_that_it_repeats() {
         let [first, second, succeeded] = [1, 2, 3].map(|slot| JobId::mint(time(1), slot));
         let changed = |ordinal: u32, job: JobId| {
-            host(ordinal, "app", vec![Run { job: Some(job), ..run("app", PLANNED, PLANNED) }])
+            host(ordinal, "app", vec![HostRun { job: Some(job), ..run("app", PLANNED, PLANNED) }])
         };
         let mut change = change("app");
         let earlier = rollback(&change, &[host(1, "app", vec![run("app", 3, 4)])]);
-        change.stopped.push(stopped(first, "app", earlier));
+        change.stopped.push(stopped(first, earlier));
 
         // Host 2 had no good run before the first rollout. Host 3 has the change from another one.
         let hosts = [changed(1, first), changed(2, first), changed(3, succeeded)];
         let repeated = rollback(&change, &hosts);
-        change.stopped.push(stopped(second, "app", repeated));
+        change.stopped.push(stopped(second, repeated));
 
         change.revisions.files = commits(PLANNED + 1);
         let next = rollback(&change, &[1, 2, 3].map(|ordinal| changed(ordinal, second)));
@@ -798,12 +693,74 @@ mod tests {
         let good = run("app", PLANNED, PLANNED);
         let hosts = [host(1, "app", vec![good.clone()])];
         let earlier = rollback(&Change { back_to, ..change("app") }, &hosts);
-        let mut change = Change { stopped: vec![stopped(job, "app", earlier)], ..change("app") };
+        let mut change = Change { stopped: vec![stopped(job, earlier)], ..change("app") };
         change.revisions.files = commits(PLANNED + 1);
 
-        let next = rollback(&change, &[host(1, "app", vec![Run { job: Some(job), ..good }])]);
+        let next = rollback(&change, &[host(1, "app", vec![HostRun { job: Some(job), ..good }])]);
 
         assert_eq!(steps(&next), ["plan@100/100 [1]"]);
+    }
+
+    #[test]
+    fn the_selected_revision_of_a_stopped_rollout_is_not_a_good_run() {
+        let job = JobId::mint(time(1), 0);
+        let back_to = Some((Environment::base(), ObjectId([5; 20])));
+        let hosts = [host(1, "app", vec![run("app", 3, 4)]), host(2, "app", Vec::new())];
+        let earlier = rollback(&Change { back_to, ..change("app") }, &hosts);
+        let change = Change { stopped: vec![stopped(job, earlier)], ..change("app") };
+        let changed =
+            |ordinal| host(ordinal, "app", vec![HostRun { job: Some(job), ..run("app", 50, 50) }]);
+
+        let next = rollback(&change, &[changed(1), changed(2)]);
+
+        assert_eq!(steps(&next), ["plan@3/4 [1]"]);
+        assert_eq!(gaps(&next), [(Gap::NoGoodRun, vec![2])]);
+    }
+
+    #[test]
+    fn an_sls_that_was_new_on_another_host_keeps_its_good_run() {
+        let job = JobId::mint(time(1), 0);
+        let many: String = (0..=NEW_SLS_MAX).map(|number| format!("a{number} ")).collect();
+        let planned = format!("{many} app db");
+        let hosts = [
+            host(1, &planned, vec![highstate("app", 3, 3)]),
+            host(2, &planned, vec![highstate("app db", 3, 3)]),
+        ];
+        let earlier = rollback(&change(""), &hosts);
+        let change = Change { stopped: vec![stopped(job, earlier)], ..change("db") };
+        let changed = |ordinal| {
+            host(ordinal, "db", vec![HostRun { job: Some(job), ..highstate(&planned, 4, 4) }])
+        };
+
+        let next = rollback(&change, &[changed(1), changed(2)]);
+
+        assert_eq!(steps(&next), ["plan@3/3 [2]"]);
+        assert_eq!(gaps(&next), [(Gap::NoGoodRun, vec![1])]);
+    }
+
+    #[test]
+    fn a_good_run_after_a_stopped_rollout_corrects_the_runs_before_it() {
+        let job = JobId::mint(time(1), 0);
+        let earlier = rollback(&change(""), &[host(1, "app db", vec![highstate("app db", 3, 3)])]);
+        let change = Change { stopped: vec![stopped(job, earlier)], ..change("app") };
+        let runs = vec![HostRun { job: Some(job), ..highstate("app / db", 4, 4) }, run("db", 9, 9)];
+
+        let next = rollback(&change, &[host(1, "app", runs)]);
+
+        assert_eq!(steps(&next), ["plan@3/3 [1]", "db@9/9 [1]"]);
+    }
+
+    #[test]
+    fn a_stopped_rollout_does_not_change_the_order_of_the_runs_before_it() {
+        let job = JobId::mint(time(1), 0);
+        let [motd, app] = [run("motd / app", 5, 5), run("app", 7, 7)];
+        let earlier = rollback(&change("app"), &[host(1, "app", vec![motd.clone(), app])]);
+        let change = Change { stopped: vec![stopped(job, earlier)], ..change("motd") };
+        let runs = vec![motd, HostRun { job: Some(job), ..run("app", 50, 50) }];
+
+        let next = rollback(&change, &[host(1, "motd", runs)]);
+
+        assert_eq!(steps(&next), ["plan@5/5 [1]", "app@7/7 [1]"]);
     }
 
     #[test]
@@ -814,9 +771,9 @@ mod tests {
             host(2, "app new", vec![highstate("app new", 3, 3)]),
         ];
         let earlier = rollback(&change(""), &hosts);
-        let change = Change { stopped: vec![stopped(job, "", earlier)], ..change("new") };
+        let change = Change { stopped: vec![stopped(job, earlier)], ..change("new") };
         let changed = |ordinal: u32| {
-            host(ordinal, "new", vec![Run { job: Some(job), ..highstate("app new", 4, 4) }])
+            host(ordinal, "new", vec![HostRun { job: Some(job), ..highstate("app new", 4, 4) }])
         };
 
         let next = rollback(&change, &[changed(1), changed(2)]);
@@ -871,7 +828,7 @@ mod tests {
         let mixing = |ordinal: u32, base: Option<u8>, of_prod: u8| {
             let mut pillar = base.map(commits).unwrap_or_default();
             pillar.insert(prod(), ObjectId([of_prod; 20]));
-            host(ordinal, "app", vec![Run { pillar, ..run("app", 3, 3) }])
+            host(ordinal, "app", vec![HostRun { pillar, ..run("app", 3, 3) }])
         };
         let hosts = [
             mixing(1, Some(5), 5),
@@ -903,8 +860,8 @@ mod tests {
         let job = JobId::mint(time(1), 0);
         let runs = vec![highstate("app / db", 7, 7), run("db", 9, 9)];
         let earlier = rollback(&change(""), &[host(1, "app", runs)]);
-        let change = Change { stopped: vec![stopped(job, "", earlier)], ..change("") };
-        let runs = vec![run("db", 9, 9), Run { job: Some(job), ..highstate("app", 50, 50) }];
+        let change = Change { stopped: vec![stopped(job, earlier)], ..change("") };
+        let runs = vec![run("db", 9, 9), HostRun { job: Some(job), ..highstate("app", 50, 50) }];
 
         let rollback = rollback(&change, &[host(1, "app", runs)]);
 
@@ -924,7 +881,7 @@ mod tests {
 
     #[test]
     fn a_highstate_with_a_saltenv_is_not_repeated_for_all_environments() {
-        let limited = Run { saltenv: Some(Environment::base()), ..highstate("app", 3, 3) };
+        let limited = HostRun { saltenv: Some(Environment::base()), ..highstate("app", 3, 3) };
 
         let rollback = rollback(&change(""), &[host(1, "app", vec![limited])]);
 
@@ -934,7 +891,7 @@ mod tests {
     #[test]
     fn one_host_cannot_use_up_the_limits() {
         let planned = "1 2 3 4 5 6 7 8 9";
-        let runs = |revision_of: fn(u8) -> u8| -> Vec<Run> {
+        let runs = |revision_of: fn(u8) -> u8| -> Vec<HostRun> {
             (1..=9).map(|number: u8| run(&number.to_string(), revision_of(number), 1)).collect()
         };
         let long = "x".repeat(HOST_BYTES_MAX);

@@ -79,9 +79,7 @@ async fn a_bad_version_in_the_pillar_is_taken_back_although_the_leader_is_killed
     lab.push_version("v2-broken")?;
     let plan = lab.plan()?;
     lab.run("touch minion-1/starting")?;
-    let started = lab.run(&format!("saltern rollout start {plan} --yes --async -o json"))?;
-    let view: serde_json::Value = serde_json::from_str(&started)?;
-    let id = view["id"].as_str().context("the rollout has an id")?;
+    let id = lab.start_rollout(&plan, "")?;
 
     // The leader dies while the canary has the change and runs its health check.
     lab.shell.retry("grep -x v2-broken $LAB/minion-1/app")?;
@@ -92,6 +90,30 @@ async fn a_bad_version_in_the_pillar_is_taken_back_although_the_leader_is_killed
     let show = format!("saltern rollout show {id} | tee /dev/stderr");
     lab.shell.retry(&format!("{show} | grep 'was rolled back.*1 of 3 minions changed'"))?;
     lab.run("for number in 1 2 3; do grep -x v1 minion-$number/app || exit 1; done").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_goes_back_to_what_it_ran_before_rollouts_that_were_killed() -> Result<()> {
+    let lab = Lab::start(1, 2, WATCHED).await?;
+    lab.write_state("good")?;
+    lab.run("salt '*' state.apply")?;
+    lab.write_state("never applied")?;
+    lab.run("salt minion-1 state.show_top")?;
+    let never_applied = lab.run("saltern files log | awk 'NR == 2 { print $1 }'")?;
+
+    let back_to = format!("--back-to {}", never_applied.trim());
+    for (text, option) in [("first try", back_to.as_str()), ("second try", "--no-rollback")] {
+        lab.write_state(text)?;
+        let id = lab.start_rollout(&lab.plan()?, &format!("--waves 1,100% --approve {option}"))?;
+        lab.shell.retry(&format!("saltern rollout show {id} | grep 'needs an approval'"))?;
+        lab.run(&format!("saltern rollout kill {id} --yes"))?;
+        lab.shell.retry(&format!("saltern unfreeze --rollout {id} --yes"))?;
+    }
+
+    lab.write_state("broken")?;
+    let start = format!("saltern rollout start {} --waves 100% --budget 2 --yes", lab.plan()?);
+    lab.check(&start, 1, &["was rolled back"])?;
+    lab.run("grep -x good minion-1/app && grep -x good minion-2/app").map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -175,6 +197,13 @@ impl Lab {
     /// Plans the highstate of all minions, and returns the id of the plan.
     fn plan(&self) -> Result<String> {
         self.run("saltern plan '*' -t 120 2>&1 | grep -oP 'saltern apply \\K\\S+' | tail -1")
+    }
+
+    /// Starts a rollout of `plan` with these `options`, and returns its id.
+    fn start_rollout(&self, plan: &str, options: &str) -> Result<String> {
+        let line = format!("saltern rollout start {plan} {options} --yes --async -o json");
+        let view: serde_json::Value = serde_json::from_str(&self.run(&line)?)?;
+        Ok(view["id"].as_str().context("the rollout has an id")?.to_owned())
     }
 
     fn check(&self, line: &str, code: i32, parts: &[&str]) -> Result<String> {

@@ -60,13 +60,10 @@ pub struct RolloutSpec {
     /// The steps of the rollback, in order. A minion that is in none of them cannot be rolled back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub back_to: Vec<RollbackStep>,
-    /// The ordinals of the minions on which all planned SLS were already good at the plan's
-    /// revisions. Their runs by this rollout stay good if it stops.
-    #[serde(default, with = "bitmap", skip_serializing_if = "RoaringBitmap::is_empty")]
-    pub already_good: RoaringBitmap,
-    /// The planned SLS that had no good run. The steps do not stand for a good run of them.
-    #[serde(default, skip_serializing_if = "NewSls::is_empty")]
-    pub new_sls: NewSls,
+    /// The good runs that the minions had before the rollout. If it stops, its own runs are not
+    /// good, and later rollouts go back to these instead, whatever `back_to` says.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_runs: Vec<EarlierRuns>,
     /// The ordinals of all minions of the plan, including those that are in no wave. The rollout
     /// freezes those whose keys are still accepted.
     #[serde(with = "bitmap")]
@@ -95,25 +92,41 @@ pub struct RollbackStep {
     pub minions: RoaringBitmap,
 }
 
-/// The SLS that a rollout adds to minions on which its other SLS have good runs.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct NewSls {
-    /// The names of the SLS, up to a limit. All minions share one set, to keep the record small.
-    pub names: BTreeSet<String>,
-    /// The ordinals of the minions that get at least one new SLS.
+/// The good runs that a group of minions had for the SLS of a rollout when it started (ADR 128).
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct EarlierRuns {
+    /// The runs, oldest first. They name no job, so that more minions have equal ones.
+    pub runs: Vec<HostRun>,
+    /// The ordinals of the minions. A minion is in at most one group of a rollout.
     #[serde(with = "bitmap")]
     pub minions: RoaringBitmap,
 }
 
-impl NewSls {
-    /// Returns whether the rollout adds no SLS.
-    pub fn is_empty(&self) -> bool {
-        self.names.is_empty() && self.minions.is_empty()
-    }
+/// The parts of a minion's [good run](saltern_wire::last_good::GoodRun) that a rollback needs.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HostRun {
+    /// The SLS for which this is the last good run, by environment.
+    pub sls: BTreeMap<Environment, BTreeSet<String>>,
+    /// The other SLS that repeating the run may apply, by environment.
+    pub superseded: BTreeMap<Environment, BTreeSet<String>>,
+    /// Whether the top file selected the SLS.
+    pub is_highstate: bool,
+    /// The environment to which a highstate was limited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saltenv: Option<Environment>,
+    /// The revisions of the state tree.
+    pub files: BTreeMap<Environment, ObjectId>,
+    /// The revisions of the pillar.
+    pub pillar: BTreeMap<Environment, ObjectId>,
+    /// The job that brought the minion to these revisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobId>,
+}
 
-    /// Returns whether the SLS `name` counts as new on the minion `ordinal`.
-    pub fn contains(&self, ordinal: u32, name: &str) -> bool {
-        self.minions.contains(ordinal) && self.names.contains(name)
+impl HostRun {
+    /// Returns whether this is the last good run of an SLS with this `name`, in any environment.
+    pub fn has(&self, name: &str) -> bool {
+        self.sls.values().any(|names| names.contains(name))
     }
 }
 
@@ -393,6 +406,12 @@ impl RolloutSpec {
     /// Returns the commits of files and pillar that the steps of the rollback name.
     pub fn rollback_commits(&self) -> impl Iterator<Item = &ObjectId> {
         self.back_to.iter().flat_map(|step| step.files.values().chain(step.pillar.values()))
+    }
+
+    /// Returns the commits of files and pillar that [`Self::earlier_runs`] name.
+    pub fn earlier_commits(&self) -> impl Iterator<Item = &ObjectId> {
+        let runs = self.earlier_runs.iter().flat_map(|group| &group.runs);
+        runs.flat_map(|run| run.files.values().chain(run.pillar.values()))
     }
 
     /// Returns those of the plan's arguments that have one of `names`, as keyword arguments.

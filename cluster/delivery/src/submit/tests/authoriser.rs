@@ -425,8 +425,7 @@ fn start_rollout(
         concurrency: None,
         back_to: Vec::new(),
         minions: RoaringBitmap::from([ordinal.0]),
-        already_good: RoaringBitmap::new(),
-        new_sls: Default::default(),
+        earlier_runs: Vec::new(),
         excerpt: RolloutExcerpt::default(),
     };
     let waves = vec![Wave { minions: spec.minions.clone(), ..Wave::default() }];

@@ -152,8 +152,7 @@ impl Scene {
                 concurrency: None,
                 back_to: Vec::new(),
                 minions: ordinals.clone(),
-                already_good: RoaringBitmap::new(),
-                new_sls: Default::default(),
+                earlier_runs: Vec::new(),
                 excerpt: RolloutExcerpt::default(),
             };
             Rollout::new(spec, Vec::new(), ann.clone(), LogicalTime::ZERO)

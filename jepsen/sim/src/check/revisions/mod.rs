@@ -143,7 +143,7 @@ struct WaveRuns {
     since_ns: u64,
     /// The hosts that have applied the plan.
     applied: BTreeSet<String>,
-    /// The hosts on which that has succeeded.
+    /// The hosts on which all states of the plan have succeeded.
     good: BTreeSet<String>,
     /// The number of the first wave with no healthy host, once the rollout has ended.
     unhealthy_wave: Option<usize>,

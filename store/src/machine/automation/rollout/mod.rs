@@ -186,11 +186,15 @@ fn record_to_evict(index: &Index) -> Result<Option<JobId>, CommandError> {
 }
 
 /// Returns the commits that rollbacks go back to. Those of a rollout that has stopped stay usable
-/// until its freeze is lifted, for a repair by hand.
+/// until its freeze is lifted, for a repair by hand. Those of the runs that it has replaced stay
+/// for as long as it is stored, because the rollbacks of later rollouts go back to them.
 pub(crate) fn rollback_commits(index: &Index) -> impl Iterator<Item = &ObjectId> {
     let rollouts = index.automations.rollouts.values();
-    let active = rollouts.filter(move |rollout| !is_history(index, rollout));
-    active.flat_map(|rollout| rollout.spec.rollback_commits())
+    let active = rollouts.clone().filter(move |rollout| !is_history(index, rollout));
+    let unconfirmed = rollouts.filter(|rollout| !rollout.has_ended() || rollout.stop.is_some());
+
+    let of_steps = active.flat_map(|rollout| rollout.spec.rollback_commits());
+    of_steps.chain(unconfirmed.flat_map(|rollout| rollout.spec.earlier_commits()))
 }
 
 /// Returns whether `rollout` has ended and has no freeze, so that its record only informs.
