@@ -425,7 +425,10 @@ impl MinionModel {
     /// Simulates one event. The fuzz byte `event` selects the kind of event, and `operand` selects
     /// its offer, job or other parameter.
     fn step(&mut self, offers: &Offers, event: u8, operand: u8) {
-        let full_outbox = JobCapacity { refusal_reason: Some("the outbox is full".into()) };
+        let full_outbox = JobCapacity {
+            refusal_reason: Some("the outbox is full".into()),
+            too_many_running: None,
+        };
         let (_, offer) = &offers.0[usize::from(operand) % offers.0.len()];
 
         // The two flags of `perform` are `writable` and `failed_write_persists`.

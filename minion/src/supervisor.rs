@@ -16,9 +16,9 @@
 //!
 //! An unwritable disk loses no outcome. A supervisor that cannot write the start marker runs
 //! nothing and reports the reason. A supervisor that cannot write the outcome retries from memory
-//! until it succeeds or the data directory is gone. A killed supervisor leaves its command running.
-//! The agent kills that command (see [`crate::modules::job_processes`]) before it reports the job
-//! as interrupted.
+//! until it succeeds, the data directory is gone or SIGTERM arrives. A killed supervisor leaves its
+//! command running. The agent kills that command (see [`crate::modules::job_processes`]) before it
+//! reports the job as interrupted.
 
 use crate::config::Config;
 use crate::dir::MinionDataDir;
@@ -307,7 +307,8 @@ pub enum SuperviseError {
 /// its outcome to the outbox.
 ///
 /// Fails if the input is invalid, the job was started before, its lock or start marker cannot be
-/// accessed, or the data directory disappears before the outcome is written.
+/// accessed, or the outcome is still unwritten when the data directory disappears or SIGTERM
+/// arrives.
 pub async fn supervise(
     dir: MinionDataDir,
     clock: Arc<dyn Clock>,
@@ -352,7 +353,7 @@ pub async fn supervise(
         let duration_ms = 0;
         let outcome =
             modules::outcome(&spec.function, Err(FunctionError::Failed(text)), duration_ms);
-        write_outcome_with_retries(&dir, jid, &outcome).await?;
+        write_outcome_with_retries(&dir, jid, &outcome, sigterm.recv()).await?;
         return Ok(());
     }
 
@@ -381,6 +382,7 @@ pub async fn supervise(
     fault_point!("job.run.before");
 
     // Run the function, unless a signal arrives first.
+    let mut is_terminated = false;
     let mut outcome = tokio::select! {
         biased;
         _ = sigterm.recv() => {
@@ -392,6 +394,7 @@ pub async fn supervise(
                 return Ok(());
             }
 
+            is_terminated = true;
             let processes = job_processes::kill_in_own_session(&jid.to_string());
             let outcome = terminated_outcome(&spec.function, &processes);
             let outcome = KnownSecrets::load(dir.root()).masked(outcome);
@@ -421,7 +424,13 @@ pub async fn supervise(
     if let Some(recorder) = recorder {
         recorder.finish().await;
     }
-    write_outcome_with_retries(&dir, jid, &outcome).await?;
+
+    let termination = async {
+        if !is_terminated {
+            sigterm.recv().await;
+        }
+    };
+    write_outcome_with_retries(&dir, jid, &outcome, termination).await?;
 
     // If this fails, the files are removed with the job's markers.
     drop(PendingReboot::discard(dir.root(), jid));
@@ -431,18 +440,23 @@ pub async fn supervise(
 
 /// Writes a job's outcome to the outbox, and retries with growing pauses while that fails.
 ///
-/// Gives up only if the data directory is gone, because then no agent will look for the outcome.
+/// Gives up if the data directory is gone, because then no agent will look for the outcome. Also
+/// gives up after one more attempt once `termination` completes, so that a full disk does not delay
+/// the host's shutdown. The agent then reports the job as interrupted.
 async fn write_outcome_with_retries(
     dir: &MinionDataDir,
     jid: JobId,
     outcome: &Outcome,
+    termination: impl Future,
 ) -> Result<(), SuperviseError> {
+    let mut termination = std::pin::pin!(termination);
+    let mut is_last_attempt = false;
     let mut pause = WRITE_RETRY_PAUSE_FIRST;
     loop {
         let Err(error) = outbox::write(dir.disk().as_ref(), &dir.outbox(), jid, outcome) else {
             return Ok(());
         };
-        if !dir.root().is_dir() {
+        if is_last_attempt || !dir.root().is_dir() {
             return Err(error.into());
         }
 
@@ -452,7 +466,7 @@ async fn write_outcome_with_retries(
             "saltern-minion: cannot save the result of job {jid} (retrying in {} ms): {error}",
             pause.as_millis()
         );
-        tokio::time::sleep(pause).await;
+        is_last_attempt = tokio::time::timeout(pause, &mut termination).await.is_ok();
         pause = (pause * 2).min(WRITE_RETRY_PAUSE_MAX);
     }
 }

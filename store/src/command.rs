@@ -335,7 +335,8 @@ pub enum EventCopy {
         digest: u64,
         /// The master that has received this copy.
         master: MasterId,
-        /// A random number, which stays the same when the master repeats its proposal.
+        /// A number that stays the same when the master repeats its proposal, and when the minion
+        /// repeats the event of a job.
         number: u32,
     },
 }
@@ -396,6 +397,14 @@ pub enum JobCommand {
         jid: JobId,
         /// The name of the operator who ends the job.
         by: String,
+    },
+    /// Ends an open job's wait for some minions, which may still be running it. The command is
+    /// refused unless the job waits for all of them.
+    GiveUp {
+        /// The id of the job.
+        jid: JobId,
+        /// The ids of the minions.
+        minions: Vec<MinionId>,
     },
 }
 
@@ -586,6 +595,9 @@ pub enum AutomationCommand {
     /// Moves the cursors of rules past events that do not concern them. Each item has a rule's
     /// name, the version of its row and its new cursor. An item with an old version is ignored.
     MoveCursors(Vec<(AutomationId, u64, saltern_wire::event::Cursor)>),
+    /// Lets ordered jobs of rules expire for minions that have been offline for the job's time to
+    /// live. An item whose minion has claimed its slot is ignored.
+    ExpireOffline(Vec<(JobId, Ordinal)>),
     /// Runs the schedule that the decision's cause names, outside of its times and under its own
     /// permissions. The run is recorded under this log entry's index.
     RunSchedule(Box<saltern_model::automation::step::Decision>),

@@ -39,9 +39,20 @@ use saltern_wire::job::{Job, Progress};
 use saltern_wire::master::MasterList;
 use saltern_wire::state_call::StateCall;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The place of an ordered job among the jobs of its rule: the index of the log entry that opened
+/// it, and its jid.
+type Place = (u64, JobId);
+
+/// The ordinal of the only minion of an ordered job, or `None` if the job has several minions.
+///
+/// Most jobs of rules have one minion. Lanes keep those of different minions apart, so that a
+/// return looks only at jobs that it can concern.
+type Lane = Option<u32>;
 
 /// A job for which at least one minion has not finished. Its sets of minions hold ordinals, the
 /// minions' dense numbers.
@@ -72,6 +83,8 @@ pub(crate) struct OpenJob {
     pub(crate) returned: u32,
     /// The minions whose return is a failure.
     pub(crate) failed: RoaringBitmap,
+    /// Whether the job has been counted as a failure of its rule or schedule.
+    pub(crate) is_counted_as_failed: bool,
     /// The minions that are queued and may not accept the job yet. It is empty unless the job is a
     /// batch job or a deployment.
     pub(crate) queued: RoaringBitmap,
@@ -93,6 +106,8 @@ pub(crate) struct OpenJob {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct BatchProgress {
     pub(crate) policy: BatchPolicy,
+    /// The index of the log entry that opened the job.
+    revision: u64,
     /// The maintenance window outside of which no slot is offered, if the job has one.
     pub(crate) window: Option<AutomationId>,
     /// The number of slots, which is the number of minions that may have the job at the same time.
@@ -103,6 +118,9 @@ pub(crate) struct BatchProgress {
     /// The time until which a finished minion's slot in the batch stays unused because of
     /// `batch_wait`. The map's keys are ordinals (dense minion numbers).
     pub(crate) cooldowns: BTreeMap<u32, LogicalTime>,
+    /// For an ordered job with several minions, those that have an earlier open job in their own
+    /// [`Lane`]. It spares each return a look into the lane of every queued minion.
+    behind_own_lane: RoaringBitmap,
 }
 
 impl BatchProgress {
@@ -110,10 +128,12 @@ impl BatchProgress {
     pub(crate) fn new(policy: BatchPolicy, row: &job::JobRow) -> Self {
         Self {
             policy,
+            revision: row.revision,
             window: row.window.clone(),
             size: policy.size.slot_count(row.expected.len()),
             slot_deadlines: BTreeMap::new(),
             cooldowns: BTreeMap::new(),
+            behind_own_lane: RoaringBitmap::new(),
         }
     }
 
@@ -153,6 +173,23 @@ impl OpenJob {
     /// has not returned yet, so that it may be running the job.
     pub(crate) fn has_confirmed_slot(&self, ordinal: Ordinal) -> bool {
         self.batch.is_some() && self.accepted.contains(ordinal.0)
+    }
+
+    /// Returns whether this is a batch in Salt's sense, and not only for the sake of its order.
+    pub(crate) fn limits_concurrency(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.policy.limits_concurrency())
+    }
+
+    /// Returns the rule among whose jobs this job is ordered, if it is ordered.
+    pub(crate) fn ordering_rule(&self) -> Option<&AutomationId> {
+        let is_ordered = self.batch.as_ref().is_some_and(|batch| batch.policy.ordered);
+        self.rule.as_ref().filter(|_| is_ordered)
+    }
+
+    /// Returns the rule, the lane and the place of this job, whose id is `jid`, if it is ordered.
+    fn order(&self, jid: JobId) -> Option<(&AutomationId, Lane, Place)> {
+        let lane = self.expected.min().filter(|_| self.expected.len() == 1);
+        Some((self.ordering_rule()?, lane, (self.batch.as_ref()?.revision, jid)))
     }
 
     /// Returns whether every minion has returned or reached another final status.
@@ -220,6 +257,8 @@ pub(crate) struct Index {
     pub(crate) open_jobs_by_rule: FairLimit<AutomationId>,
     /// The number of open jobs that minions have opened on their peers, by calling minion.
     pub(crate) open_jobs_by_peer: FairLimit<MinionId>,
+    /// The open jobs that are ordered, by rule. No map or set in it is empty.
+    ordered_jobs: BTreeMap<AutomationId, BTreeMap<Lane, BTreeSet<Place>>>,
     /// The automations, without their memory and history.
     pub(crate) automations: Automations,
     /// The API tokens, including those that stand for users.
@@ -291,6 +330,7 @@ impl Index {
             open_jobs_by_token: FairLimit::default(),
             open_jobs_by_rule: FairLimit::default(),
             open_jobs_by_peer: FairLimit::default(),
+            ordered_jobs: BTreeMap::new(),
             automations: automation::load(usable)?,
             access: access::all(usable)?.into_iter().collect(),
             access_rules: Arc::new(
@@ -368,13 +408,27 @@ impl Index {
     }
 
     /// Adds an open job, and counts it against the API token or rule that opened it.
-    pub(crate) fn put_open(&mut self, jid: JobId, open: OpenJob) {
+    pub(crate) fn put_open(&mut self, jid: JobId, mut open: OpenJob) {
         self.open_jobs_by_token.take(open.token.as_ref());
         if let Some(rule) = &open.rule {
             self.open_jobs_by_rule.take(Some(rule));
         }
         if let Some(peer) = &open.peer {
             self.open_jobs_by_peer.take(Some(peer));
+        }
+        if let Some((rule, lane, place)) = open.order(jid) {
+            let lanes = self.ordered_jobs.entry(rule.clone()).or_default();
+            lanes.entry(lane).or_default().insert(place);
+
+            if let Some(minion) = lane {
+                self.update_later_jobs(rule, minion, place);
+            } else if let Some(batch) = &mut open.batch {
+                let is_behind = |minion: &u32| {
+                    let first = lanes.get(&Some(*minion)).and_then(|places| places.first());
+                    first.is_some_and(|first| *first < place)
+                };
+                batch.behind_own_lane = open.expected.iter().filter(is_behind).collect();
+            }
         }
         self.open.insert(jid, open);
     }
@@ -390,7 +444,177 @@ impl Index {
         if let Some(peer) = &open.peer {
             self.open_jobs_by_peer.release(Some(peer));
         }
+        if let Some((rule, lane, place)) = open.order(jid) {
+            self.remove_place(rule, lane, place);
+            if let Some(minion) = lane {
+                self.update_later_jobs(rule, minion, place);
+            }
+        }
         Some(open)
+    }
+
+    /// Updates `behind_own_lane` in the later jobs of `rule`, after the job at `place` has entered
+    /// or left the lane of `minion`.
+    fn update_later_jobs(&mut self, rule: &AutomationId, minion: u32, place: Place) {
+        let Some(lanes) = self.ordered_jobs.get(rule) else { return };
+        let Some(shared) = lanes.get(&None) else { return };
+        let own = lanes.get(&Some(minion));
+        let has_entered = own.is_some_and(|own| own.contains(&place));
+
+        // Nothing changes for the jobs that are also behind another job in the lane.
+        let other = own.and_then(|own| own.iter().copied().find(|other| *other != place));
+        for later in shared.range(place..) {
+            if other.is_some_and(|other| other < *later) {
+                break;
+            }
+
+            let Some(open) = self.open.get_mut(&later.1) else { continue };
+            let Some(batch) = &mut open.batch else { continue };
+            if has_entered && open.expected.contains(minion) {
+                batch.behind_own_lane.insert(minion);
+            } else {
+                batch.behind_own_lane.remove(minion);
+            }
+        }
+    }
+
+    /// Removes a finished job from the ordered jobs of `rule`.
+    fn remove_place(&mut self, rule: &AutomationId, lane: Lane, place: Place) {
+        let Some(lanes) = self.ordered_jobs.get_mut(rule) else { return };
+        let Some(places) = lanes.get_mut(&lane) else { return };
+
+        places.remove(&place);
+        if places.is_empty() {
+            lanes.remove(&lane);
+        }
+        if lanes.is_empty() {
+            self.ordered_jobs.remove(rule);
+        }
+    }
+
+    /// Returns whether `job` is an ordered job whose rule is paused, by an operator or for a loop.
+    /// No further minion is offered such a job.
+    pub(crate) fn is_held_by_pause(&self, job: &OpenJob) -> bool {
+        let row = job.ordering_rule().and_then(|rule| self.automations.rows.get(rule));
+        row.is_some_and(|row| row.automation.paused.is_some())
+    }
+
+    /// Returns the oldest job of the same rule that the minion `ordinal` must leave before it is
+    /// offered the job `jid`. Returns `None` unless the minion is queued behind such a job.
+    pub(crate) fn blocking_job(&self, jid: JobId, ordinal: Ordinal) -> Option<JobId> {
+        let open = self.open.get(&jid).filter(|open| open.queued.contains(ordinal.0))?;
+        let (rule, _, place) = open.order(jid)?;
+
+        let first_in = |lane: Lane| {
+            self.jobs_in_lane(rule, lane, ..place).find(|(_, job)| self.holds(job, ordinal.0))
+        };
+        let blocking = [None, Some(ordinal.0)].into_iter().filter_map(first_in);
+        blocking.map(|(place, _)| place).min().map(|(_, jid)| jid)
+    }
+
+    /// Returns the first `limit` queued minions of the job `jid` that wait for no earlier job.
+    pub(crate) fn unblocked_minions(&self, jid: JobId, limit: usize) -> RoaringBitmap {
+        let Some(open) = self.open.get(&jid) else { return RoaringBitmap::new() };
+        let Some((rule, _, place)) = open.order(jid) else {
+            return open.queued.iter().take(limit).collect();
+        };
+
+        // An open job with one minion holds it, unless a jump of the clocks suspends that job.
+        let mut minions = open.queued.clone();
+        if let Some(batch) = open.batch.as_ref().filter(|_| self.clock.jump().is_none()) {
+            minions -= &batch.behind_own_lane;
+        }
+
+        // In a backlog, the nearest job usually holds all of the minions.
+        for (_, earlier) in self.jobs_in_lane(rule, None, ..place).rev() {
+            if minions.is_empty() {
+                break;
+            }
+            self.remove_held(&mut minions, earlier);
+        }
+
+        let is_free = |minion: &u32| {
+            !self
+                .jobs_in_lane(rule, Some(*minion), ..place)
+                .any(|(_, job)| self.holds(job, *minion))
+        };
+        minions.iter().filter(is_free).take(limit).collect()
+    }
+
+    /// Returns the ordered jobs of `rule` that may be next for the `minions`. Those are at most two
+    /// for each minion.
+    pub(crate) fn next_jobs(&self, rule: &AutomationId, minions: &RoaringBitmap) -> Vec<JobId> {
+        let mut next = Vec::new();
+        for minion in minions {
+            let mut jobs = self.jobs_in_lane(rule, Some(minion), ..);
+            next.extend(jobs.find(|(_, job)| self.holds(job, minion)).map(|((_, jid), _)| jid));
+        }
+
+        let mut remaining = minions.clone();
+        for ((_, jid), job) in self.jobs_in_lane(rule, None, ..) {
+            let before = remaining.len();
+            self.remove_held(&mut remaining, job);
+            if remaining.len() < before {
+                next.push(jid);
+            }
+            if remaining.is_empty() {
+                break;
+            }
+        }
+        next
+    }
+
+    /// Returns the suspended jobs that an offer of the job `jid` to `minions` overtakes, each with
+    /// a minion that has not started it.
+    pub(crate) fn turns_overtaken_by(
+        &self,
+        jid: JobId,
+        minions: &RoaringBitmap,
+    ) -> Vec<(JobId, Ordinal)> {
+        let mut turns = Vec::new();
+        let open = self.open.get(&jid).filter(|_| self.clock.jump().is_some());
+        let Some((rule, _, place)) = open.and_then(|open| open.order(jid)) else { return turns };
+
+        for lane in minions.iter().map(Some).chain([None]) {
+            for ((_, earlier), job) in self.jobs_in_lane(rule, lane, ..place) {
+                if self.is_suspended(job) && job.status.end_reason.is_none() {
+                    let unstarted = (&job.queued | &job.waiting) & minions;
+                    turns.extend(unstarted.iter().map(|minion| (earlier, Ordinal(minion))));
+                }
+            }
+        }
+        turns
+    }
+
+    /// Returns the ordered jobs of `rule` in `lane` whose places are in `range`, oldest first.
+    fn jobs_in_lane(
+        &self,
+        rule: &AutomationId,
+        lane: Lane,
+        range: impl RangeBounds<Place>,
+    ) -> impl DoubleEndedIterator<Item = (Place, &OpenJob)> {
+        let places = self.ordered_jobs.get(rule).and_then(|lanes| lanes.get(&lane));
+        let places = places.map(|places| places.range::<Place, _>(range));
+        places
+            .into_iter()
+            .flatten()
+            .filter_map(move |place| Some((*place, self.open.get(&place.1)?)))
+    }
+
+    /// Returns whether `job` keeps `minion` from later jobs of its rule. No further minion starts a
+    /// suspended job, so that holds only those that are running it.
+    fn holds(&self, job: &OpenJob, minion: u32) -> bool {
+        job.accepted.contains(minion)
+            || (job.expects_return_from(Ordinal(minion)) && !self.is_suspended(job))
+    }
+
+    /// Removes from `minions` those that `job` [holds](Self::holds).
+    fn remove_held(&self, minions: &mut RoaringBitmap, job: &OpenJob) {
+        *minions -= &job.accepted;
+        if !self.is_suspended(job) {
+            *minions -= &job.waiting;
+            *minions -= &job.queued;
+        }
     }
 
     /// Adds or replaces a minion's key, which must not be a denied key. Updates the pending counts
@@ -449,6 +673,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
         partial: returns::incomplete(kv, jid)?,
         returned: 0,
         failed: RoaringBitmap::new(),
+        is_counted_as_failed: row.first_failure.is_some(),
         waiting: RoaringBitmap::new(),
         queued: RoaringBitmap::new(),
         status,
@@ -490,6 +715,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
             Progress::Expired
             | Progress::Unreachable
             | Progress::Cancelled
+            | Progress::GivenUp
             | Progress::Skipped
             | Progress::Superseded
             | Progress::LeftOut

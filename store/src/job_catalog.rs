@@ -239,8 +239,13 @@ impl JobCatalog {
         self.entries.partition_point(|entry| entry.jid < jid)
     }
 
-    /// Lists a job as open.
+    /// Lists a job as open, unless it is listed. Rewriting its row changes nothing in its entry.
     fn insert(&mut self, jid: JobId, row: &JobRow) -> Result<(), StoreError> {
+        let position = self.position(jid);
+        if self.entries.get(position).is_some_and(|entry| entry.jid == jid) {
+            return Ok(());
+        }
+
         let job = job::decode_job(jid, &row.job)?;
         let misses_planned = job.missed_planned_count() > 0;
         let Job { function, user, scheduled, targets, .. } = job;
@@ -262,7 +267,7 @@ impl JobCatalog {
             end: None,
         };
         self.bytes += entry.bytes();
-        self.entries.insert(self.position(jid), entry);
+        self.entries.insert(position, entry);
         Ok(())
     }
 

@@ -143,7 +143,9 @@ impl Allowance {
             Command::Files(FilesCommand::Advance { advance, .. }) if advance.restores.is_some() => {
                 Self::Margin
             }
-            Command::Job(JobCommand::Pause { .. } | JobCommand::End { .. })
+            Command::Job(
+                JobCommand::Pause { .. } | JobCommand::End { .. } | JobCommand::GiveUp { .. },
+            )
             | Command::Automation(AutomationCommand::ControlRollout { .. })
             | Command::Freeze(_)
             | Command::Audit(_) => Self::Margin,

@@ -127,6 +127,9 @@ pub struct RunSummary {
     /// The beginning of the first error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
+    /// Whether the run did not begin, because an SLS that it was asked for does not exist.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_named_sls: bool,
 }
 
 /// A set of states, of which only a limited number are known individually.
@@ -392,7 +395,11 @@ fn summarize_run(outcome: &Unexpanded<Outcome>, needs: &SummaryNeeds) -> Option<
     }
     let success = outcome.head.success && outcome.head.kind.has_finished();
     let Some(states) = outcome.outline() else {
-        let failed = || RunSummary { error: first_error(outcome), ..RunSummary::default() };
+        let failed = || RunSummary {
+            error: first_error(outcome),
+            lacks_named_sls: outcome.head.lacks_named_sls(),
+            ..RunSummary::default()
+        };
         return (!success).then(failed);
     };
 

@@ -54,7 +54,7 @@ pub struct ScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<ReactionRecord>,
     /// The number of minions on which the job in `last` has failed so far. It is 0 once that job
-    /// has expired.
+    /// has expired, and if only a freeze or a kill has made it fail.
     #[serde(default)]
     pub failed_minions: u64,
     /// The due time of the next occurrence. Absent if the schedule is disabled or has ended, and

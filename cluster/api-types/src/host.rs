@@ -8,6 +8,10 @@ use saltern_wire::{LogicalTime, Map, MinionId, Ordinal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The time for which a state run counts as recent. A weekly highstate has a day to spare.
+pub const RECENT_RUN_PERIOD: Duration = Duration::from_secs(8 * 24 * 3600);
 
 /// A condition of a host. A host is either `healthy`, or has one or more of the other conditions.
 #[derive(
@@ -25,6 +29,8 @@ pub enum Condition {
     Drifted,
     /// A freeze stops state runs on the host.
     Frozen,
+    /// The host has applied no states in the last eight days, so little is known about it.
+    NoRecentRun,
     /// The host has none of the other conditions.
     Healthy,
 }
@@ -46,6 +52,9 @@ pub struct HostCounts {
     pub frozen: u32,
     /// The number of hosts that are running out of disk space.
     pub low_disk: u32,
+    /// The number of hosts that have applied no states in the last eight days.
+    #[serde(default)]
+    pub no_recent_run: u32,
 }
 
 /// The order of a list of hosts. Hosts that compare equal are ordered by id.
@@ -121,8 +130,15 @@ pub struct HostView {
 
 impl Condition {
     /// All conditions, in the order in which counts are shown.
-    pub const ALL: [Self; 6] =
-        [Self::Healthy, Self::Failed, Self::Drifted, Self::Offline, Self::Frozen, Self::LowDisk];
+    pub const ALL: [Self; 7] = [
+        Self::Healthy,
+        Self::Failed,
+        Self::Drifted,
+        Self::Offline,
+        Self::Frozen,
+        Self::LowDisk,
+        Self::NoRecentRun,
+    ];
 
     /// Returns the name of the condition, as the API spells it.
     pub fn as_str(self) -> &'static str {
@@ -132,13 +148,20 @@ impl Condition {
             Self::LowDisk => "low_disk",
             Self::Drifted => "drifted",
             Self::Frozen => "frozen",
+            Self::NoRecentRun => "no_recent_run",
             Self::Healthy => "healthy",
         }
     }
 
     /// Returns the words that describe the condition to operators.
     pub fn label(self) -> &'static str {
-        if self == Self::LowDisk { "low on disk" } else { self.as_str() }
+        match self {
+            Self::LowDisk => "low on disk",
+            Self::NoRecentRun => "without a recent run",
+            Self::Failed | Self::Offline | Self::Drifted | Self::Frozen | Self::Healthy => {
+                self.as_str()
+            }
+        }
     }
 }
 
@@ -163,6 +186,7 @@ impl HostCounts {
             Condition::LowDisk => &mut self.low_disk,
             Condition::Drifted => &mut self.drifted,
             Condition::Frozen => &mut self.frozen,
+            Condition::NoRecentRun => &mut self.no_recent_run,
             Condition::Healthy => &mut self.healthy,
         }
     }

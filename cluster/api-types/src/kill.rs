@@ -19,4 +19,27 @@ pub struct KillResult {
     /// The ids of the minions that are asked to stop, sorted. Each may still be running the killed
     /// job until it returns for either of the two jobs.
     pub targeted: Vec<MinionId>,
+    /// The ids of the minions that have accepted the killed job and are not connected, sorted. The
+    /// job stays open until they return, or until an operator gives up on them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub offline: Vec<MinionId>,
+}
+
+/// A request to stop waiting for some minions of a job. They may still be running it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GiveUpRequest {
+    /// The ids of the minions, at most 1,000. The job must be waiting for each of them.
+    pub minions: Vec<MinionId>,
+}
+
+/// The result of giving up on some minions of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GiveUpResult {
+    /// The id of the job.
+    pub jid: JobId,
+    /// The ids of the minions for which the job no longer waits, sorted.
+    pub minions: Vec<MinionId>,
+    /// Whether the job still waits for other minions.
+    pub is_open: bool,
 }

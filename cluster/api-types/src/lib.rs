@@ -96,6 +96,7 @@ pub mod reactor;
 mod region;
 pub mod revisions;
 pub mod sse;
+pub mod stall;
 pub mod statistics;
 mod token;
 pub mod waiting;
@@ -110,7 +111,7 @@ pub use history::{HistoryStep, HistoryStepKind, JobHistory};
 pub use join::{
     JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner,
 };
-pub use kill::KillResult;
+pub use kill::{GiveUpRequest, GiveUpResult, KillResult};
 pub use region::{Forecast, LeaderCandidate, Outlook, RoundTrip, TimingStatus};
 pub use saltern_model::api_error::{ApiError, ApiErrorBody, ApiErrorCode};
 pub use saltern_model::job::JobOutcome;
@@ -720,6 +721,26 @@ pub struct ClusterStatus {
     pub warnings: Vec<ClusterWarning>,
 }
 
+impl ClusterStatus {
+    /// Names the voters whose disks are full, as in `the disk of m2 is full`. Returns `None` if
+    /// there are none.
+    pub fn full_disks_text(&self) -> Option<String> {
+        let full = self.members.iter().filter(|member| member.disk_full);
+        let names: Vec<&str> = full.map(|member| member.name.as_str()).collect();
+        match names.as_slice() {
+            [] => None,
+            [name] => Some(format!("the disk of {name} is full")),
+            _ => Some(format!("the disks of {} are full", names.join(", "))),
+        }
+    }
+
+    /// Returns whether the failure tolerance is 0 although there are several masters. A single
+    /// master is not expected to have any.
+    pub fn lacks_tolerance(&self) -> bool {
+        self.failure_tolerance == 0 && self.members.len() > 1
+    }
+}
+
 /// A problem with the cluster, and a suggested fix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterWarning {
@@ -758,6 +779,10 @@ pub struct MemberStatus {
     /// only if the master reported that reason before it stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantined: Option<String>,
+    /// Whether this master is a voter whose free disk space is below its reserve. It then does not
+    /// count towards the failure tolerance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disk_full: bool,
     /// The last Raft log index that this master is known to have. Null if the responding master
     /// does not know it.
     #[serde(default)]

@@ -2,7 +2,9 @@
 //! command line and the web UI share for them.
 
 use super::automation::{AutomationStatus, Explanation};
-use saltern_model::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
+use saltern_model::automation::reaction::{
+    ActionOutcome, ActionRecord, ActionSource, JobEffect, SkipReason,
+};
 use saltern_model::automation::{Automation, AutomationId, DefinitionKind, LastError, PauseReason};
 use saltern_model::event::Event;
 use saltern_wire::event::Cursor;
@@ -11,11 +13,8 @@ use saltern_wire::time::human_millis;
 use saltern_wire::{LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
-/// The time for which a rule counts as failing after its last failure. It is long enough for an
-/// alert to fire and for an operator to look.
-pub const FAILING_PERIOD: Duration = Duration::from_secs(15 * 60);
+pub use saltern_model::automation::FAILING_PERIOD;
 
 /// The lag in milliseconds from which a rule counts as behind. A rule normally takes milliseconds,
 /// and a change of leader takes seconds.
@@ -219,9 +218,10 @@ pub fn is_rule(kind: &DefinitionKind) -> bool {
     }
 }
 
-/// Returns whether `automation` has failed within the [`FAILING_PERIOD`] before `now`.
+/// Returns whether `automation` has failed within the [`FAILING_PERIOD`] before `now`, and its jobs
+/// have not succeeded again since.
 pub fn is_failing(automation: &Automation, now: LogicalTime) -> bool {
-    automation.last_error.as_ref().is_some_and(|error| now.since(error.time) < FAILING_PERIOD)
+    automation.last_error.as_ref().is_some_and(|error| error.is_current(now))
 }
 
 /// Returns one word for the kind of an automation.
@@ -282,6 +282,28 @@ pub fn outcome_text(outcome: &ActionOutcome) -> String {
         ActionOutcome::Returned { jid, .. } => format!("call {jid} returned"),
         ActionOutcome::Sent => "sent an event".to_owned(),
         ActionOutcome::Failed(message) => format!("failed: {message}"),
+    }
+}
+
+/// Describes the outcome of `action` and of its job, such as
+/// `opened job 20261123000630290107, which failed on web-1`.
+pub fn action_text(action: &ActionRecord) -> String {
+    let outcome = outcome_text(&action.outcome);
+    match &action.job {
+        Some(effect) => format!("{outcome}, which {}", effect_text(effect)),
+        None => outcome,
+    }
+}
+
+/// Describes what has come of a job, in words that continue "the job", such as `succeeded`.
+pub fn effect_text(effect: &JobEffect) -> String {
+    match effect {
+        JobEffect::Running => "is running".to_owned(),
+        JobEffect::Succeeded => "succeeded".to_owned(),
+        JobEffect::Withdrawn => "was stopped".to_owned(),
+        JobEffect::Incomplete => "did not run on all its minions".to_owned(),
+        JobEffect::Failed(failure) => failure.to_string(),
+        JobEffect::Retried(failure) => format!("{failure} and was retried"),
     }
 }
 

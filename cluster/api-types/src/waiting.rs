@@ -40,8 +40,8 @@ enum Delay {
     Queued,
     /// The minion waits for a slot in a batch that is paused.
     Paused,
-    /// The minion is connected, and has to finish an older deployment first.
-    BehindDeployment,
+    /// The minion is connected, and has to finish an older deployment or job of a rule first.
+    BehindEarlierJob,
     /// The minion accepted the job and is no longer connected.
     Left,
     /// The job is rebooting the minion's host.
@@ -67,7 +67,7 @@ impl Delay {
             (Progress::Held, Some(batch)) if batch.status.paused => Self::Paused,
             (Progress::Held, Some(_)) => Self::Queued,
             (Progress::Held | Progress::Waiting, _) if is_offline => Self::Offline,
-            (Progress::Held, None) => Self::BehindDeployment,
+            (Progress::Held, None) => Self::BehindEarlierJob,
             (Progress::Waiting, _) => Self::Undelivered,
             (
                 Progress::Returned
@@ -76,6 +76,7 @@ impl Delay {
                 | Progress::Expired
                 | Progress::Unreachable
                 | Progress::Cancelled
+                | Progress::GivenUp
                 | Progress::Skipped
                 | Progress::Superseded
                 | Progress::LeftOut
@@ -208,7 +209,7 @@ impl Wait {
     ) -> Duration {
         let renewed = now + self.timeout;
         match delay {
-            Delay::Running(_) | Delay::Queued | Delay::BehindDeployment => renewed,
+            Delay::Running(_) | Delay::Queued | Delay::BehindEarlierJob => renewed,
             Delay::Rebooting => renewed
                 .saturating_add(Duration::from_millis(minion.reboot_remaining_ms.unwrap_or(0))),
             Delay::Left => match before {
@@ -251,7 +252,7 @@ impl Wait {
                 "queued, but the batch is paused; to continue, run: saltern job resume {}",
                 self.jid
             )),
-            Delay::BehindDeployment => Some("waiting for an older deployment to finish".into()),
+            Delay::BehindEarlierJob => Some("waiting for an earlier job to finish".into()),
             Delay::Left if batch.is_some_and(|batch| batch.held > 0) => Some(
                 "disconnected while running the job; the batch keeps its slot until it returns"
                     .into(),
@@ -299,6 +300,7 @@ pub fn missing_text(jid: JobId, missing: &MissingMinion) -> String {
         | Progress::Expired
         | Progress::Unreachable
         | Progress::Cancelled
+        | Progress::GivenUp
         | Progress::Skipped
         | Progress::Superseded
         | Progress::LeftOut
@@ -382,7 +384,13 @@ mod tests {
             minion("b", Progress::Held, Presence::Connected),
         ];
         let size = BatchSize::Minions(1);
-        let policy = BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 };
+        let policy = BatchPolicy {
+            size,
+            wait_ms: 0,
+            failhard: false,
+            slot_timeout_ms: 60_000,
+            ordered: false,
+        };
         let status = JobStatus::default();
         let mut batch =
             BatchView { policy, slots: 1, held: 1, running: 1, cooling_down: 0, status };

@@ -1,7 +1,7 @@
 //! The wording that the command line and the web UI share for schedules, returners and the
 //! permissions of peers.
 
-use super::reactor::{AutomationView, outcome_text, skip_text};
+use super::reactor::{AutomationView, action_text, skip_text};
 use saltern_model::automation::DefinitionKind;
 use saltern_model::automation::peers::Peers;
 use saltern_model::automation::reaction::ReactionRecord;
@@ -204,8 +204,7 @@ pub fn run_outcome_text(record: &ReactionRecord) -> String {
         return format!("skipped {count}: {}", skip_text(reason));
     }
 
-    let mut parts: Vec<String> =
-        record.actions.iter().map(|action| outcome_text(&action.outcome)).collect();
+    let mut parts: Vec<String> = record.actions.iter().map(action_text).collect();
     if occurrences.busy_minions > 0 {
         parts.push(format!("left out {}", plural(occurrences.busy_minions, "busy minion")));
     }

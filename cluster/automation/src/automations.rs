@@ -3,10 +3,11 @@
 use crate::context::Context;
 use crate::driver::{Supervisor, Waiting};
 use crate::senders::OpenInput;
-use crate::{explain, retry, status, trial};
+use crate::{explain, loops, retry, stalls, status, trial};
 use saltern_api_types::automation::{AutomationStatus, Explanation, Trial};
+use saltern_api_types::stall::{RuleLoop, Stall};
 use saltern_api_types::{ApiError, ApiErrorCode, ClusterWarning};
-use saltern_model::access::Actor;
+use saltern_model::access::{Actor, ReadScope};
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_model::rollout::{RolloutPreview, RolloutRequest};
@@ -25,13 +26,15 @@ pub struct Automations {
 }
 
 impl Automations {
-    /// Spawns the task that drives the automations whenever this master leads. The task is tracked
-    /// by `tasks`, and runs until `stop` is cancelled.
+    /// Spawns the tasks that drive the automations whenever this master leads. They are tracked
+    /// by `tasks`, and run until `stop` is cancelled.
     pub fn start(context: Context, tasks: &TaskTracker, stop: &CancellationToken) -> Self {
         let context = Arc::new(context);
         let waiting = Waiting::default();
         let supervisor = Supervisor::new(Arc::clone(&context), Arc::clone(&waiting));
         tasks.spawn(stop.clone().run_until_cancelled_owned(supervisor.run()));
+        let watch = crate::offline::run(Arc::clone(&context));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(watch));
         Self { context, waiting }
     }
 
@@ -58,6 +61,18 @@ impl Automations {
             status::progress(&self.context, row, starts.get(id).copied(), waiting_for)
         };
         automations.iter().map(progress).collect()
+    }
+
+    /// Returns the work that has made no progress for several of its own intervals, longest stall
+    /// first. Only the minions in `scope` are named. Call it on a blocking thread.
+    pub fn stalls(&self, scope: &ReadScope) -> Vec<Stall> {
+        stalls::find(&self.context, scope)
+    }
+
+    /// Returns the rules that appear to react to the effects of their own jobs. Only the minions in
+    /// `scope` are named. It may read many reactions, so call it on a blocking thread.
+    pub fn loops(&self, scope: &ReadScope) -> Vec<RuleLoop> {
+        loops::find(self.context.tables(), scope, self.context.replica.now())
     }
 
     /// Returns what the rule `definition` would have done about past events, oldest first. Nothing

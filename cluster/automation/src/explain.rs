@@ -9,7 +9,7 @@ use crate::status::closed_window;
 use saltern_api_types::automation::{Explanation, Verdict};
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_model::automation::definition::{PhasedRule, Trigger};
-use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord, SkipReason};
+use saltern_model::automation::reaction::{ReactionRecord, SkipReason};
 use saltern_model::automation::{Automation, DefinitionKind};
 use saltern_model::event::Event;
 use saltern_store::Tables;
@@ -50,8 +50,7 @@ pub(crate) fn explain(tables: &Tables, id: Cursor) -> Result<Vec<Explanation>, A
 
 fn from_record(record: ReactionRecord, event: &Event) -> Explanation {
     let actions = record.actions.len();
-    let outcomes = record.actions.iter().map(|action| &action.outcome);
-    let failed = outcomes.filter(|outcome| matches!(outcome, ActionOutcome::Failed(_))).count();
+    let failed = record.actions.iter().filter(|action| action.has_failed()).count();
 
     let (verdict, reason) = match record.skipped {
         Some(reason) => (Verdict::Skipped, describe_skip(reason, event)),

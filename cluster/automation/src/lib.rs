@@ -24,6 +24,8 @@ mod driver;
 mod explain;
 mod filter;
 mod kinds;
+mod loops;
+mod offline;
 mod orchestration;
 mod pillar_values;
 mod reaction;
@@ -35,6 +37,7 @@ pub mod runners;
 mod schedule_warnings;
 mod schedules;
 mod senders;
+mod stalls;
 mod status;
 #[cfg(test)]
 mod tests;

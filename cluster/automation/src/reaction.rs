@@ -7,6 +7,7 @@ use crate::context::{Blocked, Context};
 use crate::filter::{cause_of, is_about_key};
 use crate::runners::CallSource;
 use crate::senders::Confinement;
+use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_delivery::submit::{JobOrigin, JobSpec};
 use saltern_fileserver::EditsWaiter;
@@ -38,6 +39,8 @@ const MESSAGE_BYTES_MAX: usize = 1_000;
 pub(crate) struct Call {
     pub(crate) source: ActionSource,
     pub(crate) request: Result<Request, String>,
+    /// The ordinals of the only minions that may get the job, if the call retries a failed job.
+    pub(crate) only_on: Option<RoaringBitmap>,
 }
 
 /// Renders `files` for each of `events`, and returns the calls for each event in their order.
@@ -80,11 +83,12 @@ fn calls_of(files: Vec<RenderedFile>) -> Vec<Call> {
             Ok(rendered) => calls.extend(rendered.into_iter().map(|call| {
                 let function = call.request.as_ref().ok().map(function_name);
                 let source = ActionSource { file: file.clone(), id: Some(call.id), function };
-                Call { source, request: call.request }
+                Call { source, request: call.request, only_on: None }
             })),
             Err(message) => calls.push(Call {
                 source: ActionSource { file, id: None, function: None },
                 request: Err(message),
+                only_on: None,
             }),
         }
     }
@@ -116,11 +120,11 @@ pub(crate) async fn plan(
 
     let mut actions = Vec::new();
     let mut bytes = 0;
-    for Call { source, request } in calls {
+    for Call { source, request, only_on } in calls {
         let mut action = match (request, confinement.as_ref()) {
             (Err(message), _) => fail(message),
             (Ok(Request::Job(job)), confinement) => {
-                plan_job(context, definition, event, *job, confinement).await?
+                plan_job(context, definition, event, *job, only_on, confinement).await?
             }
             (Ok(Request::Runner(_)), Some(confinement)) => {
                 fail(confinement.refusal(source.function.as_deref().unwrap_or_default()))
@@ -197,22 +201,38 @@ async fn plan_job(
     definition: &Definition,
     event: &Event,
     request: SubmitJobRequest,
+    only_on: Option<RoaringBitmap>,
     confinement: Option<&Confinement<'_>>,
 ) -> Result<Action, Blocked> {
     let cause = cause_of(&definition.id, event);
     let seed = RequestId::from_bytes(draw(&*context.io.entropy));
     let target = request.target.expression.clone();
 
-    let spec = match JobSpec::from_request(request, seed) {
+    // A new subset might miss the minions on which the job has failed.
+    let subset = request.subset.filter(|_| only_on.is_none());
+    let mut spec = match JobSpec::from_request(SubmitJobRequest { subset, ..request }, seed) {
+        Ok(spec) if definition.orders_jobs() => spec.in_order(),
         Ok(spec) => spec,
         Err(error) => return job_failure(error, &target),
     };
+    if let Some(kept) = only_on {
+        let accepted = context.tables().accepted().into_iter();
+        let all: RoaringBitmap = accepted.map(|(ordinal, _)| ordinal.0).collect();
+        spec = spec.without(all - kept);
+    }
+
     let origin = JobOrigin::Rule { cause: &cause, grant: &definition.grant };
     let prepared = match context.jobs.prepare(origin, spec).await {
         Ok(prepared) => prepared,
         Err(error) => return job_failure(error, &target),
     };
 
+    if prepared.job().targets.is_empty() && !prepared.left_out().is_empty() {
+        return Ok(fail(format!(
+            "the target {target:?} no longer matches a minion on which the job has failed; check \
+             `tgt` and `tgt_type`"
+        )));
+    }
     if let Some(confinement) = confinement
         && !confinement.allows(context.tables(), prepared.job())
     {

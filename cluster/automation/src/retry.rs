@@ -1,7 +1,8 @@
 //! Retries the failed part of a reaction, for example after its file has been corrected.
 //!
 //! The state machine replaces each failure with the new outcome, and refuses an action that has not
-//! failed. Two operators who retry at once therefore cause one job.
+//! failed. Two operators who retry at once therefore cause one job. An action whose job has failed
+//! runs again only on the minions on which it did not succeed.
 
 use crate::context::Context;
 use crate::explain::find_event;
@@ -12,12 +13,16 @@ use crate::senders::excludes_sender;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_model::access::Actor;
-use saltern_model::automation::reaction::{ActionOutcome, ActionSource, ReactionRecord};
+use saltern_model::automation::reaction::{
+    ActionOutcome, ActionRecord, ActionSource, ReactionRecord,
+};
+use saltern_model::automation::step::Action;
 use saltern_model::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_model::event::Event;
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::event::Cursor;
+use saltern_wire::reaction::Request;
 use saltern_wire::{LogIndex, Map, RequestId};
 
 /// Retries the failed actions of the rule `id` for the event `cursor`.
@@ -43,10 +48,17 @@ pub(crate) async fn retry(
         ApiError::new(ApiErrorCode::NotFound, message)
     })?;
 
-    let failed = record.actions.iter().filter(|a| matches!(a.outcome, ActionOutcome::Failed(_)));
-    let failed: Vec<&ActionSource> = failed.map(|action| &action.source).collect();
+    let failed = failed_calls(tables, &record)?;
     if failed.is_empty() {
-        let message = format!("nothing has failed in the reaction of rule {id} to event {cursor}");
+        let message = if record.actions.iter().any(ActionRecord::has_failed) {
+            format!(
+                "the failed job of rule {id} for event {cursor} may still be running or is no \
+                 longer kept, or may have run before a restore, so nothing was retried; check its \
+                 minions, and run it by hand"
+            )
+        } else {
+            format!("nothing has failed in the reaction of rule {id} to event {cursor}")
+        };
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
 
@@ -59,7 +71,14 @@ pub(crate) async fn retry(
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
 
-    let calls = render_again(context, &row, &event, &failed).await?;
+    let mut calls = render_again(context, &row, &event, &failed).await?;
+    for call in &mut calls {
+        call.only_on = tables.retry_targets(&record, &call.source)?;
+    }
+
+    // Only a job can take the place of a job, because nothing else can spare some of its minions.
+    calls.retain(|call| call.only_on.is_none() || !matches!(call.request, Ok(Request::Runner(_))));
+    let is_job_retry: Vec<bool> = calls.iter().map(|call| call.only_on.is_some()).collect();
     if calls.is_empty() {
         let message = format!(
             "the files of rule {id} no longer ask for the actions that failed for event {cursor}, \
@@ -69,12 +88,37 @@ pub(crate) async fn retry(
     }
 
     let actions = reaction::plan(context, &row.definition, &event, calls).await?;
+    for ((_, action), is_job_retry) in actions.iter().zip(is_job_retry) {
+        if is_job_retry && let Action::Fail(message) = action {
+            let message = format!("nothing was retried, because {message}");
+            return Err(ApiError::new(ApiErrorCode::Invalid, message));
+        }
+    }
+
     let command = AutomationCommand::Retry { id: id.clone(), cause: cause_of(id, &event), actions };
     let proposal =
         ProposeRequest::control(Command::Automation(command)).with_id(request).on_behalf_of(actor);
     let committed = context.replica.propose(proposal).await?;
     committed.applied?;
     Ok((find_record(tables, id, cursor)?, committed.revision))
+}
+
+/// Returns the calls of `record` that have failed, or whose jobs can be run again on some minions.
+fn failed_calls<'a>(
+    tables: &Tables,
+    record: &'a ReactionRecord,
+) -> Result<Vec<&'a ActionSource>, ApiError> {
+    let mut failed = Vec::new();
+    for action in &record.actions {
+        let has_failed = match tables.retry_targets(record, &action.source)? {
+            Some(minions) => !minions.is_empty(),
+            None => matches!(action.outcome, ActionOutcome::Failed(_)),
+        };
+        if has_failed {
+            failed.push(&action.source);
+        }
+    }
+    Ok(failed)
 }
 
 fn find_record(

@@ -10,6 +10,7 @@ use saltern_model::access::Actor;
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::automation::schedule::{RUNNER_HINT, SCHEDULE_USER};
 use saltern_model::automation::{AutomationId, Definition, DefinitionKind};
+use saltern_model::refusal::AutomationRefusal;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::RequestId;
 use saltern_wire::event::Cursor;
@@ -75,10 +76,7 @@ pub(crate) async fn run_now(
             let now_ms = now_ms(context)?;
             let decision = plan_run(context, &definition, schedule, now_ms, false).await?;
             if decision.skipped.is_some() {
-                let message = format!(
-                    "schedule {id} was not run, because its earlier runs have reached maxrunning; \
-                     wait for them to finish, see `saltern schedule history {id}`"
-                );
+                let message = AutomationRefusal::ScheduleBusy { name: id.0.clone() }.to_string();
                 return Err(ApiError::new(ApiErrorCode::Conflict, message));
             }
 

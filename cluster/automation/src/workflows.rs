@@ -129,7 +129,13 @@ pub(crate) async fn kill(
     context.replica.propose(proposal.on_behalf_of(actor.clone())).await?.applied?;
 
     let tables = context.tables();
-    let mut result = KillResult { killed: jid, not_started: 0, jid: None, targeted: Vec::new() };
+    let mut result = KillResult {
+        killed: jid,
+        not_started: 0,
+        jid: None,
+        targeted: Vec::new(),
+        offline: Vec::new(),
+    };
     for job in interrupted_jobs(tables, jid)? {
         // Outside of a batch, a minion may be running a job before its acceptance is committed.
         let is_batch = tables.job(&job)?.is_some_and(|record| record.job.batched);
@@ -138,7 +144,8 @@ pub(crate) async fn kill(
             let is_unstarted =
                 matches!(progress, Progress::Waiting | Progress::Held | Progress::Killed);
             result.not_started += u32::from(is_unstarted);
-            if progress == Progress::Accepted || (is_unstarted && !is_batch) {
+            let has_started = matches!(progress, Progress::Accepted | Progress::GivenUp);
+            if has_started || (is_unstarted && !is_batch) {
                 running.insert(ordinal.0);
             }
         }

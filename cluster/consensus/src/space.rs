@@ -121,6 +121,7 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         Command::Automation(
             AutomationCommand::Step(_)
             | AutomationCommand::MoveCursors(_)
+            | AutomationCommand::ExpireOffline(_)
             | AutomationCommand::RunSchedule(_)
             | AutomationCommand::ResetSchedule(_)
             | AutomationCommand::StartRollout { .. }
@@ -168,7 +169,9 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         // These are accepted longest. Ticks expire old data and so free space, stopping or revoking
         // something must not wait for space, and a master may have to be replaced.
         Command::Tick
-        | Command::Job(JobCommand::Pause { .. } | JobCommand::End { .. })
+        | Command::Job(
+            JobCommand::Pause { .. } | JobCommand::End { .. } | JobCommand::GiveUp { .. },
+        )
         | Command::Key(KeyCommand::Reject { .. } | KeyCommand::Delete { .. })
         | Command::Master(
             MasterCommand::Plan { .. }
@@ -201,6 +204,9 @@ pub struct DiskSpace {
     pub free_bytes: u64,
     /// The space that should stay free, in bytes.
     pub reserve_bytes: u64,
+    /// The size of the file system, in bytes. Only the master itself knows it; it is 0 elsewhere.
+    #[serde(skip)]
+    pub size_bytes: u64,
 }
 
 impl DiskSpace {
@@ -284,6 +290,7 @@ impl SpaceMonitor {
             dir: String::new(),
             free_bytes,
             reserve_bytes,
+            size_bytes: u64::MAX,
         };
         Self { latest: watch::Sender::new(disk).subscribe(), refusals: Arc::default() }
     }
@@ -401,16 +408,16 @@ fn log_level_change(before: Option<SpaceLevel>, disk: &DiskSpace) {
 pub fn measure_disk(config: &SpaceMonitorConfig) -> std::io::Result<DiskSpace> {
     let volume = rustix::fs::statvfs(&config.dir)?;
     let free_bytes = volume.f_bavail * volume.f_frsize;
-    let total_bytes = volume.f_blocks * volume.f_frsize;
+    let size_bytes = volume.f_blocks * volume.f_frsize;
     let default_reserve =
-        (total_bytes / RESERVE_DIVISOR).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
+        (size_bytes / RESERVE_DIVISOR).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
 
     let name = config.name.clone();
     let dir = config.dir.display().to_string();
     let reserve_bytes = config.reserve_bytes.unwrap_or(default_reserve);
     let free_bytes =
         config.quota.as_ref().map_or(free_bytes, |quota| quota.free(free_bytes, reserve_bytes));
-    Ok(DiskSpace { master: config.master, name, dir, free_bytes, reserve_bytes })
+    Ok(DiskSpace { master: config.master, name, dir, free_bytes, reserve_bytes, size_bytes })
 }
 
 /// The error for a directory that cannot be written. Its message includes a remedy.
@@ -510,7 +517,14 @@ mod tests {
     fn disk(master: u64, free_bytes: u64) -> DiskSpace {
         let name = format!("m{master}");
         let dir = "/data".to_owned();
-        DiskSpace { master: MasterId(master), name, dir, free_bytes, reserve_bytes: 800 }
+        DiskSpace {
+            master: MasterId(master),
+            name,
+            dir,
+            free_bytes,
+            reserve_bytes: 800,
+            size_bytes: 16_000,
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use crate::local::{LocalTree, Repositories, RepositoryStats};
 use crate::packs::Packs;
 use crate::scans::ScanRequests;
 use crate::survey::Survey;
-use crate::{advance, fetch, upkeep};
+use crate::{advance, fetch, peers, upkeep};
 use saltern_api_types::files::{PromoteRequest, ProtectRequest};
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
@@ -16,7 +16,7 @@ use saltern_model::refusal::FilesRefusal;
 use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
-use saltern_wire::stale::Staleness;
+use saltern_wire::stale::{REASON_CHARS_MAX, Staleness};
 use saltern_wire::{LogIndex, MasterId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -122,8 +122,40 @@ impl Files {
     ///
     /// Gives up after a few seconds. Returns the directories that could not be checked, for
     /// `Revisions::stale`. A rejected edit is not among them, because the tables have it as stale.
+    /// A source that keeps `base` from being published at all is, because the tables do not.
     pub async fn wait_for_edits(&self, waiter: EditsWaiter) -> Vec<Staleness> {
-        self.edits.wait(self.local(TreeKind::Files), self.local(TreeKind::Pillar), waiter).await
+        let files = self.local(TreeKind::Files);
+        let mut problems = self.edits.wait(files, self.local(TreeKind::Pillar), waiter).await;
+        problems.extend(self.unpublished_base().await);
+        problems
+    }
+
+    /// Returns the reason why the git remotes have not yielded the environment `base` of the file
+    /// tree, if it does not exist. The leader is asked, because it fetches the remotes.
+    async fn unpublished_base(&self) -> Option<Staleness> {
+        let local = self.local(TreeKind::Files);
+        let base = Environment::base();
+        let has_remotes = local.state.borrow().remotes.is_some();
+        if !has_remotes || self.consensus.tables().environment(TreeKind::Files, &base).is_some() {
+            return None;
+        }
+
+        let leader = self.consensus.quorum().leader?;
+        let (_, inventory) = peers::inventory(local, leader).await?;
+        let mut problems = inventory.problems.iter();
+        let reason = problems.clone().find(|text| text.contains(" base")).or(problems.next())?;
+        Some(Staleness {
+            tree: TreeKind::Files,
+            environments: vec![base],
+            source: "the masters' configuration".into(),
+            since: self.consensus.now(),
+            reason: format!("{reason:.REASON_CHARS_MAX$}"),
+        })
+    }
+
+    /// Returns the number of problems that this master has with the sources of `tree`.
+    pub fn problem_count(&self, tree: TreeKind) -> usize {
+        self.local(tree).state.borrow().problems.values().map(Vec::len).sum()
     }
 
     /// Registers the watcher of the directories of `environment`, and returns the requests that it
@@ -373,7 +405,7 @@ impl Files {
             .mesh()
             .listed()
             .into_iter()
-            .map(|master| crate::peers::inventory(local, master));
+            .map(|master| peers::inventory(local, master));
         let responses = futures::future::join_all(requests).await;
         responses
             .into_iter()
@@ -512,7 +544,7 @@ mod tests {
     /// Publishes `base` as a directory of the cluster's own master.
     async fn publish_as_own_directory(cluster: &TestCluster) {
         let consensus = &cluster.master.consensus;
-        publish_as_directory(cluster, &crate::peers::name(consensus, consensus.id())).await;
+        publish_as_directory(cluster, &peers::name(consensus, consensus.id())).await;
     }
 
     /// Starts a cluster with a watcher of `base` that scans only on request.

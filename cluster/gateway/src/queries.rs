@@ -30,7 +30,15 @@ const VERSION_BYTES_MAX: usize = 100;
 /// would also return passwords, and `cache_jobs` would write them to the minion's disk.
 const PROBE_TEMPLATE: &str = include_str!("probe.jinja");
 
-pub(crate) const RENDER: &str = "slsutil.renderer";
+/// The template with which a minion looks for the job `$JID`. `saltutil.find_job` alone misses a
+/// job that waits for `process_count_max` or `state_queue`, because it reads other directories than
+/// those of Salt's queues.
+const FIND_JOB_TEMPLATE: &str = include_str!("find_job.jinja");
+
+/// The only key in the value that [`FIND_JOB_TEMPLATE`] renders.
+const HAS_JOB: &str = "has_job";
+
+const RENDER: &str = "slsutil.renderer";
 const FIND_JOB: &str = "saltutil.find_job";
 pub(crate) const FIND_CACHED_JOB: &str = "saltutil.find_cached_job";
 pub(crate) const GRAINS: &str = "grains.items";
@@ -44,6 +52,8 @@ pub(crate) enum Query {
     Grains,
     /// Asks whether a job is running.
     FindJob(JobId),
+    /// Asks whether a job is running, or waits in one of Salt's queues.
+    FindQueuedJob(JobId),
     /// Asks for the return of a job that has ended.
     FindCachedJob(JobId),
     /// Deletes the cached returns that are older than a day, which Salt never does by itself.
@@ -53,8 +63,13 @@ pub(crate) enum Query {
 impl Query {
     /// Returns the function to run, and its positional arguments.
     pub(crate) fn call(self) -> (&'static str, Vec<Value>) {
+        let render =
+            |template: &str| (RENDER, vec![Value::Null, json!(template), json!("jinja|json")]);
         match self {
-            Self::Probe => (RENDER, vec![Value::Null, json!(PROBE_TEMPLATE), json!("jinja|json")]),
+            Self::Probe => render(PROBE_TEMPLATE),
+            Self::FindQueuedJob(jid) => {
+                render(&FIND_JOB_TEMPLATE.replace("$JID", &jid.to_string()))
+            }
             Self::Grains => (GRAINS, Vec::new()),
             Self::FindJob(jid) => (FIND_JOB, vec![json!(jid.to_string())]),
             Self::FindCachedJob(jid) => (FIND_CACHED_JOB, vec![json!(jid.to_string())]),
@@ -135,6 +150,14 @@ pub(crate) fn jid_of(fields: &Map) -> Option<JobId> {
     fields.get("jid")?.as_str().filter(|jid| jid.starts_with('8'))?.parse().ok()
 }
 
+/// Returns whether the `fields` of a query's return answer a probe. The value cannot tell, because
+/// it may be the message of an error.
+pub(crate) fn is_probe(fields: &Map) -> bool {
+    let template = fields.get("fun_args").and_then(|arguments| arguments.get(1)?.as_str());
+    fields.get("fun").and_then(Value::as_str) == Some(RENDER)
+        && !template.is_some_and(|template| template.contains(HAS_JOB))
+}
+
 /// The value that [`PROBE_TEMPLATE`] renders.
 #[derive(Deserialize)]
 struct Description {
@@ -148,6 +171,8 @@ struct Description {
 /// the message of an error in the place of the value.
 pub(crate) fn finding(function: &str, value: &Value) -> Finding {
     match (function, value) {
+        (RENDER, _) if value.get(HAS_JOB) == Some(&Value::Bool(true)) => Finding::Found,
+        (RENDER, _) if value.get(HAS_JOB) == Some(&Value::Bool(false)) => Finding::NotFound,
         (RENDER, _) => match Description::deserialize(value) {
             Ok(Description { version, process, config }) if version.len() <= VERSION_BYTES_MAX => {
                 let hash = blake3::hash(process.to_string().as_bytes());
@@ -174,6 +199,19 @@ mod tests {
         assert_eq!(finding(FIND_JOB, &blackout), Finding::Failed);
         assert_eq!(finding(FIND_JOB, &json!({})), Finding::NotFound);
         assert_eq!(finding(FIND_CACHED_JOB, &json!("VALUE_TRIMMED")), Finding::Failed);
+    }
+
+    #[test]
+    fn a_search_of_the_queues_is_no_probe() {
+        let answers_probe = |query: Query| {
+            let (function, arguments) = query.call();
+            is_probe(json!({"fun": function, "fun_args": arguments}).as_object().unwrap())
+        };
+
+        assert!(answers_probe(Query::Probe));
+        assert!(!answers_probe(Query::FindQueuedJob("20260102030405060700".parse().unwrap())));
+        assert_eq!(finding(RENDER, &json!({"has_job": true})), Finding::Found);
+        assert_eq!(finding(RENDER, &json!({"has_job": false})), Finding::NotFound);
     }
 
     #[test]

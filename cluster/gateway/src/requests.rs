@@ -7,18 +7,20 @@
 use crate::context::Minion;
 use crate::keys::Keys;
 use crate::services::{AcceptedMinion, Services, crypto_failed, network};
-use crate::{files, pillar, queries, sign_in};
+use crate::{files, pillar, queries, reports, sign_in};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_model::stock::{Finding, QueryAnswer};
 use saltern_pubsub::zmq::stock::RequestConnection;
 use saltern_salt_protocol::{
-    Crypticle, Envelope, Packed, ProtocolError, Request, SealedRequest, bad_load, ping_reply,
+    Crypticle, Envelope, Packed, ProtocolError, Request, SealedRequest, bad_load, packed,
+    ping_reply,
 };
 use saltern_system::panic::{Scope, isolate};
 use saltern_wire::LogicalTime;
 use saltern_wire::io::draw;
 use saltern_wire::session::CallError;
 use saltern_wire::{JobId, Map, MinionId, Value, cast, fault_point};
+use serde_json::json;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -223,19 +225,25 @@ async fn answer_minion(
 
     let mut fields = std::mem::take(&mut request.fields);
     fields.insert("nonce".into(), request.nonce.as_str().into());
+
+    // A state's `fire_event` has a `jid`. It ignores the reply, so an error would only make the
+    // minion sign in again and repeat the event.
+    let is_awaited_event = request.cmd == "_minion_event"
+        && reports::is_direct_event(&fields)
+        && !fields.contains_key("jid");
     let value = match dispatch(services, minion, &request.cmd, fields).await {
         Ok(value) => value,
         Err(CallError::Invalid(cause)) => {
-            let cause = format!("{:.40}: {cause}", request.cmd);
-            services.refuse(Reason::GatewayMalformed, minion.id.as_str(), &cause);
+            let logged = format!("{:.40}: {cause}", request.cmd);
+            services.refuse(Reason::GatewayMalformed, minion.id.as_str(), &logged);
 
-            // Salt would take `False` for an empty mine, an empty tree or the default options, so
-            // make the minion raise an error. Without a reply, it would keep its run lock for
-            // minutes and repeat the request.
-            if request.cmd == "_mine_get" || reads_files(&request.cmd) {
+            // Salt would take `False` for an empty mine, an empty tree, the default options or a
+            // sent event, so make the minion raise an error. Without a reply, it would keep its run
+            // lock for minutes and repeat the request.
+            if request.cmd == "_mine_get" || reads_files(&request.cmd) || is_awaited_event {
                 return Some(bad_load());
             }
-            Packed::Boolean(false)
+            refusal(&request.cmd, &cause)
         }
         Err(CallError::NotAccepted) => return Some(bad_load()),
         Err(CallError::NoQuorum | CallError::Unknown | CallError::Busy { .. }) => return None,
@@ -254,6 +262,18 @@ async fn answer_minion(
     let units = cast::saturating::<u32>(1 + (len + reply.len()) / UNIT_BYTES);
     context.sessions.throttle_stock(&minion.caller, units).await;
     Some(reply)
+}
+
+/// Returns the value of the reply that refuses the request `cmd` because of `cause`.
+///
+/// Salt would take `False` for a peer call that matches no minion, and would repeat the call after
+/// a `bad load`. With this mapping, `publish.publish` raises an error, and `publish.runner` fails.
+fn refusal(cmd: &str, cause: &str) -> Packed {
+    if matches!(cmd, "minion_pub" | "minion_runner") {
+        packed::from_json(&json!({"success": false, "error": cause}))
+    } else {
+        Packed::Boolean(false)
+    }
 }
 
 /// Carries out the request `cmd` of `minion`, and returns the value of its reply.
@@ -301,7 +321,7 @@ async fn receive_answer(
     let process = if let Finding::Minion { process, .. } = finding { process } else { None };
     let answer = QueryAnswer { jid, minion: minion.id.clone(), identity: minion.identity, finding };
     services.queries.route(context, answer).await;
-    if function == queries::RENDER {
+    if queries::is_probe(&fields) {
         reports.probed(context, minion, process).await;
     }
     Ok(())

@@ -23,7 +23,7 @@ use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_model::settings::{ConfiguredSettings, SettingError, Settings};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::io::{Address, Disk, Link, Listener, TransportError};
-use saltern_wire::{Decoder, Value};
+use saltern_wire::{Decoder, MinionId, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -52,6 +52,10 @@ const RETRY_WITHOUT_QUORUM: Duration = Duration::from_millis(50);
 const RETRY_REJECTED: Duration = Duration::from_secs(5);
 
 const AUTO_ACCEPT: &str = "auto_accept";
+
+/// The names of the renderers that come with Salt 3006 or a later version.
+const SALT_RENDERERS: &str = "aws_kms cheetah dson genshi gpg hjson jinja json json5 mako msgpack \
+                              nacl pass py pydsl pyobjects stateconf toml wempy yaml yamlex";
 
 /// The reason why a cluster setting cannot be changed.
 #[derive(Debug, thiserror::Error)]
@@ -128,6 +132,44 @@ pub fn plan_change(
     }
 
     Ok(commands)
+}
+
+/// Checks that the minion or the renderers exist that an operator names in `value`. A master's
+/// configuration is not checked in this way, because it may name a renderer of the tree.
+///
+/// Fails with `Unsuitable` if one of them does not exist.
+pub fn check_names(consensus: &Consensus, name: &str, value: &Value) -> Result<(), InvalidSetting> {
+    let text = value.as_str().unwrap_or_default();
+    if name == "orchestration_minion"
+        && let Ok(minion) = MinionId::new(text)
+        && consensus.tables().ordinal_of(&minion).is_none()
+    {
+        return Err(InvalidSetting::Unsuitable(format!(
+            "the minion {minion} has no accepted key; accept it first, or choose one from \
+             `saltern key list`"
+        )));
+    }
+
+    if name == "renderer"
+        && let Some(unknown) = unknown_renderer(text)
+    {
+        return Err(InvalidSetting::Unsuitable(format!(
+            "Salt has no renderer {unknown:?}; use a pipeline such as jinja|yaml, or set \
+             `renderer` in master.yaml if it is one of your tree's _renderers"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the first step of `pipeline` that is not one of Salt's renderers.
+fn unknown_renderer(pipeline: &str) -> Option<&str> {
+    let is_known = |name: &str| SALT_RENDERERS.split_whitespace().any(|known| known == name);
+
+    // A step can have arguments, and `yaml_jinja` is an old spelling of `jinja|yaml`.
+    pipeline
+        .split('|')
+        .map(|step| step.split_whitespace().next().unwrap_or_default())
+        .find(|name| !is_known(name) && !name.split('_').all(is_known))
 }
 
 /// Returns the settings that a starting master must write to the cluster: the `configured` values
@@ -428,5 +470,20 @@ mod tests {
 
         check(record.clone(), json!(configured), json!({}));
         check(record, json!({}), json!({"auto_accept": false}));
+    }
+
+    #[test]
+    fn every_step_of_a_pipeline_must_be_a_renderer() {
+        for (pipeline, expected) in [
+            ("jinja | yaml | gpg", None),
+            ("yaml_jinja", None),
+            ("jinja|yaml|aws_kms", None),
+            ("stateconf -o yaml . jinja", None),
+            ("nonsense", Some("nonsense")),
+            ("jinja|yml", Some("yml")),
+            ("jinja|", Some("")),
+        ] {
+            assert_eq!(unknown_renderer(pipeline), expected, "{pipeline}");
+        }
     }
 }

@@ -122,6 +122,8 @@ struct DecryptedSecrets {
     values: Vec<(SecretRecord, Zeroizing<String>)>,
     /// The entries that `values` had earlier, newest first.
     former: Vec<(SecretRecord, Zeroizing<String>)>,
+    /// The reason why the last attempt to read the secrets has failed, which has been logged.
+    failure: Option<String>,
 }
 
 impl PillarMaster {
@@ -344,6 +346,26 @@ impl PillarMaster {
     /// Returns the cache of decrypted secrets, after bringing it up to date.
     fn decrypted_secrets(&self) -> Result<MutexGuard<'_, DecryptedSecrets>, RenderError> {
         let mut decrypted = self.secrets.lock();
+        let Err(error) = self.refresh_secrets(&mut decrypted) else {
+            decrypted.failure = None;
+            return Ok(decrypted);
+        };
+
+        // Minions retry several times a second, so each reason is logged only once.
+        let cause = error.cause();
+        if decrypted.failure.as_deref() != Some(cause) {
+            tracing::warn!(
+                %cause,
+                "this master cannot read the secrets, so it tells minions to retry their requests \
+                 for pillar; if this persists, run `saltern doctor`"
+            );
+            decrypted.failure = Some(cause.to_owned());
+        }
+        Err(error)
+    }
+
+    /// Decrypts the secrets into `decrypted` if they have changed.
+    fn refresh_secrets(&self, decrypted: &mut DecryptedSecrets) -> Result<(), RenderError> {
         let changed = self.tables().secrets_changed()?;
         if changed != decrypted.changed {
             let sealed = self.tables().sealed_secrets()?;
@@ -353,11 +375,11 @@ impl PillarMaster {
                 .filter_map(|secret| Some((secret.record.clone(), keys.open(secret).ok()?)));
             let values: Vec<_> = values.collect();
 
-            let previous = std::mem::take(&mut *decrypted);
+            let previous = std::mem::take(decrypted);
             let replaced = previous.values.into_iter().filter(|entry| !values.contains(entry));
             let former = replaced.chain(previous.former).take(FORMER_SECRETS_MAX).collect();
-            *decrypted = DecryptedSecrets { changed, values, former };
+            *decrypted = DecryptedSecrets { changed, values, former, failure: None };
         }
-        Ok(decrypted)
+        Ok(())
     }
 }

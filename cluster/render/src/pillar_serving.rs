@@ -18,7 +18,7 @@ use crate::pillar_rollback::{is_rollback, may_have_secrets, replace_retired_secr
 use saltern_consensus::pki::secrets::{ClusterKeys, DataKeys};
 use saltern_fileserver::EditsWaiter;
 use saltern_wire::files::Environment;
-use saltern_wire::job::{Job, Progress};
+use saltern_wire::job::Job;
 use saltern_wire::limits::PILLAR_PART_BYTES_MAX;
 use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarPart, PillarRequest, RebootKey};
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
@@ -114,7 +114,7 @@ impl Pillars {
         }
 
         if let Some(jid) = request.job.filter(|_| request.arguments_only) {
-            let values = self.sealed_values(self.job_awaiting_return(jid, ordinal).await?)?;
+            let values = self.sealed_values(self.running_job(jid, ordinal).await?)?;
             return Ok(controls_part(values.to_string().as_bytes(), request.offset));
         }
 
@@ -129,7 +129,7 @@ impl Pillars {
             ..
         } = request;
         let mut job = match job {
-            Some(jid) => Some(self.job_awaiting_return(jid, ordinal).await?),
+            Some(jid) => Some(self.running_job(jid, ordinal).await?),
             None => None,
         };
         if let Some(job) = &mut job {
@@ -181,7 +181,7 @@ impl Pillars {
     }
 
     /// Returns the key with which the minion `ordinal` seals the run of `job` across a reboot, or
-    /// `None` unless that job waits for the minion's return.
+    /// `None` unless the minion may be running that job.
     async fn reboot_key(
         &self,
         job: Option<JobId>,
@@ -193,13 +193,13 @@ impl Pillars {
         self.catch_up().await?;
         let tables = self.master.tables();
         let progress = tables.progress_of(&jid, ordinal)?;
-        if !matches!(progress, Some((Progress::Waiting | Progress::Accepted, _))) {
+        if !progress.is_some_and(|(progress, _)| progress.may_be_running()) {
             return Ok(None);
         }
 
         let keys = DataKeys::load(tables, &self.master.ring)?;
         let key = keys.derive(&format!("reboot of minion {} for job {jid}", ordinal.0));
-        Ok(Some(RebootKey { key, is_killed: tables.is_killed(&jid) }))
+        Ok(Some(RebootKey { key, is_killed: tables.is_killed_for(&jid, ordinal)? }))
     }
 
     /// Builds the request to render the pillar of `minion`. This decides which Git revisions of the
@@ -387,20 +387,20 @@ impl Pillars {
         Ok(plan.map_or(LogicalTime::ZERO, |plan| plan.opened))
     }
 
-    /// Returns the job `jid` if it still waits for a return from the minion `ordinal`, and fails
-    /// otherwise. Catches up with the leader first if this master does not know that yet.
-    async fn job_awaiting_return(&self, jid: JobId, ordinal: Ordinal) -> Result<Job, RenderError> {
+    /// Returns the job `jid` if the minion `ordinal` may still be running it, and fails otherwise.
+    /// Catches up with the leader first if this master does not know that yet.
+    async fn running_job(&self, jid: JobId, ordinal: Ordinal) -> Result<Job, RenderError> {
         let tables = self.master.tables();
-        let awaits_return = || {
+        let may_be_running = || {
             tables
                 .progress_of(&jid, ordinal)
-                .map(|row| matches!(row, Some((Progress::Waiting | Progress::Accepted, _))))
+                .map(|row| row.is_some_and(|(progress, _)| progress.may_be_running()))
         };
-        if !awaits_return()? {
+        if !may_be_running()? {
             self.catch_up().await?;
         }
 
-        let job = if awaits_return()? { tables.decoded_job(&jid)? } else { None };
+        let job = if may_be_running()? { tables.decoded_job(&jid)? } else { None };
         job.ok_or_else(|| {
             RenderError::public_error(format!(
                 "cannot render the pillar for job {jid}: the job is no longer open for this \

@@ -48,18 +48,10 @@ impl Masters {
     }
 }
 
-/// Returns the name of each region with a forecast of the effect of losing it. Returns nothing for
-/// a cluster of one master.
+/// Returns the name of each region with a forecast of the effect of losing it.
 async fn forecast_region_losses(api: &Arc<Api>, status: &ClusterStatus) -> Vec<(String, Forecast)> {
-    if status.members.len() <= 1 {
-        return Vec::new();
-    }
-
-    let mut names = regions(status);
-    names.remove("");
-
     let mut forecasts = Vec::new();
-    for name in names.into_iter().take(FORECASTS_MAX) {
+    for name in regions_to_forecast(status) {
         let query = Query(ForecastQuery { lose: format!("region:{name}") });
         let answer =
             forecast::predict(State(Arc::clone(api)), Fresh::already_checked(), query).await;
@@ -72,6 +64,16 @@ async fn forecast_region_losses(api: &Arc<Api>, status: &ClusterStatus) -> Vec<(
     }
 
     forecasts
+}
+
+/// Returns the regions whose loss the home page forecasts. Returns nothing unless there are several
+/// regions, because no cluster survives the loss of its only one.
+fn regions_to_forecast(status: &ClusterStatus) -> Vec<&str> {
+    let names = regions(status);
+    if names.len() <= 1 {
+        return Vec::new();
+    }
+    names.into_iter().filter(|name| !name.is_empty()).take(FORECASTS_MAX).collect()
 }
 
 /// Returns the regions of all masters. A master without a region contributes an empty name.
@@ -105,7 +107,16 @@ pub(super) fn sections(masters: &Masters) -> Markup {
 pub(super) fn errors(status: &ClusterStatus) -> Vec<String> {
     let mut errors = Vec::new();
 
-    if !status.quorum {
+    // A full disk comes first, because it can be the cause of the other errors.
+    if let Some(disks) = status.full_disks_text() {
+        errors.push(format!(
+            "Not every master can write: {disks}. See runbook/disk-full.md in the documentation."
+        ));
+    }
+
+    let are_all_reachable = status.members.iter().all(|member| member.reachable);
+    let is_disk_to_blame = are_all_reachable && !errors.is_empty();
+    if !status.quorum && !is_disk_to_blame {
         let no_quorum = "No quorum: the cluster cannot accept writes. Restart the masters that \
                          are down. If they are lost permanently, see runbook/quorum-lost.md in \
                          the documentation.";
@@ -426,5 +437,21 @@ fn details_section(status: &ClusterStatus) -> Markup {
                 (fact("Latest backup on this master", latest_backup))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::regions_to_forecast;
+    use crate::tests::cluster_status;
+
+    #[test]
+    fn the_loss_of_a_region_is_forecast_only_if_there_is_another() {
+        let mut status = cluster_status("east");
+        status.members.extend(cluster_status("east").members);
+        assert!(regions_to_forecast(&status).is_empty());
+
+        status.members.extend(cluster_status("west").members);
+        assert_eq!(regions_to_forecast(&status), ["east", "west"]);
     }
 }

@@ -194,8 +194,11 @@ pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
     html! {
         (badge(tone, view.state_text()))
         @if view.is_behind() { " " (badge(Tone::Warn, "behind")) }
-        @if is_failing(&view.automation, now) { " " (badge(Tone::Bad, "failing")) }
-        @if let Some(failure) = view.job_failure_text() { " " (badge(Tone::Bad, failure)) }
+        @if let Some(failure) = view.job_failure_text() {
+            " " (badge(Tone::Bad, failure))
+        } @else if is_failing(&view.automation, now) {
+            " " (badge(Tone::Bad, "failing"))
+        }
     }
 }
 

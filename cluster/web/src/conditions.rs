@@ -25,6 +25,7 @@ pub(super) fn condition_tone(condition: Condition) -> Tone {
         Condition::Healthy => Tone::Good,
         Condition::Failed | Condition::Offline => Tone::Bad,
         Condition::LowDisk | Condition::Drifted | Condition::Frozen => Tone::Warn,
+        Condition::NoRecentRun => Tone::Plain,
     }
 }
 
@@ -69,6 +70,13 @@ pub(super) fn condition_reason(host: &HostView, condition: Condition, now: Logic
                 @if let Some(usage) = &host.low_disk { (usage) "." }
             },
             Condition::Frozen => { "A freeze stops state runs on this host." },
+            Condition::NoRecentRun => {
+                @if let Some(run) = &host.last_run {
+                    "The last state run was " (age(run.time, now)) "."
+                } @else {
+                    "No state run of this host is known."
+                }
+            },
             Condition::Healthy => {},
         }
     }

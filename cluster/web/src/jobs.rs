@@ -14,15 +14,15 @@ use axum::Extension;
 use axum::extract::{self, State};
 use axum::response::Response;
 use maud::{Markup, html};
-use saltern_api::http::{HttpError, Operator, PathPart, Query};
+use saltern_api::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, changes, history, job, job_control};
 use saltern_api_types::changes::JobChanges;
 use saltern_api_types::query::JobHistoryQuery;
 use saltern_api_types::wording::millis_text;
 use saltern_api_types::{
-    ApiErrorCode, HistoryStepKind, JobHistory, JobOutcome, JobPage, JobState, JobSummary, JobView,
-    MissingMinion, ReturnView,
+    ApiErrorCode, GiveUpRequest, HistoryStepKind, JobHistory, JobOutcome, JobPage, JobState,
+    JobSummary, JobView, MissingMinion, ReturnView,
 };
 use saltern_delivery::watch::Returns;
 use saltern_model::access::Role;
@@ -195,6 +195,7 @@ pub(super) fn progress_badge(progress: Progress) -> Markup {
         Progress::Skipped => badge(Tone::Warn, "skipped"),
         Progress::LeftOut => badge(Tone::Warn, "left out"),
         Progress::Killed => badge(Tone::Warn, "killed"),
+        Progress::GivenUp => badge(Tone::Bad, "given up"),
     }
 }
 
@@ -319,7 +320,7 @@ pub(super) fn show_body(
     html! {
         p class="call" { code { (command_line(job)) } }
         (live_section("job-now", summary))
-        (live_section("job-missing", missing_minions(view)))
+        (live_section("job-missing", missing_minions(viewer, view)))
         @if let Some(changes) = changes {
             (live_section("job-changes", states::distinct_changes(changes)))
         } @else {
@@ -361,7 +362,7 @@ fn action_links(job: &JobSummary) -> Markup {
 
 /// Renders the minions that have not returned, each with the reason. Renders nothing if there are
 /// none.
-fn missing_minions(view: &JobView) -> Markup {
+fn missing_minions(viewer: &Viewer, view: &JobView) -> Markup {
     let count = view.unmatched.len() + view.missing.len();
     if count == 0 {
         return Markup::default();
@@ -370,11 +371,16 @@ fn missing_minions(view: &JobView) -> Markup {
     // An unmatched minion is not part of the job, so it has no result to link to.
     let unmatched = view.unmatched.iter().map(|missing| {
         let name = html! { span { (missing.minion) } };
-        missing_row(name, missing)
+        missing_row(name, missing, None)
     });
     let targeted = view.missing.iter().map(|missing| {
         let name = result_link(view.summary.jid, &missing.minion);
-        missing_row(name, missing)
+        let is_awaited =
+            matches!(missing.state, Progress::Held | Progress::Waiting | Progress::Accepted);
+        let give_up = (is_awaited && viewer.has_role(Role::Operator)).then(|| {
+            job_path(view.summary.jid).segment("give-up").query("minion", &missing.minion)
+        });
+        missing_row(name, missing, give_up)
     });
     let rows = html! {
         @for row in unmatched.chain(targeted).take(ROWS_MAX) { (row) }
@@ -398,12 +404,18 @@ fn missing_minions(view: &JobView) -> Markup {
     }
 }
 
-fn missing_row(name: Markup, missing: &MissingMinion) -> Markup {
+/// Renders one minion that has not returned. `give_up` is the page that ends the wait for it.
+fn missing_row(name: Markup, missing: &MissingMinion, give_up: Option<Path>) -> Markup {
     html! {
         tr {
             th scope="row" { (name) }
             td { (progress_badge(missing.state)) }
-            td { (missing.reason) }
+            td {
+                (missing.reason)
+                @if let Some(path) = give_up {
+                    " " a class="button quiet" href=(path) { "Give up…" }
+                }
+            }
         }
     }
 }
@@ -711,6 +723,70 @@ pub async fn change(
     };
 
     // With `revision`, the next page waits until its master has applied this change.
+    Ok(redirect(&job_path(jid).query("revision", freshness.revision)))
+}
+
+/// Serves `GET /ui/jobs/{jid}/give-up`, which warns before the wait for a minion is ended.
+///
+/// Fails if there is no such job, or if the user may not read it.
+pub async fn confirm_give_up(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    operator: Extension<Operator>,
+    PathPart(jid): PathPart,
+    Query(JobHistoryQuery { minion }): Query<JobHistoryQuery>,
+    fresh: Fresh,
+) -> Result<Response, HttpError> {
+    let response =
+        job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?;
+    let (freshness, view) = Freshness::split(response);
+    let job = &view.summary;
+    let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
+
+    let body = html! {
+        p class="call" { code { (command_line(job)) } }
+        dl class="facts" {
+            (fact("Job", job.jid.to_string()))
+            (fact("Minion", minion.as_str()))
+        }
+        p {
+            "The job may still be running on this minion, and will not be stopped there. The "
+            "minion will count as failed, and the next minions and steps will start. A run on a "
+            "stock minion will continue with the current files and pillar."
+        }
+        form method="post" action=(job_path(job.jid).segment("give-up")) {
+            (form_key_field(&viewer))
+            (hidden_field("minion", minion.as_str()))
+            (hidden_field("request", request_id))
+            p class="actions" {
+                button id="do" class="danger" { "Give up" }
+                " "
+                a class="button quiet" href=(job_path(job.jid)) { "Cancel" }
+            }
+        }
+    };
+
+    let title = "Give up on this minion?";
+    let page = Page { title, tab: Tab::Jobs, freshness: Some(freshness), stream: None, body };
+    Ok(page.respond(&api, &viewer))
+}
+
+/// Serves `POST /ui/jobs/{jid}/give-up` by ending the wait for a minion and redirecting to the job.
+///
+/// Fails if the form is invalid, or if the API rejects the request.
+pub async fn give_up(
+    state: State<Arc<Api>>,
+    operator: Extension<Operator>,
+    PathPart(jid): PathPart,
+    Extension(form): Extension<PostedForm>,
+) -> Result<Response, HttpError> {
+    let request = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
+    let minion = form.field("minion").parse::<MinionId>().map_err(crate::forms::invalid)?;
+    let body = JsonBody(GiveUpRequest { minions: vec![minion] });
+
+    let response =
+        job_control::give_up(state, operator, PathPart(jid.clone()), request, body).await?;
+    let (freshness, _) = Freshness::split(response);
     Ok(redirect(&job_path(jid).query("revision", freshness.revision)))
 }
 

@@ -185,6 +185,7 @@ fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
             "/ui/machines/change",
             get(machines::change::confirm).merge(post(machines::change::start)),
         )
+        .route("/ui/jobs/{jid}/give-up", get(jobs::confirm_give_up).merge(post(jobs::give_up)))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).merge(post(jobs::change)));
     let admin_pages = Router::new()
         .route("/ui/minions/{id}/pillar", get(host::data::pillar))

@@ -20,11 +20,11 @@ use saltern_api_types::ApiErrorCode;
 use saltern_api_types::automation::{Explanation, PhaseStatus, Verdict};
 use saltern_api_types::query::ReactionsQuery;
 use saltern_api_types::reactor::{
-    AutomationView, EventReport, RetryReactionRequest, kind_word, outcome_text, skip_text,
-    source_text,
+    AutomationView, EventReport, RetryReactionRequest, effect_text, kind_word, outcome_text,
+    skip_text, source_text,
 };
 use saltern_model::access::Role;
-use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_model::automation::reaction::{ActionOutcome, ActionRecord, JobEffect, ReactionRecord};
 use saltern_model::automation::{AutomationId, DefinitionKind, to_config};
 use saltern_wire::event::Cursor;
 use saltern_wire::io::draw;
@@ -353,9 +353,23 @@ fn outcomes(record: &ReactionRecord) -> Markup {
             (badge(Tone::Plain, "no actions"))
         }
         @for action in &record.actions {
-            div { (code(source_text(&action.source))) " " (outcome(&action.outcome)) }
+            div {
+                (code(source_text(&action.source))) " " (outcome(&action.outcome))
+                @if let Some(effect) = &action.job { " " (effect_badge(effect)) }
+            }
         }
     }
+}
+
+/// Renders what has come of the job of an action.
+fn effect_badge(effect: &JobEffect) -> Markup {
+    let tone = match effect {
+        JobEffect::Running => Tone::Busy,
+        JobEffect::Succeeded => Tone::Good,
+        JobEffect::Withdrawn | JobEffect::Incomplete | JobEffect::Retried(_) => Tone::Plain,
+        JobEffect::Failed(_) => Tone::Bad,
+    };
+    badge(tone, effect_text(effect))
 }
 
 fn outcome(outcome: &ActionOutcome) -> Markup {
@@ -370,7 +384,7 @@ fn outcome(outcome: &ActionOutcome) -> Markup {
 }
 
 fn has_failure(record: &ReactionRecord) -> bool {
-    record.actions.iter().any(|action| matches!(action.outcome, ActionOutcome::Failed(_)))
+    record.actions.iter().any(ActionRecord::has_failed)
 }
 
 /// Renders the form that pauses an active automation or resumes a paused one, with what that will
@@ -443,7 +457,10 @@ fn retry_form(viewer: &Viewer, record: &ReactionRecord, request_id: RequestId) -
             (hidden_field("event", record.event))
             (hidden_field("request", request_id))
             button class="danger" { "Retry " (record.rule) }
-            p { "Only the failed actions run, as the current reaction files describe them." }
+            p {
+                "Only the failed actions run, as the current reaction files describe them. "
+                "A job runs only on the minions on which it did not succeed."
+            }
         }
     }
 }

@@ -23,14 +23,14 @@ use saltern_api::routes::rollout::{self, MayRollOut};
 use saltern_model::access::site_of;
 use saltern_model::automation::AutomationId;
 use saltern_model::automation::workflow::WorkflowKind;
-use saltern_model::rollout::{RolloutPreview, RolloutRequest};
-use saltern_wire::RequestId;
+use saltern_model::rollout::{RolloutPreview, RolloutRequest, parse_time_limit};
 use saltern_wire::batch::BatchSize;
 use saltern_wire::config::list_items;
 use saltern_wire::duration::write_millis;
 use saltern_wire::plan::PlanId;
 use saltern_wire::text::plural;
 use saltern_wire::time::human_millis;
+use saltern_wire::{RequestId, cast};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -45,6 +45,7 @@ pub struct RolloutForm {
     healthy_for: String,
     soak: String,
     timeout: String,
+    time_limit: String,
     check: String,
     approve: String,
     window: String,
@@ -57,6 +58,7 @@ impl RolloutForm {
     pub(super) fn to_request(&self, plan: PlanId) -> Result<RolloutRequest, HttpError> {
         let size = |text: &str| text.parse::<BatchSize>().map_err(invalid);
         let waves = list_items(&self.waves).map(size).collect::<Result<Vec<_>, _>>()?;
+        let time_limit = non_empty(&self.time_limit).map(parse_time_limit).transpose();
 
         let default = RolloutRequest::new(plan);
         let request = RolloutRequest {
@@ -67,6 +69,7 @@ impl RolloutForm {
             healthy_for_ms: parse_millis(&self.healthy_for)?.unwrap_or(default.healthy_for_ms),
             soak_ms: parse_millis(&self.soak)?.unwrap_or(default.soak_ms),
             timeout_ms: parse_millis(&self.timeout)?.unwrap_or(default.timeout_ms),
+            time_limit_ms: time_limit.map_err(invalid)?.map_or(default.time_limit_ms, cast::millis),
             check_url: non_empty(&self.check).map(str::to_owned),
             approve: parse_checkbox("approve", &self.approve)?,
             window: non_empty(&self.window).map(|name| AutomationId(name.to_owned())),
@@ -77,7 +80,7 @@ impl RolloutForm {
         Ok(request)
     }
 
-    fn fields(&self) -> [Field<'_>; 11] {
+    fn fields(&self) -> [Field<'_>; 12] {
         [
             ("waves", &self.waves),
             ("budget", &self.budget),
@@ -85,6 +88,7 @@ impl RolloutForm {
             ("healthy_for", &self.healthy_for),
             ("soak", &self.soak),
             ("timeout", &self.timeout),
+            ("time_limit", &self.time_limit),
             ("check", &self.check),
             ("approve", &self.approve),
             ("window", &self.window),
@@ -212,6 +216,7 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
     let waves: Vec<String> = default.waves.iter().map(ToString::to_string).collect();
     let budget = default.budget.to_string();
     let timeout = write_millis(default.timeout_ms);
+    let time_limit = write_millis(default.time_limit_ms);
 
     html! {
         form class="column" method="post" action=(plan_path(plan, "rollout")) {
@@ -223,6 +228,7 @@ pub(super) fn form_body(viewer: &Viewer, plan: PlanId, form: &RolloutForm) -> Ma
             (text_field("healthy_for", "Health checks must pass for", &form.healthy_for, "0s"))
             (text_field("soak", "Soak time after each wave", &form.soak, "0s"))
             (text_field("timeout", "A minion fails when offline for", &form.timeout, &timeout))
+            (text_field("time_limit", "Time limit of a state run", &form.time_limit, &time_limit))
             (text_field("check", "URL to request after each wave", &form.check, "none"))
             (text_field("window", "Maintenance window", &form.window, "none"))
             (text_field("back_to", "States to roll back to", &form.back_to, "the last good ones"))
@@ -270,6 +276,9 @@ pub(super) fn preview_body(
             (fact("Plan", html! { a href=(job_path(plan.jid)) { (plan) } }))
             (fact("Approval", if request.approve { "before each later wave" } else { "none" }))
             (fact("Timeout", human_millis(request.timeout_ms)))
+            @if request.time_limit_ms > 0 {
+                (fact("Time limit", human_millis(request.time_limit_ms)))
+            }
             @if request.healthy_for_ms > 0 {
                 (fact("Healthy for", human_millis(request.healthy_for_ms)))
             }
@@ -315,7 +324,7 @@ mod tests {
         let typed = json!({
             "waves": "2, 100%", "budget": "5%", "healthy_for": "1s", "soak": "2s", "timeout": "3s",
             "check": "https://a.example/", "approve": "true", "window": "night", "back_to": "7",
-            "concurrency": "10%",
+            "concurrency": "10%", "time_limit": "none",
         });
         let typed: RolloutForm = serde_json::from_value(typed).expect("a form");
 
@@ -327,6 +336,7 @@ mod tests {
             "plan": plan(), "waves": ["2", "100%"], "budget": "5%", "healthy_for_ms": 1000,
             "soak_ms": 2000, "timeout_ms": 3000, "check_url": "https://a.example/",
             "approve": true, "window": "night", "back_to": "7", "concurrency": "10%",
+            "time_limit_ms": 0,
         });
         assert_eq!(json!(posted.to_request(plan()).expect("a request")), expected);
     }

@@ -264,6 +264,7 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
             (fact("Healthy for", duration_or(view.healthy_for_ms, "one check")))
             (fact("Soak time", duration_or(view.soak_ms, "none")))
             (fact("Timeout", human_millis(view.timeout_ms)))
+            (fact("Time limit", duration_or(view.time_limit_ms, "none")))
             (fact("Approval", if view.approve { "before each later wave" } else { "none" }))
             @if let Some(site) = &view.check_site { (fact("URL check", code(site))) }
             @if let Some(window) = &view.window { (fact("Maintenance window", code(window))) }

@@ -121,6 +121,7 @@ fn member_status(text: &str) -> MemberStatus {
         zone: text.to_owned(),
         reachable: false,
         quarantined: Some(text.to_owned()),
+        disk_full: false,
         last_log: None,
         lag: Some(5000),
         files: None,

@@ -41,7 +41,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 ///
 /// The plan `reactor` always ends with three faults that are aimed at reactions in progress. The
 /// bugs that those expose need no random faults.
-pub const HUNTS: [Hunt; 40] = [
+pub const HUNTS: [Hunt; 41] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
     hunt(Planted::FollowerAcksDroppedAppend, Nemesis::Power, 12),
@@ -64,6 +64,7 @@ pub const HUNTS: [Hunt; 40] = [
     hunt(Planted::EventsFromMemory, Nemesis::Reactor, 0),
     hunt(Planted::EventNumberNotChecked, Nemesis::Reactor, 8),
     hunt(Planted::CallBeforeClaim, Nemesis::Reactor, 0),
+    hunt(Planted::EarlierJobsIgnored, Nemesis::Backlog, 5),
     hunt(Planted::NewLeaderRestartsSchedule, Nemesis::Schedules, 2),
     hunt(Planted::ScheduleByLeaderClock, Nemesis::Schedules, 10),
     hunt(Planted::DueTimeNotJournalled, Nemesis::Schedules, 6),

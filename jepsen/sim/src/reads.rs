@@ -2,6 +2,7 @@
 
 use crate::history::{History, ObservedJob, Op};
 use crate::operator::TTL_MS;
+use saltern_model::batch::EndReason;
 use saltern_store::view::JobSummary;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::Ordinal;
@@ -92,10 +93,11 @@ fn observe_job(tables: &Tables, summary: &JobSummary) -> Result<Option<ObservedJ
             .is_none_or(|entry| entry.has(Flag::Pure) || entry.runner == Runner::Agent)
             || record.job.scheduled.is_some(),
         // Only a job with a shortened time to live, or slot timeout in a batch, may expire.
-        may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.policy.slot_timeout_ms)
+        may_expire: record.batch_policy.map_or(record.job.ttl_ms, |policy| policy.slot_timeout_ms)
             < TTL_MS,
         may_end_early: record.job.keywords.contains_key(HEALTH_KEYWORD)
-            || record.job.function == CHANGE,
+            || record.job.function == CHANGE
+            || tables.end_reason(&summary.jid)? == Some(EndReason::Frozen),
         batch_size: record.batch.map(|batch| batch.policy.size.slot_count(record.expected.len())),
         paused: record.batch.is_some_and(|batch| batch.status.paused),
         expected: record.expected.iter().map(name).collect(),

@@ -194,6 +194,14 @@ fn a_consistent_read_of_an_old_value_is_found() {
 }
 
 #[test]
+fn a_value_that_precedes_the_first_write_must_be_zero() {
+    let first_read = |value| [read("checked", ReadMode::Consistent, 0, value, 5, 0)];
+
+    assert_eq!(check_with_added(first_read(0)), []);
+    assert_found(&check_with_added(first_read(7)), register_violation_with("may be {0} only"));
+}
+
+#[test]
 fn a_write_with_an_unknown_outcome_may_take_effect_but_not_be_undone() {
     let mut unknown_write = set(3, 0, 60);
     unknown_write.ok = false;

@@ -9,6 +9,9 @@ use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The value that the workload reports for a register before its first write.
+const UNWRITTEN: u64 = 0;
+
 /// Checks that the writes and consistent reads of each register are linearizable, and that all
 /// masters hold the same values at the end.
 pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
@@ -52,18 +55,6 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
     super::check_masters_agree("the registers", &final_values, violations);
 }
 
-/// Infers a register's value before the first write. This is the first value that was read but that
-/// no client wrote, or 0 if there is none.
-fn initial_value(
-    register: &str,
-    calls: &[Call<u64>],
-    reads: &[(&Operation, &BTreeMap<String, u64>)],
-) -> u64 {
-    let written: BTreeSet<&Action<u64>> = calls.iter().map(|call| &call.action).collect();
-    let mut values = reads.iter().filter_map(|(_, values)| values.get(register).copied());
-    values.find(|value| !written.contains(&Action::Write(*value))).unwrap_or_default()
-}
-
 /// Checks that one register is linearizable. `calls` holds its writes, and `reads` holds the reads
 /// of all registers.
 fn check_register(
@@ -74,14 +65,13 @@ fn check_register(
     violations: &mut BTreeSet<Violation>,
 ) {
     let write_count = calls.len();
-    let first_value = initial_value(register, &calls, reads);
     for (operation, values) in reads {
         let value = values.get(register).copied().unwrap_or_default();
         calls.push(history.to_call(operation, Action::Read(vec![value])));
     }
 
     // Search for a valid order of the calls. The result is unknown if the search gave up.
-    let result = judge(&calls, first_value);
+    let result = judge(&calls, UNWRITTEN);
     if let Some(cause) = result.unknown {
         violations
             .insert(Violation::Unresolved(format!("the order of writes of {register}: {cause}")));

@@ -321,10 +321,13 @@ async fn run_phases(
 
     // Start the clients and let them work undisturbed at first.
     let quiet = (options.time * QUIET_PERCENT / 100).max(QUIET_MIN);
-    let begun = workloads.client_context.now();
     let mut clients = JoinSet::new();
     workloads.start(mix.workloads, options.readers, &mut clients);
     begin_phase(workloads, "quiet");
+    if mix.is_soak() {
+        soak::watch_health(&workloads.client_context, options.time).await?;
+    }
+    let begun = workloads.client_context.now();
     tokio::time::sleep(quiet).await;
     extend_phase_if_needed(workloads).await;
     begin_phase(workloads, "faults");

@@ -8,15 +8,17 @@ use crate::page;
 use std::collections::BTreeSet;
 
 /// The name and the meaning of each label.
-const LABELS: [(&str, &str); 20] = [
+const LABELS: [(&str, &str); 23] = [
     ("account", "A minion, token or webhook that is over its quota. It is empty if there is none."),
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
     (
         "condition",
-        "A host's condition: `healthy`, `failed`, `drifted`, `offline`, `frozen` or `low_disk`.",
+        "A host's condition: `healthy`, `failed`, `drifted`, `offline`, `frozen`, `low_disk` or \
+         `no_recent_run`.",
     ),
     ("database", "One of the master's two databases: `log` (the Raft log) or `state`."),
     ("event", "What happened to a connection, or to a minion that waits to connect."),
+    ("kind", "The kind of work that is stalled, such as `schedule` or `batch`."),
     ("lane", "The queue through which a write enters the Raft log: `control` or `bulk`."),
     ("peer", "The name of another master."),
     ("phase", "The stage of a machine's life, such as `creating` or `created`."),
@@ -37,9 +39,11 @@ const LABELS: [(&str, &str); 20] = [
     ("schedule", "The name of a schedule of the cluster. A cluster has at most 1,000."),
     ("scope", "The kind of work that a panic has ended, such as `session` or `request`."),
     ("status", "The status of an orchestration or a rollout, such as `running` or `paused`."),
+    ("subject", "The name of the stalled automation, or the id of the stalled job."),
     ("transport", "The transport of a minion's session: `zeromq` or `quic`."),
     ("tree", "`files`, `pillar` or `reactor`."),
     ("version", "The version of Saltern."),
+    ("waits_for", "What stalled work waits for, such as a job on an offline minion."),
 ];
 
 const INTRODUCTION: &str = "\

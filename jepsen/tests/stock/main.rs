@@ -25,5 +25,6 @@ mod reports;
 mod restore;
 #[path = "../real/support/shell.rs"]
 mod shell;
+mod silence;
 mod states;
 mod visibility;

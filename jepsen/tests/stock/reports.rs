@@ -102,7 +102,7 @@ pub async fn events(fleet: &StockFleet, glob: &str, count: usize) -> anyhow::Res
 }
 
 /// Evaluates the Jinja `expressions` in one job of `web`, and returns their values.
-fn evaluate(fleet: &StockFleet, expressions: &[&str]) -> anyhow::Result<Value> {
+pub fn evaluate(fleet: &StockFleet, expressions: &[&str]) -> anyhow::Result<Value> {
     let path = fleet.dir().join("expressions");
     std::fs::write(
         &path,
@@ -176,16 +176,18 @@ fn check_peer_calls(fleet: &StockFleet) -> anyhow::Result<()> {
         &[
             "salt.publish.publish('*', 'test.arg', ['1', 'a=b'], timeout=100)",
             "salt.publish.runner('manage.up')",
-            "salt.publish.publish('minion-1', 'test.ping')",
-            "salt.publish.publish('minion-1', 'test.arg', [pillar.password])",
         ],
     )?;
 
     assert_eq!(values[0]["minion-1"], json!({"args": [1], "kwargs": {"a": "b"}}));
     assert_eq!(values[0]["web"]["kwargs"]["__pub_id"], "web");
     assert_eq!(values[1], json!(["minion-1", "web"]));
-    assert_eq!(values[2], json!({}), "the function is not allowed");
-    assert_eq!(values[3], json!({}), "the argument is a secret");
+
+    // The first function is not allowed, and the argument of the second is a secret.
+    for refused in ["'test.ping'", "'test.arg', [pillar.password]"] {
+        let call = format!("salt.publish.publish('minion-1', {refused})");
+        ensure!(evaluate(fleet, &[call.as_str()]).is_err(), "{call} has succeeded");
+    }
     assert_eq!(fleet.shell.run("saltern job list --user 'minion web' -o ndjson | wc -l")?, "1");
     Ok(())
 }

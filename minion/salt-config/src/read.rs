@@ -184,9 +184,34 @@ fn read_file(path: &Path) -> Result<Layer, ReadError> {
         return Err(invalid("it is not a mapping; write one `KEY: VALUE` on each line".into()));
     }
 
-    let options = document.as_object().cloned().unwrap_or_default();
+    let mut options = document.as_object().cloned().unwrap_or_default();
+    let names_refs = |key: &str| key.starts_with("git") || key == "ext_pillar";
+    if options.keys().any(|key| names_refs(key))
+        && let Ok(written) = saltern_wire::value::from_yaml(&read_text(path)?)
+    {
+        for (key, value) in options.iter_mut().filter(|(key, _)| names_refs(key)) {
+            restore_spelling(value, &written[key.as_str()]);
+        }
+    }
+
     let origins = options.keys().map(|key| (key.clone(), path.to_path_buf())).collect();
     Ok(Layer { options, origins })
+}
+
+/// Replaces each fraction in `value` with the text at the same place in `written`, so that the git
+/// tag `3.10` does not become `3.1`.
+fn restore_spelling(value: &mut Value, written: &Value) {
+    if value.is_f64() && written.is_string() {
+        *value = written.clone();
+    } else if let Some(items) = value.as_array_mut() {
+        for (index, item) in items.iter_mut().enumerate() {
+            restore_spelling(item, &written[index]);
+        }
+    } else if let Some(map) = value.as_object_mut() {
+        for (key, item) in map {
+            restore_spelling(item, &written[key.as_str()]);
+        }
+    }
 }
 
 /// Returns the content of a YAML file. It is null if the file is missing or empty.

@@ -209,3 +209,14 @@ fn the_cloud_file_of_an_unused_package_is_not_imported() {
     let salt = directory(&[("cloud", "# log_level: info\n")]);
     assert_eq!(import_cloud(&salt, &directory(&[])), None);
 }
+
+#[test]
+fn the_name_of_a_git_tag_keeps_its_spelling() {
+    let main = "gitfs_base: 1.20\ntimeout: 1.50\ngitfs_remotes:\n- file:///a:\n  - base: 3.10\n";
+
+    let config = read_files(Role::Master, &[("master", main)]).unwrap();
+
+    assert_eq!(*config.get("gitfs_remotes"), json!([{"file:///a": [{"base": "3.10"}]}]));
+    assert_eq!(*config.get("gitfs_base"), json!("1.20"));
+    assert_eq!(*config.get("timeout"), json!(1.5));
+}

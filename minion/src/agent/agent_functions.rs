@@ -44,6 +44,9 @@ pub(super) fn relay(loop_handle: LoopHandle) -> Relay {
 /// Handles one request from a running function. Returns `None` if the agent is stopping.
 async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> {
     let response = match request {
+        Request::Interactive(call) => Response::Master(
+            loop_handle.request(|reply| LoopRequest::Interactive(call, reply)).await.ok()?,
+        ),
         Request::Master(call) => Response::Master(
             loop_handle.request(|reply| LoopRequest::Master(call, reply)).await.ok()?,
         ),
@@ -62,12 +65,7 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
             Response::Event(loop_handle.request(record).await.ok()?)
         }
         // Only `saltern-minion run` can replace its program, and it takes these requests itself.
-        Request::Upgrade(_) => Response::Agent(Err(
-            "this minion was not started by `saltern-minion run`, so it cannot replace its \
-             program; if the host is attached over SSH, upgrade the machine that runs `saltern \
-             ssh attach`"
-                .into(),
-        )),
+        Request::Upgrade(_) => Response::Agent(Ok(false.into())),
         Request::Agent(call) => {
             let context = loop_handle.request(LoopRequest::Context).await.ok()?;
             let Outcome { success, value, .. } =

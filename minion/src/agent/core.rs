@@ -421,7 +421,10 @@ impl AgentCore {
     /// running.
     pub(super) fn check_capacity(&mut self) -> JobCapacity {
         if let Some(reason) = self.refusal_of_host() {
-            return JobCapacity { refusal_reason: Some(reason) };
+            return JobCapacity {
+                refusal_reason: Some(reason),
+                too_many_running: self.too_many_running(),
+            };
         }
 
         // The outbox holds the job outcomes that the masters have not committed yet. Find its size
@@ -448,7 +451,7 @@ impl AgentCore {
             None
         };
 
-        JobCapacity { refusal_reason: reason }
+        JobCapacity { refusal_reason: reason, too_many_running: None }
     }
 
     /// Returns the reason why the host cannot start a job now, or `None` if it can. The reason is
@@ -458,16 +461,21 @@ impl AgentCore {
             return Some(text);
         }
 
-        // Count the batched jobs that wait for a slot too, because they start without another
-        // check.
-        let running = self.running.len() + self.to_claim.len();
-        (running >= self.config.jobs_running_max).then(|| {
+        self.too_many_running().map(|running| {
             format!(
                 "the number of running jobs ({running}) has reached jobs_running_max ({}); try \
                  again later, or raise the limit",
                 self.config.jobs_running_max
             )
         })
+    }
+
+    /// Returns the number of running jobs, if it has reached `jobs_running_max`.
+    fn too_many_running(&self) -> Option<usize> {
+        // Count the batched jobs that wait for a slot too, because they start without another
+        // check.
+        let running = self.running.len() + self.to_claim.len();
+        (running >= self.config.jobs_running_max).then_some(running)
     }
 
     /// Checks and repairs the data directory, and returns any remaining problem. Logs each change

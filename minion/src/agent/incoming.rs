@@ -149,6 +149,7 @@ impl AgentCore {
                 }
             },
             ToMinion::Pong { sequence, quorum } => {
+                self.calls.relayed.handle_quorum(quorum, now);
                 if let Some(round_trip) = connection.vitals.handle_pong(sequence, quorum, now) {
                     self.candidates.handle_round_trip(
                         connection.certificate.master,
@@ -451,6 +452,7 @@ impl AgentCore {
             Some(KeyStatus::Accepted { ordinal }) if keepalive.unrestricted.contains(ordinal)
         );
         self.calls.relayed.handle_keepalive(is_unrestricted && keepalive.quorum, now);
+        self.calls.relayed.handle_quorum(keepalive.quorum, now);
 
         connection.vitals.handle_keepalive(keepalive, now);
         let actions = self.rules.handle_time(keepalive.time);

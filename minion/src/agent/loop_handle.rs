@@ -25,6 +25,8 @@ pub(super) enum LoopRequest {
     MineNames(oneshot::Sender<Vec<String>>),
     /// Relay a call to the master, and reply with the master's response.
     Master(Call, oneshot::Sender<MasterResult>),
+    /// Relays a call like `Master`, but gives up early if the cluster has no quorum.
+    Interactive(Call, oneshot::Sender<MasterResult>),
     /// Queue a valid event, and reply when it is on disk.
     Event(Box<MinionEvent>, oneshot::Sender<Result<(), AgentLoopError>>),
     /// Queue valid events of a beacon, and reply when they are on disk.

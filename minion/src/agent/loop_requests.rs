@@ -35,6 +35,9 @@ impl AgentCore {
             LoopRequest::Master(Call::LastGood(report), reply) => {
                 self.calls.last_good.handle_run(report.record, reply, self.io.clock.monotonic());
             }
+            LoopRequest::Interactive(call, reply) => {
+                self.calls.relayed.enqueue_interactive(call, reply, self.io.clock.monotonic());
+            }
             // Queue a call to the master on the function's behalf.
             LoopRequest::Master(mut call, reply) => {
                 if let Call::TemplateAnswers(answers) = &mut call

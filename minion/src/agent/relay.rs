@@ -1,6 +1,7 @@
 //! The queue of calls that the agent relays to a master for running functions, such as file reads
 //! and `mine.get`.
 
+use crate::attach::{NO_QUORUM_SPREAD, NO_QUORUM_TIMEOUT};
 use saltern_states::masters::{MASTER_CALL_TIMEOUT, MasterCallError, MasterResult, is_optional};
 use saltern_wire::fetch::FileRequest;
 use saltern_wire::session::{Call, CallResponse};
@@ -22,12 +23,32 @@ const OPTIONAL_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// the default interval of keepalives, and bounds the delay if the one about a freeze is lost.
 const UNRESTRICTED_FOR: Duration = Duration::from_secs(6);
 
+/// The time for which masters must report no quorum before that counts as an outage. By then the
+/// minion has left a master that is merely cut off from the others, and has heard from the next.
+const OUTAGE_MIN: Duration =
+    NO_QUORUM_TIMEOUT.saturating_add(NO_QUORUM_SPREAD).saturating_add(Duration::from_secs(2));
+
+/// The time for which a report of no quorum stays valid. It spans three keepalives.
+const OUTAGE_REPORT_TTL: Duration = Duration::from_secs(15);
+
+/// The time that an operator's call gets during an outage, in which a master may still serve it.
+const OUTAGE_CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A period in which every master that the minion has reached has reported no quorum.
+#[derive(Clone, Copy)]
+struct Outage {
+    first_report: Duration,
+    last_report: Duration,
+}
+
 /// A call that the agent relays to a master for a running function.
 pub(super) struct RelayedCall {
     pub call: Call,
     reply: oneshot::Sender<MasterResult>,
     /// The time at which the call fails if it is still queued.
     deadline: Duration,
+    /// The earlier time at which the call fails during an outage, if an operator waits for it.
+    outage_deadline: Option<Duration>,
 }
 
 impl RelayedCall {
@@ -39,6 +60,16 @@ impl RelayedCall {
     /// Restarts the call's timeout from `now`.
     pub(super) fn renew(&mut self, now: Duration) {
         self.deadline = now + timeout_for(&self.call);
+    }
+
+    /// Returns the time at which the call fails if it is still queued, given the current `outage`.
+    fn due(&self, outage: Option<Outage>) -> Duration {
+        match (self.outage_deadline, outage) {
+            (Some(early), Some(outage)) => {
+                early.max(outage.first_report + OUTAGE_MIN).min(self.deadline)
+            }
+            (None, _) | (_, None) => self.deadline,
+        }
     }
 
     /// Sends the result to the function that made the call, unless that function has ended.
@@ -58,6 +89,8 @@ pub(super) struct RelayQueue {
     waiting: VecDeque<RelayedCall>,
     /// The time until which the last keepalive shows that the minion is not frozen.
     unrestricted_until: Duration,
+    /// The current outage. It outlasts a session, because the minion tries other masters.
+    outage: Option<Outage>,
 }
 
 impl RelayQueue {
@@ -70,7 +103,24 @@ impl RelayQueue {
         reply: oneshot::Sender<MasterResult>,
         now: Duration,
     ) {
-        let relayed = RelayedCall { deadline: now + timeout_for(&call), call, reply };
+        let deadline = now + timeout_for(&call);
+        self.admit(RelayedCall { call, reply, deadline, outage_deadline: None }, now);
+    }
+
+    /// Queues a call like [`Self::enqueue`], but fails it early if the cluster has no quorum. Jobs
+    /// wait for their full time instead, so that they survive a short outage.
+    pub(super) fn enqueue_interactive(
+        &mut self,
+        call: Call,
+        reply: oneshot::Sender<MasterResult>,
+        now: Duration,
+    ) {
+        let deadline = now + timeout_for(&call);
+        let outage_deadline = Some(now + OUTAGE_CALL_TIMEOUT);
+        self.admit(RelayedCall { call, reply, deadline, outage_deadline }, now);
+    }
+
+    fn admit(&mut self, relayed: RelayedCall, now: Duration) {
         if matches!(
             relayed.call,
             Call::Accept(_)
@@ -106,6 +156,12 @@ impl RelayQueue {
         self.unrestricted_until = if is_unrestricted { now + UNRESTRICTED_FOR } else { now };
     }
 
+    /// Records whether a master has reported a quorum at `now`.
+    pub(super) fn handle_quorum(&mut self, has_quorum: bool, now: Duration) {
+        let first_report = self.outage.map_or(now, |outage| outage.first_report);
+        self.outage = (!has_quorum).then_some(Outage { first_report, last_report: now });
+    }
+
     /// Puts a call back at the front of the queue, after it timed out or was refused temporarily.
     pub(super) fn handle_unanswered(&mut self, relayed: RelayedCall) {
         self.waiting.push_front(relayed);
@@ -129,9 +185,15 @@ impl RelayQueue {
 
     /// Fails the queued calls whose timeout has passed.
     pub(super) fn poll(&mut self, now: Duration) {
+        self.outage = self.outage.filter(|outage| now < outage.last_report + OUTAGE_REPORT_TTL);
+        let error = match self.outage {
+            Some(_) => MasterCallError::NoQuorum,
+            None => MasterCallError::TimedOut,
+        };
+
         for relayed in std::mem::take(&mut self.waiting) {
-            if now >= relayed.deadline {
-                relayed.answer(Err(MasterCallError::TimedOut));
+            if now >= relayed.due(self.outage) {
+                relayed.answer(Err(error.clone()));
             } else {
                 self.waiting.push_back(relayed);
             }
@@ -139,7 +201,7 @@ impl RelayQueue {
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.waiting.iter().map(|relayed| relayed.deadline).min()
+        self.waiting.iter().map(|relayed| relayed.due(self.outage)).min()
     }
 }
 
@@ -190,5 +252,27 @@ mod tests {
 
         queue.handle_keepalive(false, now);
         assert!(asks_master(&mut queue, false, now));
+    }
+
+    #[test]
+    fn an_operator_learns_of_a_lost_quorum_early_and_a_job_waits() {
+        let mut queue = RelayQueue::default();
+        let (for_operator, mut operator) = oneshot::channel();
+        let (for_job, mut job) = oneshot::channel();
+        queue.handle_quorum(false, Duration::ZERO);
+        queue.enqueue_interactive(Call::Freeze { at_start: true }, for_operator, Duration::ZERO);
+        queue.enqueue(Call::Freeze { at_start: true }, for_job, Duration::ZERO);
+
+        queue.poll(OUTAGE_CALL_TIMEOUT);
+        assert!(operator.try_recv().is_err(), "this may be an election");
+        assert_eq!(queue.deadline(), Some(OUTAGE_MIN));
+
+        queue.poll(OUTAGE_MIN);
+        assert_eq!(operator.try_recv(), Ok(Err(MasterCallError::NoQuorum)));
+        assert!(job.try_recv().is_err());
+
+        queue.handle_quorum(false, MASTER_CALL_TIMEOUT);
+        queue.poll(MASTER_CALL_TIMEOUT);
+        assert_eq!(job.try_recv(), Ok(Err(MasterCallError::NoQuorum)));
     }
 }

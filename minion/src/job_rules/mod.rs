@@ -7,6 +7,7 @@
 //! ```text
 //!   offer ─┬─ pure ─────────▶ RunPure
 //!          ├─ seen before ──▶ Accept again, SendOutcome again, or nothing
+//!          ├─ busy ─────────▶ nothing, if the job is automatic; the master offers it again
 //!          ├─ no capacity ──▶ Journal(Refused), SendOutcome
 //!          ├─ batched ──────▶ Journal(Claimed), Claim; see `slot`
 //!          └─ new ──────────▶ Journal(Accepted), Start, Accept
@@ -29,6 +30,8 @@ use saltern_states::{SaltSettings, policy};
 use saltern_wire::agent::IgnoreCause;
 use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fanout::Offer;
+use saltern_wire::freeze::RunSource;
+use saltern_wire::function::{KILL_JOB, TERM_JOB};
 use saltern_wire::id::Ordinal;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::pillar::PillarVersion;
@@ -141,7 +144,7 @@ pub enum IgnoreReason {
          keepalive before it can run jobs safely; submit the job again in a moment"
     )]
     JournalLost,
-    /// Too many pure jobs (jobs without side effects) are running. The field is their number.
+    /// Too many jobs are running, and this one is pure or automatic. The field is their number.
     #[error("too many jobs are running ({0}); the master will send the job again")]
     Busy(usize),
 }
@@ -175,6 +178,8 @@ pub struct JobCapacity {
     /// The reason why the minion must refuse new jobs now, such as a full outbox. `None` if it can
     /// take them.
     pub refusal_reason: Option<String>,
+    /// The number of running jobs, if that number is the reason.
+    pub too_many_running: Option<usize>,
 }
 
 /// The pure state machine that decides whether a minion runs, refuses or ignores each offered job.
@@ -359,6 +364,18 @@ impl Rules {
             None => {}
         }
 
+        // The functions that end jobs are the remedy for a busy minion, so it always takes them.
+        let is_exempt = capacity.too_many_running.is_some() && ends_jobs(&job.function);
+
+        // No operator would repeat an automatic job, so a busy minion leaves it on offer.
+        if let Some(running) = capacity.too_many_running
+            && !is_exempt
+            && RunSource::of(&job) == RunSource::Automatic
+            && job.peer.is_none()
+        {
+            return vec![Action::Ignore(Some(jid), IgnoreReason::Busy(running))];
+        }
+
         // The job is new. Refuse it if the minion has no capacity, or if it is in shadow mode
         // (which forbids changes to the host).
         let opened = job.opened;
@@ -366,6 +383,7 @@ impl Rules {
         let refusal = capacity
             .refusal_reason
             .clone()
+            .filter(|_| !is_exempt)
             .or_else(|| policy::shadow_refusal(&self.salt, &job.invocation()));
         if let Some(reason) = &refusal {
             let entry = Entry::Refused { jid, generation, opened, expires, reason: reason.clone() };
@@ -509,6 +527,18 @@ impl Rules {
 fn start_action(job: Job) -> Action {
     let runs_in_agent = catalog::runner_of(&job.function) == Some(Runner::Agent);
     if runs_in_agent { Action::RunInAgent(Box::new(job)) } else { Action::Start(Box::new(job)) }
+}
+
+/// Returns whether `function` ends or signals running jobs. The functions that find them are pure.
+fn ends_jobs(function: &str) -> bool {
+    matches!(
+        function,
+        KILL_JOB
+            | TERM_JOB
+            | "saltutil.signal_job"
+            | "saltutil.kill_all_jobs"
+            | "saltutil.term_all_jobs"
+    )
 }
 
 /// Returns a reason to refuse `job` if the function calls nested in its arguments differ from those

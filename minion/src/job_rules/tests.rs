@@ -250,7 +250,8 @@ fn a_minion_follows_a_restored_cluster_and_never_returns_to_the_old_one() {
 fn a_refusal_is_remembered_and_repeated() {
     let mut rules = rules();
     let offer = offer(&job(1, "cmd.run"), &master(1));
-    let full = JobCapacity { refusal_reason: Some("the outbox is full".into()) };
+    let full =
+        JobCapacity { refusal_reason: Some("the outbox is full".into()), too_many_running: None };
     let actions = rules.handle_offer(&offer, &full);
     assert!(matches!(actions[..], [Action::Journal(_), Action::SendOutcome(..)]), "{actions:?}");
 
@@ -258,6 +259,37 @@ fn a_refusal_is_remembered_and_repeated() {
     let [Action::SendOutcome(_, outcome)] = &actions[..] else { panic!("{actions:?}") };
     assert_eq!(outcome.kind, OutcomeKind::Refused);
     assert!(outcome.value.to_string().contains("the outbox is full"));
+}
+
+#[test]
+fn a_busy_minion_leaves_an_automatic_job_on_offer_and_refuses_that_of_an_operator() {
+    let mut rules = rules();
+    let cause = saltern_wire::event::Cause::of(saltern_wire::id::AutomationId("shop".into()));
+    let automatic = offer(&Job { cause: Some(cause), ..job(1, "cmd.run") }, &master(1));
+    let busy = JobCapacity { refusal_reason: Some("busy".into()), too_many_running: Some(3) };
+
+    let actions = rules.handle_offer(&automatic, &busy);
+    assert!(matches!(actions[..], [Action::Ignore(_, IgnoreReason::Busy(3))]), "{actions:?}");
+    assert_eq!(count_starts(&rules.handle_offer(&automatic, &JobCapacity::default())), 1);
+
+    let actions = rules.handle_offer(&offer(&job(2, "cmd.run"), &master(1)), &busy);
+    assert!(matches!(actions[..], [Action::Journal(_), Action::SendOutcome(..)]), "{actions:?}");
+}
+
+#[test]
+fn a_busy_minion_runs_the_functions_that_find_and_end_jobs() {
+    let busy = JobCapacity { refusal_reason: Some("busy".into()), too_many_running: Some(3) };
+    let answer = |name: &str| {
+        rules().handle_offer(&offer(&job(1, &format!("saltutil.{name}")), &master(1)), &busy)
+    };
+
+    for name in ["running", "is_running", "find_job"] {
+        assert!(matches!(answer(name)[..], [Action::RunPure(_), ..]), "{name}");
+    }
+    for name in ["kill_job", "term_job", "signal_job", "kill_all_jobs", "term_all_jobs"] {
+        assert!(matches!(answer(name)[..], [_, Action::RunInAgent(_), _]), "{name}");
+    }
+    assert!(matches!(answer("refresh_grains")[..], [_, Action::SendOutcome(..)]));
 }
 
 #[test]
@@ -360,7 +392,8 @@ proptest! {
                     rules.handle_offer(&offer(&job, &master(id)), &JobCapacity::default())
                 }
                 MinionEvent::OfferWhenFull(number) => {
-                    let full = JobCapacity { refusal_reason: Some("full".into()) };
+                    let refusal_reason = Some("full".into());
+                    let full = JobCapacity { refusal_reason, too_many_running: None };
                     rules.handle_offer(&offer(&job(number, "cmd.run"), &master(1)), &full)
                 }
                 MinionEvent::OfferUnwritable(number, on_disk) => {

@@ -31,6 +31,7 @@ impl Masters for RecordingAgent {
             Request::Master(_)
             | Request::Agent(_)
             | Request::Record(_)
+            | Request::Interactive(_)
             | Request::Upgrade(_)
             | Request::Definitions(_) => {
                 Response::Master(Ok(CallResponse::Freezes(Default::default())))

@@ -203,6 +203,38 @@ async fn kill_9_of_its_parent_does_not_end_a_job() {
     Wait::new("the supervisor's end").assert(|| is_gone(pid_of(&spec))).await;
 }
 
+#[tokio::test]
+async fn sigterm_ends_a_supervisor_that_cannot_store_its_outcome() {
+    // The signal arrives after the command has ended, or while it runs.
+    for (command, sign) in [("true", "errors"), ("sleep 600", "began")] {
+        let mut cluster = FakeCluster::new(&[1]);
+        let root = tempfile::tempdir().expect("a directory");
+        let outbox = open_data_dir(root.path()).outbox();
+        std::fs::remove_dir_all(&outbox).expect("removed");
+        std::fs::write(&outbox, "").expect("written");
+
+        let command = format!("echo retrying > {}/began; {command}", root.path().display());
+        let job = cluster.job("cmd.run", vec![json!(command)]);
+        let mut child = Command::new(PROGRAM)
+            .args(["supervise", "--data-dir"])
+            .arg(root.path())
+            .stdin(Stdio::piped())
+            .stderr(std::fs::File::create(root.path().join("errors")).expect("created"))
+            .spawn()
+            .expect("started");
+        let input = encode(&supervisor_input(&job));
+        child.stdin.take().expect("piped").write_all(&input).expect("written");
+        let read_sign = || std::fs::read_to_string(root.path().join(sign)).unwrap_or_default();
+        Wait::new("the moment for the signal").assert(|| read_sign().contains("retrying")).await;
+
+        let pid = Pid::from_child(&child);
+        kill_process(pid, Signal::TERM).expect("ours");
+
+        Wait::new("the exit").assert(|| is_gone(pid)).await;
+        assert!(!child.wait().expect("ended").success());
+    }
+}
+
 /// A supervisor is the process that runs one job. It refuses to start if the job was started
 /// before, or if the agent has already given the job up as interrupted.
 #[tokio::test]

@@ -1,20 +1,29 @@
 # Alerting rules for Saltern. A `critical` alert should page an operator: work is being rejected or
 # lost, or the next failure would stop writes. A `warning` can wait until the morning. No alert
-# relies on a single master's view if another master has better information.
+# relies on a single master's view if another master has better information. An alert whose cause
+# another one tells stays silent, which is what the clauses with `unless` are for. Most test that
+# the other alert fires, and not its condition: one that comes and goes would keep both pending.
+# So a cause must be listed before the alerts that it silences, or have a shorter `for`.
 groups:
   - name: saltern
     rules:
+      # The masters report no quorum, or none of them can be scraped, or none is even a target.
       - alert: SalternNoQuorum
-        expr: max by (job) (saltern_quorum_contact) == 0
+        expr: >-
+          max by (job) (saltern_quorum_contact) == 0
+          or (min by (job) (up{job=~".*saltern.*"}) == 0 unless on (job) saltern_quorum_contact)
+          or (label_replace(absent(saltern_quorum_contact), "job", "saltern", "", "")
+          unless on () up{job=~".*saltern.*"} == 0)
         for: 30s
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: the cluster has no quorum and cannot accept writes"
           description: >-
-            No master can reach a majority of the voters. Running jobs continue, but new jobs and
-            other writes fail with "no quorum". Run `saltern cluster status` on a remaining master,
-            then restart or reconnect the masters that are unreachable.
+            No master reports contact with a majority of the voters, or no master can be scraped.
+            Running jobs continue, but new jobs and other writes fail. Run `saltern doctor` on a
+            master, then restart or reconnect the masters that are down. If the cluster works, check
+            the token and the targets of Prometheus.
           runbook: ops/docs/runbook/quorum-lost.md
 
       - alert: SalternClockJumped
@@ -47,7 +56,10 @@ groups:
           runbook: ops/docs/runbook/clock.md
 
       - alert: SalternNoFailureTolerance
-        expr: max by (job) (saltern_failure_tolerance) == 0 and max by (job) (saltern_raft_voters) >= 3
+        expr: >-
+          max by (job) (saltern_failure_tolerance) == 0 and max by (job) (saltern_raft_voters) >= 3
+          unless on (job) ALERTS{alertname="SalternNoQuorum", alertstate="firing"}
+          unless on (job) ALERTS{alertname="SalternDiskFull", alertstate="firing"}
         for: 2m
         labels:
           severity: critical
@@ -97,7 +109,9 @@ groups:
           runbook: ops/docs/runbook/disk-full.md
 
       - alert: SalternMasterDown
-        expr: up{job=~".*saltern.*"} == 0
+        expr: >-
+          up{job=~".*saltern.*"} == 0
+          unless on (job) ALERTS{alertname="SalternNoQuorum", alertstate="firing"}
         for: 1m
         labels:
           severity: warning
@@ -110,7 +124,9 @@ groups:
           runbook: ops/docs/runbook/master-died.md
 
       - alert: SalternMasterIsolated
-        expr: saltern_quorum_contact == 0 and on (job) (max by (job) (saltern_quorum_contact) == 1)
+        expr: >-
+          saltern_quorum_contact == 0 and on (job) (max by (job) (saltern_quorum_contact) == 1)
+          unless on (job, instance) ALERTS{alertname="SalternDiskFull", alertstate="firing"}
         for: 1m
         labels:
           severity: warning
@@ -122,7 +138,9 @@ groups:
           runbook: ops/docs/runbook/region-lost.md
 
       - alert: SalternFrequentElections
-        expr: job:saltern_raft_term:increase15m > 5
+        expr: >-
+          job:saltern_raft_term:increase15m > 5
+          unless on (job) ALERTS{alertname="SalternNoQuorum", alertstate="firing"}
         for: 1m
         labels:
           severity: warning
@@ -135,7 +153,9 @@ groups:
           runbook: ops/docs/runbook/region-lost.md
 
       - alert: SalternMasterLagging
-        expr: instance:saltern_raft_lag:entries > 10000
+        expr: >-
+          instance:saltern_raft_lag:entries > 10000
+          unless on (job, instance) ALERTS{alertname="SalternDiskFull", alertstate="firing"}
         for: 5m
         labels:
           severity: warning
@@ -147,7 +167,9 @@ groups:
           runbook: ops/docs/runbook/master-died.md
 
       - alert: SalternHeartbeatsLate
-        expr: saltern_heartbeat_max_seconds > 0.8 * saltern_heartbeat_limit_seconds
+        expr: >-
+          saltern_heartbeat_max_seconds > 0.8 * saltern_heartbeat_limit_seconds
+          unless on (job) ALERTS{alertname="SalternNoQuorum", alertstate="firing"}
         for: 5m
         labels:
           severity: warning
@@ -174,16 +196,19 @@ groups:
           runbook: ops/docs/runbook/region-lost.md
 
       - alert: SalternDiskLow
-        expr: saltern_disk_free_bytes < 2 * saltern_disk_reserve_bytes
+        expr: >-
+          (saltern_disk_free_bytes < 0.15 * saltern_disk_size_bytes
+          or saltern_disk_free_bytes < 2 * saltern_disk_reserve_bytes)
+          unless on (job, instance) ALERTS{alertname="SalternDiskFull", alertstate="firing"}
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: only {{ $value | humanize1024 }}B of disk space is free"
           description: >-
-            Free space is less than twice the reserve. If it falls below the reserve, the master
-            rejects job returns and then new jobs. Free up space on the disk that holds the data
-            directory, or enlarge it.
+            Less than 15 % of the disk is free, or less than twice the reserve. Below the reserve,
+            the master rejects job returns and then new jobs. Free up space on the disk that holds
+            the data directory, or enlarge it.
           runbook: ops/docs/runbook/disk-full.md
 
       - alert: SalternOverQuota
@@ -200,7 +225,9 @@ groups:
           runbook: ops/docs/runbook/quota.md
 
       - alert: SalternMinionsOffline
-        expr: job:saltern_minions_connected:ratio < 0.95
+        expr: >-
+          job:saltern_minions_connected:ratio < 0.95
+          unless on (job) ALERTS{alertname="SalternNoQuorum", alertstate="firing"}
         for: 10m
         labels:
           severity: warning
@@ -227,7 +254,9 @@ groups:
           runbook: ops/docs/runbook/suspicious-minion.md
 
       - alert: SalternFilesLag
-        expr: saltern_files_revisions_missing > 0
+        expr: >-
+          saltern_files_revisions_missing > 0
+          unless on (job, instance) ALERTS{alertname="SalternDiskFull", alertstate="firing"}
         for: 15m
         labels:
           severity: warning
@@ -239,19 +268,23 @@ groups:
           runbook: ops/docs/runbook/files-lag.md
 
       - alert: SalternEnvironmentStale
-        expr: max by (job, tree) (saltern_files_environments_stale) > 0
+        expr: >-
+          max by (job, tree) (saltern_files_environments_stale) > 0
+          or max by (job, tree) (saltern_files_source_problems) > 0
         for: 15m
         labels:
           severity: warning
         annotations:
           summary: "environments of the {{ $labels.tree }} tree are stale ({{ $value }} affected)"
           description: >-
-            Minions still get the last files that were published. Run `saltern files environments`
-            to see the sources and the reasons.
+            A directory or git remote is not being published. Minions still get the last files that
+            were, if there are any. Run `saltern doctor` to see the source and the reason.
           runbook: ops/docs/runbook/stale-environment.md
 
       - alert: SalternStatisticsNotStored
-        expr: saltern_statistics_storing == 0
+        expr: >-
+          saltern_statistics_storing == 0
+          unless on (job, instance) ALERTS{alertname="SalternDiskFull", alertstate="firing"}
         for: 15m
         labels:
           severity: warning
@@ -314,7 +347,10 @@ groups:
           runbook: ops/docs/how-to/backup.md
 
       - alert: SalternApiErrors
-        expr: job:saltern_api_failures:ratio_rate5m > 0.05
+        expr: >-
+          job:saltern_api_failures:ratio_rate5m > 0.05
+          unless on (job) ALERTS{alertname="SalternNoQuorum", alertstate="firing"}
+          unless on (job) ALERTS{alertname="SalternDiskFull", alertstate="firing"}
         for: 5m
         labels:
           severity: warning
@@ -327,7 +363,9 @@ groups:
           runbook: ops/docs/runbook/quorum-lost.md
 
       - alert: SalternRejections
-        expr: sum by (job, instance, reason) (rate(saltern_rejections_total[5m])) > 10
+        expr: >-
+          sum by (job, instance, reason) (rate(saltern_rejections_total[5m])) > 10
+          unless on (job) ALERTS{alertname="SalternNoQuorum", alertstate="firing"}
         for: 10m
         labels:
           severity: warning
@@ -409,6 +447,9 @@ groups:
         expr: >-
           max by (job, rule) (saltern_reactor_lag_seconds
           and on (job, instance) saltern_quorum_fresh == 1) > 60
+          unless on (job, rule) label_replace(
+          saltern_stalled_seconds{kind="rule"} > 0
+          and on (job, instance) saltern_quorum_fresh == 1, "rule", "$1", "subject", "(.*)")
         for: 5m
         labels:
           severity: warning
@@ -428,8 +469,8 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the rule {{ $labels.rule }} has had a failure"
           description: >-
-            A reaction file could not be rendered, or an action failed. Run `saltern reactor
-            history` to see the reason.
+            A reaction file could not be rendered, an action failed, or a job did not succeed on
+            a minion. Run `saltern reactor history` to see the reason.
           runbook: ops/docs/runbook/reactor.md
 
       - alert: SalternReactorGap
@@ -445,25 +486,43 @@ groups:
             Do by hand what the rule would have done.
           runbook: ops/docs/runbook/reactor.md
 
-      - alert: SalternScheduleLate
+      - alert: SalternReactorLoop
+        expr: max by (job, rule) (max_over_time(saltern_reactor_rule_looping[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: the rule {{ $labels.rule }} reacts to its own effects"
+          description: >-
+            A minion sends a new event after each of the rule's jobs. `saltern doctor` names the
+            minion. Pause the rule, and break the loop.
+          runbook: ops/docs/runbook/reactor.md
+
+      - alert: SalternWorkStalled
         expr: >-
-          max by (job, schedule) (saltern_schedule_late_seconds
-          and on (job, instance) saltern_quorum_fresh == 1) > 60
+          max by (job, kind, subject, waits_for) (saltern_stalled_seconds
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.job }}: the schedule {{ $labels.schedule }} is overdue
+            {{ $labels.job }}: the {{ $labels.kind }} {{ $labels.subject }} is stalled, and waits
+            for {{ $labels.waits_for }}
           description: >-
-            Its next run should have started more than a minute ago. Run `saltern schedule show` to
-            see what the schedule waits for.
-          runbook: ops/docs/runbook/schedule.md
+            It has made no progress for several of its own intervals. `saltern doctor` prints the
+            command that ends the wait.
+          runbook: ops/docs/runbook/stalled.md
 
+      # A stall takes longer to show than a failure, so its alert usually replaces this one. The
+      # alerts that this one silences must then test for the stall of a failing schedule too.
       - alert: SalternScheduleFailing
         expr: >-
           max by (job, schedule) (saltern_schedule_failing
           and on (job, instance) saltern_quorum_fresh == 1) > 0
+          unless on (job, schedule) label_replace(
+          ALERTS{alertname="SalternWorkStalled", kind="schedule", alertstate="firing"},
+          "schedule", "$1", "subject", "(.*)")
         for: 1m
         labels:
           severity: warning
@@ -471,8 +530,8 @@ groups:
           summary: >-
             {{ $labels.job }}: the schedule {{ $labels.schedule }} has had a failure
           description: >-
-            A job could not be opened, or a runner failed. Run `saltern schedule history` to see the
-            reason.
+            A job could not be opened or did not succeed on a minion, or a runner failed. Run
+            `saltern schedule history` to see the reason.
           runbook: ops/docs/runbook/schedule.md
 
       - alert: SalternScheduleMissed
@@ -526,6 +585,11 @@ groups:
         expr: >-
           max by (job, status) (saltern_orchestrations_ended_total{status=~"failed|stopped"})
           > min_over_time((max by (job, status) (saltern_orchestrations_ended_total))[15m:1m])
+          unless on (job) max_over_time(
+          ALERTS{alertname=~"Saltern(Reactor|Schedule)Failing", alertstate="firing"}[15m])
+          unless on (job) (max_over_time(saltern_schedule_failing[15m]) > 0
+          and on (job) max_over_time(
+          ALERTS{alertname="SalternWorkStalled", kind="schedule", alertstate="firing"}[15m]))
         for: 1m
         labels:
           severity: warning
@@ -537,34 +601,20 @@ groups:
             step and the reason.
           runbook: ops/docs/runbook/orchestration.md
 
-      - alert: SalternOrchestrationBlocked
+      - alert: SalternOrchestrationPaused
         expr: >-
-          max by (job) (saltern_orchestrations_blocked
+          max by (job) (saltern_orchestrations_open{status="paused"}
           and on (job, instance) saltern_quorum_fresh == 1) > 0
-        for: 5m
+          unless on (job) (saltern_stalled_seconds{waits_for=~".* is paused .*"} > 0
+          and on (job, instance) saltern_quorum_fresh == 1)
+        for: 6h
         labels:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.job }}: an orchestration is blocked
+            {{ $labels.job }}: an orchestration has been paused for six hours
           description: >-
-            The leader cannot start the next step, and keeps trying. Run `saltern orchestration list
-            --active` to find the orchestration.
-          runbook: ops/docs/runbook/orchestration.md
-
-      - alert: SalternOrchestrationStalled
-        expr: >-
-          max by (job) (saltern_orchestration_idle_seconds
-          and on (job, instance) saltern_quorum_fresh == 1) > 6 * 3600
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: >-
-            {{ $labels.job }}: an orchestration has been at the same step for six hours
-          description: >-
-            It is paused, or a step waits for a minion or an event. Run `saltern orchestration list
-            --active` to find the orchestration.
+            Run `saltern orchestration list --active` to find it, and then resume or kill it.
           runbook: ops/docs/runbook/orchestration.md
 
       - alert: SalternRolloutStopped
@@ -616,25 +666,13 @@ groups:
             Instances may be missing, or may be running unused. Run `saltern machine list`.
           runbook: ops/docs/runbook/machines.md
 
-      - alert: SalternReturnerFailing
-        expr: >-
-          max by (job, returner) (saltern_returner_failing
-          and on (job, instance) saltern_quorum_fresh == 1) > 0
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: >-
-            {{ $labels.job }}: the returner {{ $labels.returner }} cannot write to its destination
-          description: >-
-            Its records wait, and are lost if their events expire. Run `saltern returner show` to
-            see the reason.
-          runbook: ops/docs/runbook/returner.md
-
       - alert: SalternReturnerBehind
         expr: >-
           max by (job, returner) (saltern_returner_lag_seconds
           and on (job, instance) saltern_quorum_fresh == 1) > 3600
+          unless on (job, returner) label_replace(
+          saltern_stalled_seconds{kind="returner"} > 0
+          and on (job, instance) saltern_quorum_fresh == 1, "returner", "$1", "subject", "(.*)")
         for: 5m
         labels:
           severity: warning
@@ -705,21 +743,6 @@ groups:
             resume peers` to allow them again.
           runbook: ops/docs/runbook/reactor.md
 
-      - alert: SalternScheduledJobFailed
-        expr: >-
-          max by (job, schedule)
-          (max_over_time(saltern_schedule_failed_minions[15m])) > 0
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: >-
-            {{ $labels.job }}: the job of the schedule {{ $labels.schedule }} has failed on minions
-          description: >-
-            Run `saltern schedule show` to find the job, and `saltern job show` to see why it
-            failed.
-          runbook: ops/docs/runbook/schedule.md
-
       - alert: SalternDrift
         expr: >-
           max by (job, schedule) (saltern_schedule_drifted_minions
@@ -769,6 +792,12 @@ groups:
         expr: >-
           max by (job) (increase(saltern_states_failed_total[15m])
           and on (job, instance) saltern_quorum_fresh == 1) > 0
+          unless on (job) ALERTS{alertname=~"Saltern(Reactor|Schedule)Failing"}
+          unless on (job) max_over_time(
+          ALERTS{alertname=~"Saltern(Reactor|Schedule)Failing", alertstate="firing"}[15m])
+          unless on (job) (max_over_time(saltern_schedule_failing[15m]) > 0
+          and on (job) max_over_time(
+          ALERTS{alertname="SalternWorkStalled", kind="schedule", alertstate="firing"}[15m]))
         labels:
           severity: warning
         annotations:
@@ -783,6 +812,12 @@ groups:
         expr: >-
           max by (job) (increase(saltern_jobs_failed_total[15m])
           and on (job, instance) saltern_quorum_fresh == 1) >= 5
+          unless on (job) ALERTS{alertname=~"Saltern(Reactor|Schedule)Failing"}
+          unless on (job) max_over_time(
+          ALERTS{alertname=~"Saltern(Reactor|Schedule)Failing", alertstate="firing"}[15m])
+          unless on (job) (max_over_time(saltern_schedule_failing[15m]) > 0
+          and on (job) max_over_time(
+          ALERTS{alertname="SalternWorkStalled", kind="schedule", alertstate="firing"}[15m]))
         labels:
           severity: warning
         annotations:
@@ -872,9 +907,10 @@ groups:
 
       - alert: SalternHostsAllSilent
         expr: |-
-          max by (job) (up{job="node"}) == 0
+          (max by (job) (up{job="node"}) == 0
           or (max by (job) (last_over_time(node_boot_time_seconds{job="node"}[1h]))
-          unless on (job) (node_boot_time_seconds or last_over_time(up[2h])))
+          unless on (job) (node_boot_time_seconds or last_over_time(up[2h]))))
+          unless on () (max(up{job=~".*saltern.*"}) == 0 or max(saltern_quorum_contact) == 0)
         for: 5m
         labels:
           severity: warning

@@ -41,6 +41,8 @@ tests:
     input_series:
       - series: 'up{job="saltern", instance="m1"}'
         values: '1x3 0x20'
+      - series: 'saltern_quorum_contact{job="saltern", instance="m2"}'
+        values: '1x24'
       - series: 'saltern_failure_tolerance{job="saltern", instance="m2"}'
         values: '1x3 0x20'
       - series: 'saltern_failure_tolerance{job="saltern", instance="m3"}'
@@ -74,6 +76,8 @@ tests:
   - name: one master alone has no tolerance, and none is expected
     interval: 15s
     input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x200'
       - series: 'saltern_failure_tolerance{job="saltern", instance="m1"}'
         values: '0x40'
       - series: 'saltern_raft_voters{job="saltern", instance="m1"}'
@@ -99,10 +103,197 @@ tests:
             exp_annotations:
               summary: "saltern: the cluster has no quorum and cannot accept writes"
               description: >-
-                No master can reach a majority of the voters. Running jobs continue, but new jobs
-                and other writes fail with "no quorum". Run `saltern cluster status` on a remaining
-                master, then restart or reconnect the masters that are unreachable.
+                No master reports contact with a majority of the voters, or no master can be
+                scraped. Running jobs continue, but new jobs and other writes fail. Run `saltern
+                doctor` on a master, then restart or reconnect the masters that are down. If the
+                cluster works, check the token and the targets of Prometheus.
               runbook: ops/docs/runbook/quorum-lost.md
+
+  - name: all masters are down, and the sources of the other critical alerts with them
+    interval: 15s
+    input_series:
+      - series: 'up{job="saltern", instance="m1"}'
+        values: '1x3 0x60'
+      - series: 'up{job="saltern", instance="m2"}'
+        values: '1x3 0x60'
+      - series: 'up{job="saltern", instance="m3"}'
+        values: '1x3 0x60'
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x3 stale'
+      - series: 'saltern_failure_tolerance{job="saltern", instance="m1"}'
+        values: '1x3 stale'
+      - series: 'saltern_raft_voters{job="saltern", instance="m1"}'
+        values: '3x3 stale'
+      - series: 'saltern_disk_level{job="saltern", instance="m1"}'
+        values: '0x3 stale'
+      - series: 'saltern_state_divergence_index{job="saltern", instance="m1"}'
+        values: '0x3 stale'
+      - series: 'up{job="node", instance="web-1"}'
+        values: '1x3 0x60'
+      - series: 'node_filesystem_avail_bytes{job="node", instance="web-1"}'
+        values: '100x3 stale'
+    promql_expr_test:
+      - expr: count by (alertname, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples:
+          - labels: '{alertname="SalternNoQuorum", severity="critical", job="saltern"}'
+            value: 1
+
+  - name: the masters are no longer targets
+    interval: 15s
+    input_series:
+      - series: 'up{job="saltern", instance="m1"}'
+        values: '1x3 stale'
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x3 stale'
+    promql_expr_test:
+      - expr: count by (alertname, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - labels: '{alertname="SalternNoQuorum", severity="critical", job="saltern"}'
+            value: 1
+
+  - name: two of three masters are down, which is told once
+    interval: 15s
+    input_series:
+      - series: 'up{job="saltern", instance="m1"}'
+        values: '1x64'
+      - series: 'up{job="saltern", instance="m2"}'
+        values: '1x3 0x60'
+      - series: 'up{job="saltern", instance="m3"}'
+        values: '1x3 0x60'
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x3 0x60'
+      - series: 'saltern_failure_tolerance{job="saltern", instance="m1"}'
+        values: '1x3 0x60'
+      - series: 'saltern_raft_voters{job="saltern", instance="m1"}'
+        values: '3x64'
+      - series: 'saltern_minions_connected{job="saltern", instance="m1"}'
+        values: '9x3 3x60'
+      - series: 'saltern_minions_accepted{job="saltern", instance="m1"}'
+        values: '9x64'
+    promql_expr_test:
+      - expr: count by (alertname, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="SalternNoQuorum", severity="critical", job="saltern"}'
+            value: 1
+
+  - name: the disk of a follower is full, which is told once
+    interval: 15s
+    input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x80'
+      - series: 'saltern_quorum_contact{job="saltern", instance="m2"}'
+        values: '0x80'
+      - series: 'saltern_failure_tolerance{job="saltern", instance="m1"}'
+        values: '0x80'
+      - series: 'saltern_raft_voters{job="saltern", instance="m1"}'
+        values: '3x80'
+      - series: 'saltern_disk_level{job="saltern", instance="m2"}'
+        values: '4x80'
+      - series: 'saltern_disk_free_bytes{job="saltern", instance="m2"}'
+        values: '0x80'
+      - series: 'saltern_disk_reserve_bytes{job="saltern", instance="m2"}'
+        values: '100x80'
+      - series: 'saltern_statistics_storing{job="saltern", instance="m2"}'
+        values: '0x80'
+    promql_expr_test:
+      - expr: count by (alertname, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - labels: '{alertname="SalternDiskFull", severity="critical", job="saltern"}'
+            value: 1
+
+  - name: a large disk is low long before its reserve
+    interval: 15s
+    input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x80'
+      - series: 'saltern_disk_free_bytes{job="saltern", instance="m1"}'
+        values: '5e9x80'
+      - series: 'saltern_disk_size_bytes{job="saltern", instance="m1"}'
+        values: '50e9x80'
+      - series: 'saltern_disk_reserve_bytes{job="saltern", instance="m1"}'
+        values: '268e6x80'
+    promql_expr_test:
+      - expr: count by (alertname, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - labels: '{alertname="SalternDiskLow", severity="warning", job="saltern"}'
+            value: 1
+
+  - name: the quorum comes and goes too quickly for its own alert
+    interval: 15s
+    input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1 1 0 1 1 0 1 1 0 1 1 0 1 1 0'
+      - series: 'saltern_raft_term{job="saltern", instance="m1"}'
+        values: '1+2x14'
+      - series: 'up{job="saltern", instance="m2"}'
+        values: '0x14'
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - labels: '{alertname="SalternFrequentElections", job="saltern"}'
+            value: 1
+          - labels: '{alertname="SalternMasterDown", job="saltern"}'
+            value: 1
+
+  - name: the free space hovers around the reserve
+    interval: 15s
+    input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x47'
+      - series: 'saltern_disk_level{job="saltern", instance="m1"}'
+        values: '0x4 1x2 0x4 1x2 0x4 1x2 0x4 1x2 0x4 1x2 0x4 1x2'
+      - series: 'saltern_disk_free_bytes{job="saltern", instance="m1"}'
+        values: '100x47'
+      - series: 'saltern_disk_reserve_bytes{job="saltern", instance="m1"}'
+        values: '100x47'
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - labels: '{alertname="SalternDiskLow", job="saltern"}'
+            value: 1
+
+  - name: the jobs of a rule fail, which is told once
+    interval: 15s
+    input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x12'
+      - series: 'saltern_quorum_fresh{job="saltern", instance="m1"}'
+        values: '1x12'
+      - series: 'saltern_reactor_rule_failing{job="saltern", instance="m1", rule="a"}'
+        values: '0 1x11'
+      - series: 'saltern_jobs_failed_total{job="saltern", instance="m1"}'
+        values: '0+5x12'
+      - series: 'saltern_states_failed_total{job="saltern", instance="m1"}'
+        values: '0+5x12'
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - labels: '{alertname="SalternReactorFailing", job="saltern"}'
+            value: 1
+
+  - name: a git remote has never been published
+    interval: 15s
+    input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x80'
+      - series: 'saltern_files_environments_stale{job="saltern", instance="m1", tree="files"}'
+        values: '0x80'
+      - series: 'saltern_files_source_problems{job="saltern", instance="m1", tree="files"}'
+        values: '1x80'
+    promql_expr_test:
+      - expr: count by (alertname, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - labels: '{alertname="SalternEnvironmentStale", severity="warning", job="saltern"}'
+            value: 1
 
   - name: one region is cut off, the majority goes on
     interval: 15s
@@ -160,6 +351,8 @@ tests:
   - name: a fleet that moves to other masters is no fleet that is away
     interval: 1m
     input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x200'
       - series: 'saltern_minions_connected{job="saltern", instance="m1"}'
         values: '1000x3 400 1000x20'
       - series: 'saltern_minions_accepted{job="saltern", instance="m1"}'
@@ -190,8 +383,10 @@ tests:
   - name: disk, backup, states, elections, keys
     interval: 1m
     input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x200'
       - series: 'saltern_disk_level{job="saltern", instance="m1"}'
-        values: '0x5 2x20'
+        values: '0x5 2x6 0x13'
       - series: 'saltern_disk_free_bytes{job="saltern", instance="m1"}'
         values: '1073741824x30'
       - series: 'saltern_disk_reserve_bytes{job="saltern", instance="m1"}'
@@ -236,16 +431,18 @@ tests:
                 Minions keep their returns and send them later. Free up space on the disk that holds
                 the data directory.
               runbook: ops/docs/runbook/disk-full.md
-      - eval_time: 15m
+      - eval_time: 12m
+        alertname: SalternDiskLow
+      - eval_time: 25m
         alertname: SalternDiskLow
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
               summary: "m1: only 1GiB of disk space is free"
               description: >-
-                Free space is less than twice the reserve. If it falls below the reserve, the master
-                rejects job returns and then new jobs. Free up space on the disk that holds the data
-                directory, or enlarge it.
+                Less than 15 % of the disk is free, or less than twice the reserve. Below the
+                reserve, the master rejects job returns and then new jobs. Free up space on the disk
+                that holds the data directory, or enlarge it.
               runbook: ops/docs/runbook/disk-full.md
       - eval_time: 10m
         alertname: SalternBadRow
@@ -344,6 +541,8 @@ tests:
   - name: a master that fails its requests
     interval: 1m
     input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x200'
       - series: 'saltern_api_requests_total{job="saltern", instance="m1", class="2xx"}'
         values: '0+90x30'
       - series: 'saltern_api_requests_total{job="saltern", instance="m1", class="5xx"}'
@@ -449,8 +648,8 @@ tests:
             exp_annotations:
               summary: "environments of the pillar tree are stale (2 affected)"
               description: >-
-                Minions still get the last files that were published. Run `saltern files environments`
-                to see the sources and the reasons.
+                A directory or git remote is not being published. Minions still get the last files
+                that were, if there are any. Run `saltern doctor` to see the source and the reason.
               runbook: ops/docs/runbook/stale-environment.md
 
   - name: a master lags in files
@@ -563,8 +762,8 @@ tests:
             exp_annotations:
               summary: "saltern: the rule shop has had a failure"
               description: >-
-                A reaction file could not be rendered, or an action failed. Run `saltern reactor
-                history` to see the reason.
+                A reaction file could not be rendered, an action failed, or a job did not succeed on
+                a minion. Run `saltern reactor history` to see the reason.
               runbook: ops/docs/runbook/reactor.md
 
   - name: a rule has missed events
@@ -586,26 +785,86 @@ tests:
                 run. Do by hand what the rule would have done.
               runbook: ops/docs/runbook/reactor.md
 
-  - name: the schedule shop is overdue
+  - name: the rule shop is in a loop, which one scrape misses
     interval: 1m
     input_series:
-      - series: saltern_schedule_late_seconds{job="saltern", instance="m1", schedule="shop"}
-        values: 0x5 120x90
-      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
-        values: 1x95
+      - series: saltern_reactor_rule_looping{job="saltern", instance="m1", rule="shop"}
+        values: 0x5 1 1 0 1x20
     alert_rule_test:
       - eval_time: 5m
-        alertname: SalternScheduleLate
-      - eval_time: 15m
-        alertname: SalternScheduleLate
+        alertname: SalternReactorLoop
+      - eval_time: 12m
+        alertname: SalternReactorLoop
         exp_alerts:
-          - exp_labels: { severity: warning, job: saltern, schedule: shop }
+          - exp_labels: { severity: warning, job: saltern, rule: shop }
             exp_annotations:
-              summary: "saltern: the schedule shop is overdue"
+              summary: "saltern: the rule shop reacts to its own effects"
               description: >-
-                Its next run should have started more than a minute ago. Run `saltern schedule show`
-                to see what the schedule waits for.
-              runbook: ops/docs/runbook/schedule.md
+                A minion sends a new event after each of the rule's jobs. `saltern doctor` names the
+                minion. Pause the rule, and break the loop.
+              runbook: ops/docs/runbook/reactor.md
+
+  - name: a stalled rule and a stalled returner fire one alert each, although they are behind
+    interval: 1m
+    input_series:
+      - series: >-
+          saltern_stalled_seconds{job="saltern", instance="m1", kind="rule",
+          subject="shop", waits_for="a free job slot"}
+        values: 120x30
+      - series: >-
+          saltern_stalled_seconds{job="saltern", instance="m1", kind="returner",
+          subject="db", waits_for="its destination"}
+        values: 120x30
+      - series: >-
+          saltern_stalled_seconds{job="saltern", instance="m1", kind="batch",
+          subject="", waits_for=""}
+        values: 0x30
+      - series: >-
+          saltern_stalled_seconds{job="saltern", instance="m2", kind="schedule",
+          subject="nightly", waits_for="the leader"}
+        values: 120x30
+      - series: saltern_reactor_lag_seconds{job="saltern", instance="m1", rule="shop"}
+        values: 120x30
+      - series: saltern_returner_lag_seconds{job="saltern", instance="m1", returner="db"}
+        values: 7200x30
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x30
+      - series: saltern_quorum_fresh{job="saltern", instance="m2"}
+        values: 0x30
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SalternWorkStalled
+      - eval_time: 10m
+        alertname: SalternReactorBehind
+      - eval_time: 10m
+        alertname: SalternReturnerBehind
+      - eval_time: 10m
+        alertname: SalternWorkStalled
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: saltern
+              kind: rule
+              subject: shop
+              waits_for: a free job slot
+            exp_annotations:
+              summary: "saltern: the rule shop is stalled, and waits for a free job slot"
+              description: >-
+                It has made no progress for several of its own intervals. `saltern doctor` prints
+                the command that ends the wait.
+              runbook: ops/docs/runbook/stalled.md
+          - exp_labels:
+              severity: warning
+              job: saltern
+              kind: returner
+              subject: db
+              waits_for: its destination
+            exp_annotations:
+              summary: "saltern: the returner db is stalled, and waits for its destination"
+              description: >-
+                It has made no progress for several of its own intervals. `saltern doctor` prints
+                the command that ends the wait.
+              runbook: ops/docs/runbook/stalled.md
 
   - name: the schedule shop has had a failure
     interval: 1m
@@ -624,8 +883,8 @@ tests:
             exp_annotations:
               summary: "saltern: the schedule shop has had a failure"
               description: >-
-                A job could not be opened, or a runner failed. Run `saltern schedule history` to see
-                the reason.
+                A job could not be opened or did not succeed on a minion, or a runner failed. Run
+                `saltern schedule history` to see the reason.
               runbook: ops/docs/runbook/schedule.md
 
   - name: the schedule shop has missed a run
@@ -724,27 +983,6 @@ tests:
                 No rule, schedule or returner acts. Unless this is a practice restore, bring the
                 files and the pillar up to date, and run `saltern unfreeze --restore`.
               runbook: ops/docs/runbook/restore.md
-
-  - name: the returner shop cannot write to its destination
-    interval: 1m
-    input_series:
-      - series: saltern_returner_failing{job="saltern", instance="m1", returner="shop"}
-        values: 0x5 1x90
-      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
-        values: 1x95
-    alert_rule_test:
-      - eval_time: 5m
-        alertname: SalternReturnerFailing
-      - eval_time: 15m
-        alertname: SalternReturnerFailing
-        exp_alerts:
-          - exp_labels: { severity: warning, job: saltern, returner: shop }
-            exp_annotations:
-              summary: "saltern: the returner shop cannot write to its destination"
-              description: >-
-                Its records wait, and are lost if their events expire. Run `saltern returner show`
-                to see the reason.
-              runbook: ops/docs/runbook/returner.md
 
   - name: the returner shop is more than an hour behind
     interval: 1m
@@ -847,25 +1085,6 @@ tests:
                 resume peers` to allow them again.
               runbook: ops/docs/runbook/reactor.md
 
-  - name: the job of the schedule nightly has failed on minions
-    interval: 1m
-    input_series:
-      - series: saltern_schedule_failed_minions{job="saltern", instance="m1", schedule="nightly"}
-        values: 0x5 1x90
-    alert_rule_test:
-      - eval_time: 5m
-        alertname: SalternScheduledJobFailed
-      - eval_time: 11m
-        alertname: SalternScheduledJobFailed
-        exp_alerts:
-          - exp_labels: { severity: warning, job: saltern, schedule: nightly }
-            exp_annotations:
-              summary: "saltern: the job of the schedule nightly has failed on minions"
-              description: >-
-                Run `saltern schedule show` to find the job, and `saltern job show` to see why it
-                failed.
-              runbook: ops/docs/runbook/schedule.md
-
   - name: an orchestration has failed
     interval: 1m
     input_series:
@@ -898,46 +1117,85 @@ tests:
       - eval_time: 11m
         alertname: SalternOrchestrationFailed
 
-  - name: an orchestration is blocked
+  - name: the failed orchestration of a rule or a schedule is told once, also after that alert ends
     interval: 1m
     input_series:
-      - series: saltern_orchestrations_blocked{job="saltern", instance="m1"}
-        values: 0x5 1x90
-      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
-        values: 1x95
-    alert_rule_test:
-      - eval_time: 5m
-        alertname: SalternOrchestrationBlocked
-      - eval_time: 15m
-        alertname: SalternOrchestrationBlocked
-        exp_alerts:
-          - exp_labels: { severity: warning, job: saltern }
-            exp_annotations:
-              summary: "saltern: an orchestration is blocked"
-              description: >-
-                The leader cannot start the next step, and keeps trying. Run `saltern orchestration
-                list --active` to find the orchestration.
-              runbook: ops/docs/runbook/orchestration.md
+      - series: saltern_orchestrations_ended_total{job="a", instance="m1", status="failed"}
+        values: 0x5 1x30
+      - series: saltern_reactor_rule_failing{job="a", instance="m1", rule="shop"}
+        values: 0x5 1x14 0x15
+      - series: saltern_orchestrations_ended_total{job="b", instance="m1", status="failed"}
+        values: 0x5 1x30
+      - series: saltern_schedule_failing{job="b", instance="m1", schedule="nightly"}
+        values: 0x5 1x3 0x26
+      - series: saltern_quorum_fresh{job="b", instance="m1"}
+        values: 1x35
+    promql_expr_test:
+      - expr: >-
+          group by (job, alertname)
+          (max_over_time(ALERTS{job=~"a|b", alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{job="a", alertname="SalternReactorFailing"}', value: 1 }
+          - { labels: '{job="b", alertname="SalternScheduleFailing"}', value: 1 }
 
-  - name: an orchestration has made no progress for six hours
+  - name: the stall of a schedule replaces the alerts for its failures, and for no others
     interval: 1m
     input_series:
-      - series: saltern_orchestration_idle_seconds{job="saltern", instance="m1"}
-        values: 0x5 22000x90
+      - series: >-
+          saltern_stalled_seconds{job="a", instance="m1", kind="schedule",
+          subject="nightly", waits_for="web-1"}
+        values: 120x40
+      - series: saltern_schedule_failing{job="a", instance="m1", schedule="nightly"}
+        values: 1x40
+      - series: saltern_jobs_failed_total{job="a", instance="m1"}
+        values: 0+1x40
+      - series: saltern_states_failed_total{job="a", instance="m1"}
+        values: 0+1x40
+      - series: saltern_orchestrations_ended_total{job="a", instance="m1", status="failed"}
+        values: 0+1x40
+      - series: saltern_quorum_fresh{job="a", instance="m1"}
+        values: 1x40
+      - series: >-
+          saltern_stalled_seconds{job="b", instance="m1", kind="schedule",
+          subject="nightly", waits_for="web-1"}
+        values: 120x40
+      - series: saltern_schedule_failing{job="b", instance="m1", schedule="hourly"}
+        values: 0x30 1x9
+      - series: saltern_states_failed_total{job="b", instance="m1"}
+        values: 0+1x40
+      - series: saltern_quorum_fresh{job="b", instance="m1"}
+        values: 1x40
+    promql_expr_test:
+      - expr: group by (job, alertname) (ALERTS{job=~"a|b", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{job="a", alertname="SalternWorkStalled"}', value: 1 }
+          - { labels: '{job="b", alertname="SalternWorkStalled"}', value: 1 }
+          - { labels: '{job="b", alertname="SalternStatesFailed"}', value: 1 }
+      - expr: group by (job, schedule) (ALERTS{alertname="SalternScheduleFailing"})
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{job="b", schedule="hourly"}', value: 1 }
+
+  - name: an orchestration has been paused for six hours
+    interval: 1m
+    input_series:
+      - series: saltern_orchestrations_open{job="saltern", instance="m1", status="paused"}
+        values: 1x400
       - series: saltern_quorum_fresh{job="saltern", instance="m1"}
-        values: 1x95
+        values: 1x400
     alert_rule_test:
-      - eval_time: 5m
-        alertname: SalternOrchestrationStalled
-      - eval_time: 15m
-        alertname: SalternOrchestrationStalled
+      - eval_time: 5h
+        alertname: SalternOrchestrationPaused
+      - eval_time: 370m
+        alertname: SalternOrchestrationPaused
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "saltern: an orchestration has been at the same step for six hours"
+              summary: "saltern: an orchestration has been paused for six hours"
               description: >-
-                It is paused, or a step waits for a minion or an event. Run `saltern orchestration
-                list --active` to find the orchestration.
+                Run `saltern orchestration list --active` to find it, and then resume or kill it.
               runbook: ops/docs/runbook/orchestration.md
 
   - name: three of four clusters have a problem with their machines
@@ -1125,6 +1383,21 @@ tests:
                 At least five jobs have failed in the last 15 minutes. Run `saltern job list
                 --failed --since 15m` to find them.
               runbook: ops/docs/runbook/failed-hosts.md
+
+  - name: the failed jobs of a rule raise only the rule's alert, also after its repair
+    interval: 1m
+    input_series:
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x30
+      - series: saltern_jobs_failed_total{job="saltern", instance="m1"}
+        values: 0x10 7x20
+      - series: saltern_reactor_rule_failing{job="saltern", instance="m1", rule="shop"}
+        values: 0x10 1x4 0x15
+    alert_rule_test:
+      - eval_time: 13m
+        alertname: SalternJobsFailed
+      - eval_time: 20m
+        alertname: SalternJobsFailed
 
   - name: schedules or beacons of minions do not work (failing_beacon)
     interval: 1m

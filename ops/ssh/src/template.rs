@@ -29,10 +29,15 @@ pub struct TemplateHost {
     pub clock: Arc<dyn Clock>,
     /// The source of random numbers.
     pub entropy: Arc<dyn Entropy>,
+    /// A function that sees the path and the text of the template, and of each file it imports.
+    pub inspect: fn(&Path, &str),
 }
 
 /// The directories from which a template imports files. The first one that has a file wins.
-struct ImportDirs(Vec<PathBuf>);
+struct ImportDirs {
+    dirs: Vec<PathBuf>,
+    inspect: fn(&Path, &str),
+}
 
 /// Reads a roster or a file that it includes. Fails if it is too large or not UTF-8.
 ///
@@ -60,7 +65,9 @@ pub fn render(
     let dirs = path.parent().map(Path::to_path_buf).into_iter().chain(file_roots.iter().cloned());
     let empty = || from_json(&json!({}), false);
     let minion = Minion { grains: empty(), pillar: empty(), options: empty() };
-    let renderer = Renderer::new(Arc::new(ImportDirs(dirs.collect())), Arc::new(host), &minion);
+    let imports = ImportDirs { dirs: dirs.collect(), inspect: host.inspect };
+    (host.inspect)(path, source);
+    let renderer = Renderer::new(Arc::new(imports), Arc::new(host), &minion);
 
     let name = file_name(path);
     let rendered = renderer.render_document(BASE, "", &name, source, &data::Value::UNDEFINED);
@@ -94,8 +101,12 @@ impl Tree for ImportDirs {
     }
 
     fn read(&self, _environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
-        let file = self.0.iter().map(|dir| dir.join(path)).find(|file| file.is_file());
-        file.map(|file| read_text(&file).map(String::into_bytes)).transpose()
+        let file = self.dirs.iter().map(|dir| dir.join(path)).find(|file| file.is_file());
+        let Some(file) = file else { return Ok(None) };
+
+        let text = read_text(&file)?;
+        (self.inspect)(&file, &text);
+        Ok(Some(text.into_bytes()))
     }
 
     fn list(&self, _environment: &str) -> io::Result<Vec<String>> {

@@ -5,6 +5,7 @@
 //! lock, so there are no queues between them.
 
 use super::config;
+use super::cuts::{CutDetector, Cuts};
 use bytes::{Bytes, BytesMut};
 use quinn_proto::{
     ConnectionError, ConnectionEvent, Dir, EndpointEvent, Event, FrameStats, ReadError, Side,
@@ -38,6 +39,8 @@ pub(super) struct Connection {
     has_work: Notify,
     /// Notified when the [`Status`] has changed.
     changed: Notify,
+    /// The observer of a minion's connection, from its handshake until its stream is dropped.
+    cut_detector: Mutex<Option<CutDetector>>,
 }
 
 struct State {
@@ -94,7 +97,17 @@ pub(super) struct Turn {
 impl Connection {
     pub(super) fn new(quic: quinn_proto::Connection) -> Self {
         let state = Mutex::new(State { quic: Some(quic), status: Status::default() });
-        Self { state, has_work: Notify::new(), changed: Notify::new() }
+        Self {
+            state,
+            has_work: Notify::new(),
+            changed: Notify::new(),
+            cut_detector: Mutex::new(None),
+        }
+    }
+
+    /// Makes the end of this connection update `cuts`.
+    pub(super) fn count_in(&self, cuts: Cuts) {
+        *self.cut_detector.lock() = Some(CutDetector::new(cuts, clock::instant()));
     }
 
     /// Passes a packet or another `event` from the endpoint to the connection.
@@ -111,7 +124,11 @@ impl Connection {
         let turn = self.access(|quic, status| {
             let now = clock::instant();
             read_events(quic, status, now);
-            check_path_changes(quic.side(), &quic.stats().frame_rx, status);
+            let received = quic.stats().frame_rx;
+            check_path_changes(quic.side(), &received, status);
+            if let Some(detector) = self.cut_detector.lock().as_mut() {
+                detector.note_acks(received.acks, now);
+            }
             if status.ended.is_some() || status.close_at.is_some_and(|time| time <= now) {
                 quic.close(now, VarInt::from_u32(0), Bytes::new());
             }
@@ -229,6 +246,11 @@ impl Connection {
 
     /// Closes the connection as soon as the peer has acknowledged everything that was written.
     pub(super) fn finish(&self) {
+        let detector = self.cut_detector.lock().take();
+        if let Some(detector) = detector {
+            detector.finish(clock::instant());
+        }
+
         self.change(|quic, status| {
             let is_open = status.outgoing.is_some_and(|id| quic.send_stream(id).finish().is_ok());
             status.close_at =

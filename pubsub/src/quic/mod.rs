@@ -21,6 +21,7 @@ mod client;
 mod config;
 mod congestion;
 mod connection;
+mod cuts;
 mod server;
 mod stream;
 #[cfg(test)]
@@ -28,6 +29,7 @@ mod tests;
 
 pub(crate) use client::connect;
 pub(crate) use config::ServerSettings;
+pub(crate) use cuts::Cuts;
 pub(crate) use server::serve;
 pub(crate) use stream::QuicStream;
 

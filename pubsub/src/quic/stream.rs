@@ -1,6 +1,7 @@
 //! The handle through which the rest of the transport reads and writes a QUIC connection.
 
 use super::connection::Connection;
+use super::cuts::Cuts;
 use bytes::BytesMut;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -16,6 +17,11 @@ impl QuicStream {
     /// Waits until the QUIC handshake is complete.
     pub(super) async fn established(&self) -> io::Result<()> {
         self.0.wait_until(|status| status.outgoing.is_some()).await
+    }
+
+    /// Makes the drop of this stream record in `cuts` whether its connection was cut.
+    pub(crate) fn count_in(&self, cuts: Cuts) {
+        self.0.count_in(cuts);
     }
 
     /// Waits until a read may succeed. Cancel safe.

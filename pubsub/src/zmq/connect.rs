@@ -8,7 +8,8 @@
 //!
 //! A firewall usually drops UDP in silence, so TCP cannot wait for QUIC to fail. The second attempt
 //! starts when the master is known to be reachable. A lost packet, or a master that has only just
-//! come back, thus does not leave a minion on TCP. Every new connection tries QUIC again.
+//! come back, thus does not leave a minion on TCP. Every new connection tries QUIC again,
+//! unless the last ones were cut right after their handshake (see [`quic::Cuts`]).
 
 use super::disconnect::DisconnectReason;
 use super::proxy::{self, ReachedAddress};
@@ -35,9 +36,27 @@ const HEAD_START_DIVISOR: u32 = 7;
 /// The part of the handshake timeout by which the second attempt of QUIC is ahead, as a divisor.
 const GRACE_DIVISOR: u32 = 20;
 
-/// The reason why the last connection to each address has used TCP, or `None` if it has used QUIC.
-/// A minion dials only the two ports of each master.
-type Fallbacks = Mutex<BTreeMap<Address, Option<String>>>;
+/// The results of a minion's attempts to use QUIC. It dials only the two ports of each master.
+#[derive(Default)]
+pub(super) struct Fallbacks {
+    /// The reason why the last connection to each address has used TCP, or `None` if it has used
+    /// QUIC.
+    reasons: Mutex<BTreeMap<Address, Option<String>>>,
+    cuts: Mutex<BTreeMap<Address, quic::Cuts>>,
+}
+
+impl Fallbacks {
+    /// Records the reason why a new connection to `address` uses TCP, or `None` if it uses QUIC.
+    /// Logs a change of the protocol.
+    fn record(&self, address: &Address, fallback: Option<String>) {
+        let previous = self.reasons.lock().insert(address.clone(), fallback.clone()).flatten();
+        match (previous, fallback) {
+            (None, Some(reason)) => tracing::warn!("using TCP instead of QUIC: {reason}"),
+            (Some(_), None) => tracing::info!(%address, "QUIC works again"),
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+    }
+}
 
 /// The settings and the records of a process's outgoing connections.
 #[derive(Clone)]
@@ -73,6 +92,17 @@ impl Connector {
             return self.greet(tcp.await?, address, types, reached).await;
         };
 
+        let cuts = fallbacks.cuts.lock().entry(address.clone()).or_default().clone();
+        if cuts.take_fallback() {
+            let connected = self.greet(tcp.await?, address, types, reached).await?;
+            let reason = format!(
+                "{address} stops answering over UDP right after the handshake; let all firewalls \
+                 pass QUIC on that port"
+            );
+            fallbacks.record(address, Some(reason));
+            return Ok(connected);
+        }
+
         let (connected, quic_error) = race(
             connect_quic(candidates[0]),
             self.limits.handshake_timeout / HEAD_START_DIVISOR,
@@ -85,20 +115,21 @@ impl Connector {
         )
         .await?;
 
-        let is_tcp = matches!(connected.socket, PeerSocket::Tcp(_));
-        let fallback = is_tcp.then(|| explain_fallback(address, quic_error));
-        let previous = fallbacks.lock().insert(address.clone(), fallback.clone()).flatten();
-        match (previous, fallback) {
-            (None, Some(reason)) => tracing::warn!("using TCP instead of QUIC: {reason}"),
-            (Some(_), None) => tracing::info!(%address, "QUIC works again"),
-            (None, None) | (Some(_), Some(_)) => {}
+        match &connected.socket {
+            PeerSocket::Tcp(_) => {
+                fallbacks.record(address, Some(explain_fallback(address, quic_error)));
+            }
+            PeerSocket::Quic(stream) => {
+                stream.count_in(cuts);
+                fallbacks.record(address, None);
+            }
         }
         Ok(connected)
     }
 
     /// Returns the protocol of the last connection that was opened to `address`.
     pub(super) fn status(&self, address: &Address) -> TransportStatus {
-        match self.quic.as_ref().and_then(|fallbacks| fallbacks.lock().get(address).cloned()) {
+        match self.quic.as_ref().and_then(|known| known.reasons.lock().get(address).cloned()) {
             Some(None) => TransportStatus { kind: TransportKind::Quic, fallback: None },
             Some(fallback) => TransportStatus { kind: TransportKind::Zeromq, fallback },
             None => TransportStatus::default(),

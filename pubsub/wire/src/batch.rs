@@ -37,6 +37,9 @@ pub enum BatchSize {
 }
 
 impl BatchSize {
+    /// The size that gives every targeted minion a slot.
+    pub const ALL: Self = Self::Percentage(HUNDRED_PERCENT);
+
     /// Returns the number of slots for a batch job that targets `minion_count` minions.
     ///
     /// A percentage is rounded down so that it is not exceeded, but the result is at least 1.

@@ -87,6 +87,22 @@ pub struct RevisionAges {
     /// earlier revisions on purpose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoes: Option<RevisionAge>,
+    /// The environments that have been rolled back or are frozen. Only the answer to a minion's
+    /// request for the current revisions lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stops: Vec<EnvironmentStop>,
+}
+
+/// The latest rollback, or freeze that still lasts, of an environment. An automatic run that has
+/// waited on its host must not start if its revisions were chosen before that (ADR 131).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EnvironmentStop {
+    /// The tree of the environment.
+    pub tree: TreeKind,
+    /// The name of the environment.
+    pub environment: Environment,
+    /// The place of the rollback or the freeze in the log.
+    pub age: RevisionAge,
 }
 
 impl RevisionAges {

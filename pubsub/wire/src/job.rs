@@ -219,6 +219,7 @@ pub enum OutcomeKind {
     /// The function ran to completion. [`Outcome::success`] shows whether it succeeded.
     Finished,
     /// The minion accepted the job, but crashed before it had a result. The job was not run again.
+    /// A stock minion confirms no job, so it may also never have received this one.
     Interrupted,
     /// The minion refused to start the job. [`Outcome::value`] holds the reason.
     Refused,
@@ -496,7 +497,7 @@ pub enum Progress {
     Failed,
     /// The minion crashed while running the job.
     Interrupted,
-    /// The minion did not accept the job in time.
+    /// The minion did not accept the job in time, or an operator gave up on it while it was queued.
     Expired,
     /// The minion's key was deleted or rejected before the minion returned.
     Unreachable,
@@ -506,7 +507,7 @@ pub enum Progress {
     /// The job runs in a batch, and the minion is waiting for a free slot.
     Held,
     /// The minion never got a slot in the batch, because another minion failed and `failhard` was
-    /// set.
+    /// set, or because a rule had opened the job and its environment was frozen.
     Skipped,
     /// The job was killed before the minion accepted it.
     Killed,
@@ -516,12 +517,62 @@ pub enum Progress {
     /// The minion applied no state, because of a freeze or a disabled highstate. Its return gives
     /// the reason. It counts neither as returned nor as failed.
     LeftOut,
+    /// An operator has ended the wait for the minion, which may still be running the job.
+    GivenUp,
+}
+
+/// The meaning of a minion's [`Progress`] for the rule or schedule that has opened the job. A text
+/// continues "the job" and precedes the minion's id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HostEffect {
+    /// The job still waits for the minion.
+    Pending,
+    /// The job has succeeded on the minion.
+    Succeeded,
+    /// An operator, a restore or a newer job has taken the job back. This is no failure.
+    Withdrawn,
+    /// The job has not had its effect, and may be run again.
+    Failed(&'static str),
+    /// The job counts as failed, but is not run again, because the minion may still be running it.
+    InDoubt(&'static str),
+}
+
+impl HostEffect {
+    /// Returns the words for the failure, or `None` if the effect is no failure.
+    pub fn failure(self) -> Option<&'static str> {
+        match self {
+            Self::Failed(words) | Self::InDoubt(words) => Some(words),
+            Self::Pending | Self::Succeeded | Self::Withdrawn => None,
+        }
+    }
 }
 
 impl Progress {
+    /// Returns what this progress means for the rule or schedule that has opened the job.
+    pub fn effect(self) -> HostEffect {
+        match self {
+            Self::Held | Self::Waiting | Self::Accepted => HostEffect::Pending,
+            Self::Returned => HostEffect::Succeeded,
+            Self::Killed | Self::Cancelled | Self::Superseded => HostEffect::Withdrawn,
+            Self::Failed => HostEffect::Failed("failed on"),
+            Self::Interrupted => HostEffect::Failed("was interrupted on"),
+            Self::Expired => HostEffect::Failed("expired for"),
+            Self::Unreachable => HostEffect::Failed("could not reach"),
+            Self::LeftOut => HostEffect::Failed("was left out on"),
+            Self::Skipped => HostEffect::Failed("skipped"),
+            Self::GivenUp => HostEffect::InDoubt("was given up on"),
+        }
+    }
+
     /// Returns whether the minion has sent a return, of whatever kind.
     pub fn has_return(self) -> bool {
         matches!(self, Self::Returned | Self::Failed | Self::Interrupted | Self::LeftOut)
+    }
+
+    /// Returns whether the minion may be running the job. That includes a `Waiting` minion, whose
+    /// acceptance may still be in transit.
+    pub fn may_be_running(self) -> bool {
+        matches!(self, Self::Waiting | Self::Accepted | Self::GivenUp)
     }
 }
 

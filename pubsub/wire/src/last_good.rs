@@ -751,6 +751,7 @@ mod tests {
                 files: ages.clone(),
                 pillar: ages,
                 undoes: None,
+                stops: Vec::new(),
                 chosen_after: None,
             })),
             ..Revisions::default()

@@ -180,8 +180,7 @@ pub use codec::{CodecError, decode, encode};
 pub use decoder::{DecodeError, Decoder};
 pub use id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal, RequestId};
 pub use state_result::{
-    LEFT_OUT, OMITTED, StateResult, has_changed_state, has_no_failed_state, omitted_returns,
-    shorten_details,
+    LEFT_OUT, OMITTED, StateResult, has_changed_state, omitted_returns, shorten_details,
 };
 pub use time::LogicalTime;
 

@@ -82,18 +82,6 @@ impl StateResult {
     }
 }
 
-/// Returns whether `value` is a mapping of results of which none is `False`. As in Salt, an entry
-/// without a result must itself be such a mapping, and an empty mapping is a failure.
-pub fn has_no_failed_state(value: &Value) -> bool {
-    let Some(entries) = value.as_object().filter(|entries| !entries.is_empty()) else {
-        return false;
-    };
-    entries.values().filter(|entry| entry.is_object()).all(|entry| match entry.get("result") {
-        Some(result) => *result != false,
-        None => has_no_failed_state(entry),
-    })
-}
-
 /// Returns whether `value` is the return of a state run in which a state has changes.
 pub fn has_changed_state(value: &Value) -> bool {
     let mut entries = value.as_object().into_iter().flat_map(|entries| entries.values());

@@ -1,7 +1,7 @@
-//! Reads the outline of the returns of jobs that run states.
+//! Judges the returns of jobs that run states, and reads their outline.
 //!
-//! The health of hosts is derived with this module. A return comes from a minion and may have any
-//! shape.
+//! [`Outcome::judge_state_run`] decides whether a run has succeeded (ADR 132), and the health of
+//! hosts is derived from the outline. A return comes from a minion and may have any shape.
 
 use crate::freeze::{Blocks, Freeze};
 use crate::job::{Outcome, OutcomeKind, Unexpanded};
@@ -26,6 +26,24 @@ pub const RETCODE_LEFT_OUT: i32 = 3;
 pub const HIGHSTATE_DISABLED: &str =
     "Salt highstate run is disabled. To re-enable, run state.enable highstate";
 
+/// The beginning of Salt's error for an SLS that does not exist. A native minion puts a file and a
+/// line before it, unless the name comes from the call.
+pub const MISSING_SLS_PREFIX: &str = "No matching sls found for ";
+
+/// The verdict on the return of a state run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StateRunVerdict {
+    /// States ran, and none of them failed.
+    Succeeded,
+    /// The minion reports no error, but the return has no results of states either. The SLS may be
+    /// empty, or the output may have been dropped.
+    NoStates,
+    /// A freeze or a disabled highstate kept the run from starting.
+    LeftOut,
+    /// A state failed, or the run was refused, did not compile or was interrupted.
+    Failed,
+}
+
 /// The outline of one state's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateOutline<'a> {
@@ -45,6 +63,33 @@ impl StateOutline<'_> {
 }
 
 impl Outcome {
+    /// Judges the outcome as that of a state run. The value counts as well as `success`, because
+    /// Salt reports success for some runs that have failed or never began.
+    pub fn judge_state_run(&self) -> StateRunVerdict {
+        if self.looks_left_out() || is_disabled_highstate(&self.value) {
+            return StateRunVerdict::LeftOut;
+        }
+
+        let is_error_list = self.value.as_array().is_some_and(|errors| !errors.is_empty());
+        if !self.kind.has_finished() || !self.success || self.retcode != 0 || is_error_list {
+            return StateRunVerdict::Failed;
+        }
+
+        let entries = self.value.as_object();
+        if !entries.is_some_and(|entries| entries.values().any(Value::is_object)) {
+            StateRunVerdict::NoStates
+        } else if has_no_failed_state(&self.value) {
+            StateRunVerdict::Succeeded
+        } else {
+            StateRunVerdict::Failed
+        }
+    }
+
+    /// Returns whether the run did not begin, because an SLS that it was asked for does not exist.
+    pub fn lacks_named_sls(&self) -> bool {
+        self.value[0].as_str().is_some_and(|error| error.starts_with(MISSING_SLS_PREFIX))
+    }
+
     /// Returns whether a freeze or a disabled highstate has left this run of `function` out. Such a
     /// run has not succeeded, but it is not a failure of the host either (ADR 85).
     pub fn is_left_out(&self, function: &str) -> bool {
@@ -60,6 +105,18 @@ impl Outcome {
             && self.retcode == RETCODE_LEFT_OUT
             && (is_frozen || is_disabled_highstate(&self.value))
     }
+}
+
+/// Returns whether `value` is a mapping of results of which none is `False`. As in Salt, an entry
+/// without a result must itself be such a mapping, and an empty mapping is a failure.
+fn has_no_failed_state(value: &Value) -> bool {
+    let Some(entries) = value.as_object().filter(|entries| !entries.is_empty()) else {
+        return false;
+    };
+    entries.values().filter(|entry| entry.is_object()).all(|entry| match entry.get("result") {
+        Some(result) => *result != false,
+        None => has_no_failed_state(entry),
+    })
 }
 
 /// Returns whether a job of `function` can be left out. This depends on the name alone, so the
@@ -203,5 +260,36 @@ impl StateStatus {
     /// Returns whether the state failed or was refused.
     pub fn is_failure(self) -> bool {
         matches!(self, Self::Refused | Self::Failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StateRunVerdict::{Failed, LeftOut, NoStates, Succeeded};
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_state_run_is_judged_by_its_value_as_well_as_its_return_code() {
+        let states = |result: Value| json!({"a_|-b_|-c_|-d": {"result": result, "changes": {}}});
+        let disabled = json!({"name": HIGHSTATE_DISABLED, "result": "False"});
+
+        for (retcode, value, expected) in [
+            (0, states(json!(true)), Succeeded),
+            (0, states(Value::Null), Succeeded),
+            (0, states(json!(false)), Failed),
+            (2, states(json!(true)), Failed),
+            (0, json!(["Rendering SLS 'a' failed"]), Failed),
+            (0, disabled.clone(), LeftOut),
+            (RETCODE_LEFT_OUT, disabled, LeftOut),
+            (RETCODE_LEFT_OUT, json!("Left out: frozen"), LeftOut),
+            (0, json!({"result": "False", "comment": "no"}), NoStates),
+            (0, json!({}), NoStates),
+            (0, json!("busy"), NoStates),
+        ] {
+            let kind = OutcomeKind::Finished;
+            let outcome = Outcome { kind, success: retcode == 0, retcode, value, duration_ms: 0 };
+            assert_eq!(outcome.judge_state_run(), expected, "{outcome:?}");
+        }
     }
 }

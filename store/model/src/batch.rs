@@ -1,6 +1,7 @@
 //! The rules and the progress of batch jobs. [`saltern_wire::batch`] explains the stages that each
 //! minion goes through.
 
+use saltern_wire::LogicalTime;
 use saltern_wire::batch::BatchSize;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,10 @@ pub const BATCH_DURATION_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// whatever this margin is.
 pub const OFFER_CUTOFF_MS: u64 = 10_000;
 
+/// The maximum number of minions on which one command gives up. Their ids have to fit into a log
+/// entry.
+pub const GIVEN_UP_MINIONS_MAX: usize = 1000;
+
 /// The rules by which a batch job is handed out to its minions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchPolicy {
@@ -39,6 +44,18 @@ pub struct BatchPolicy {
     /// milliseconds (at least 1). The job is no longer offered during the last 10 seconds.
     #[serde(rename = "turn_ms")]
     pub slot_timeout_ms: u64,
+    /// Whether a minion gets its slot only when it has left all earlier ordered jobs of the same
+    /// reactor rule.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ordered: bool,
+}
+
+impl BatchPolicy {
+    /// Returns whether the job is a batch in Salt's sense. Any other job has a policy only for the
+    /// sake of its order, and is not shown as a batch.
+    pub fn limits_concurrency(&self) -> bool {
+        !self.ordered || self.size != BatchSize::ALL
+    }
 }
 
 /// The reason why a job is not offered to any more minions.
@@ -49,6 +66,10 @@ pub enum EndReason {
     Failhard,
     /// An operator killed the job.
     Killed,
+    /// A rule had opened the job, and its environment was frozen or rolled back.
+    Frozen,
+    /// A rule had opened the job, and was then changed to `ordered: false`.
+    Unordered,
 }
 
 /// The status of a job: whether it has been paused or stopped, by an operator or by its own batch
@@ -58,10 +79,21 @@ pub struct JobStatus {
     /// Whether the job is paused. No further minion gets a slot while it is.
     #[serde(default)]
     pub paused: bool,
+    /// The time at which the cluster paused the job, because a minion that was running it became
+    /// unreachable. It is absent if the job is not paused, or if an operator paused it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_by_cluster_at: Option<LogicalTime>,
     /// The reason why the job was stopped, if it was. No further minion will get a slot.
     #[serde(default)]
     #[serde(rename = "ending")]
     pub end_reason: Option<EndReason>,
+}
+
+impl JobStatus {
+    /// Returns the status of a job that is not paused, and was stopped for `end_reason`, if any.
+    pub fn unpaused(end_reason: Option<EndReason>) -> Self {
+        Self { end_reason, ..Self::default() }
+    }
 }
 
 /// The options and the current progress of a batch job.

@@ -207,6 +207,14 @@ const ROWS: &[EventType] = &[
         fields: &[JID, ("user", "Null, because the cluster stopped the job.")],
     },
     EventType {
+        tag: "salt/job/<jid>/frozen",
+        salt_tag: None,
+        source: Source::Log,
+        description: "The job of a rule was stopped, because its environment was frozen or rolled \
+                      back.",
+        fields: &[JID, ("user", "The user or token that froze the environment.")],
+    },
+    EventType {
         tag: "salt/job/<jid>/done",
         salt_tag: None,
         source: Source::Log,
@@ -497,14 +505,16 @@ const ROWS: &[EventType] = &[
         tag: "salt/cloud/<name>/destroying",
         salt_tag: Some("salt/cloud/<name>/destroying"),
         source: Source::Log,
-        description: "A cloud minion is about to ask the provider to destroy the machine.",
+        description: "A cloud minion is about to ask the provider to destroy the machine. The \
+                      event repeats if the destruction fails and is requested again.",
         fields: MACHINE_FIELDS,
     },
     EventType {
         tag: "salt/cloud/<name>/destroyed",
         salt_tag: Some("salt/cloud/<name>/destroyed"),
         source: Source::Log,
-        description: "The machine is destroyed, and its key is deleted.",
+        description: "The machine is destroyed, and its key is deleted. The event is also sent if \
+                      the machine had no instance.",
         fields: MACHINE_FIELDS,
     },
     EventType {

@@ -18,10 +18,12 @@ pub enum WorkKind {
     Rollout,
     /// A job that cannot be paused, such as a deployment that waits for offline hosts.
     WaitingJob,
+    /// The job of a reactor rule. It is ended instead of paused.
+    RuleJob,
 }
 
 impl WorkKind {
-    /// Returns whether a freeze of an environment pauses work of this kind.
+    /// Returns whether a freeze of an environment pauses work of this kind, or ends it.
     pub fn can_pause(self) -> bool {
         self != Self::WaitingJob
     }
@@ -29,7 +31,7 @@ impl WorkKind {
     /// Returns the word by which messages and commands refer to this kind.
     pub fn noun(self) -> &'static str {
         match self {
-            Self::Batch | Self::WaitingJob => "job",
+            Self::Batch | Self::WaitingJob | Self::RuleJob => "job",
             Self::Orchestration => "orchestration",
             Self::Rollout => "rollout",
         }
@@ -73,6 +75,11 @@ impl OpenWorkView {
                 "{self} was not paused, but may read this environment too; a user who may control \
                  it can pause it with {}",
                 command("pause")
+            )
+        } else if self.kind == WorkKind::RuleJob {
+            format!(
+                "{self} is ended for the hosts that have not started it; repeat it with `saltern \
+                 reactor retry`"
             )
         } else if self.kind.can_pause() {
             format!(

@@ -291,7 +291,11 @@ pub(crate) fn authorize(
                 Ok(job) => may_open_job(read, index, &granted, &actor.name, job)?,
             }
         }
-        Command::Job(JobCommand::Pause { jid, .. } | JobCommand::End { jid, .. }) => {
+        Command::Job(
+            JobCommand::Pause { jid, .. }
+            | JobCommand::End { jid, .. }
+            | JobCommand::GiveUp { jid, .. },
+        ) => {
             if index.automations.rollouts.contains_key(jid) {
                 return Ok(rollout::may_control(index, &granted, actor, *jid));
             }

@@ -165,7 +165,12 @@ fn is_routine(command: &Command) -> bool {
         // An admin has granted what a step does, and its reactions have their own history. A step
         // audits its changes of keys and its outside calls itself.
         Command::Automation(command) => {
-            matches!(command, AutomationCommand::Step(_) | AutomationCommand::MoveCursors(_))
+            matches!(
+                command,
+                AutomationCommand::Step(_)
+                    | AutomationCommand::MoveCursors(_)
+                    | AutomationCommand::ExpireOffline(_)
+            )
         }
         Command::Files(_) | Command::Repair(_) => false,
         Command::Pillar(_) | Command::Freeze(_) | Command::Saved(_) | Command::Clock(_) => false,
@@ -253,6 +258,10 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
             ("job.resume", AuditTarget::name(jid))
         }
         Command::Job(JobCommand::End { jid, .. }) => ("job.kill", AuditTarget::name(jid)),
+        Command::Job(JobCommand::GiveUp { jid, minions }) => {
+            let names: Vec<&str> = minions.iter().map(MinionId::as_str).collect();
+            ("job.give_up", AuditTarget::name(format!("{jid}: {}", names.join(", "))))
+        }
         Command::Job(
             JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
         ) => ("job.record", AuditTarget::None),

@@ -21,7 +21,9 @@
 //! - A minion starts the job only after its acceptance has been applied here (P17). The slot of a
 //!   minion that has not accepted can therefore safely time out.
 //! - A minion that has accepted keeps its slot until it returns, however long it is offline,
-//!   because it may be running the job. If it loses its key or its journal, the batch pauses.
+//!   because it may be running the job. If it loses its key or its journal, the batch pauses. Only
+//!   an operator can give up on it.
+//! - The batches of one schedule share their slots.
 //! - Slots do not time out while the log is stalled, because no minion could claim its slot then.
 //! - Minions with lower ordinals go first.
 //! - The work per command is bounded. Any remaining work continues with the next tick.
@@ -41,6 +43,7 @@ use saltern_model::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, EndReason, JobSta
 use saltern_model::refusal::JobRefusal;
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
@@ -144,17 +147,44 @@ pub(super) fn advance(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreE
     }
 }
 
+/// Offers the free slots of the job `jid` like [`advance`], but leaves a job alone that has ended.
+pub(super) fn offer_if_running(tx: &mut Transaction<'_>, jid: JobId) {
+    let open_job = tx.index.open.get(&jid);
+    if open_job.is_some_and(|job| job.deferred_at.is_none() && job.status.end_reason.is_none()) {
+        offer_free_slots(tx, jid);
+    }
+}
+
+/// Returns the queued minions of the job `jid` that earlier jobs of its rule allow to take a free
+/// slot, or `None` if the job is not ordered.
+fn minions_in_turn(tx: &Transaction<'_>, jid: JobId) -> Option<RoaringBitmap> {
+    if planted::is(Planted::EarlierJobsIgnored) {
+        return None;
+    }
+
+    let open_job = tx.index.open.get(&jid).filter(|job| job.ordering_rule().is_some())?;
+    let free_slots = open_job.batch.as_ref()?.size.saturating_sub(open_job.running());
+
+    // One more than a step can offer shows that the next tick has to continue.
+    let limit = cast::saturating::<usize>(free_slots).min(MINIONS_PER_STEP_MAX + 1);
+    Some(tx.index.unblocked_minions(jid, limit))
+}
+
 /// Offers a batched job to the next queued minions, as many as the batch size has free slots for.
 /// Does nothing if the job is not batched, is paused or suspended, waits for its window or has
-/// expired. Tries again at the next tick if the job waits for earlier batches of its schedule.
+/// expired, or if it is ordered and its rule is paused. Tries again at the next tick if the job
+/// waits for earlier batches of its schedule.
 fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
-    if waits_for_window(tx, jid) || is_suspended(tx, jid) {
+    let is_held = tx.index.open.get(&jid).is_some_and(|job| tx.index.is_held_by_pause(job));
+    if is_held || waits_for_window(tx, jid) || is_suspended(tx, jid) {
         return;
     }
 
     let time = tx.time;
     let admitted = super::automation::rollout::admit(tx.index, jid);
+    let in_turn = minions_in_turn(tx, jid);
     let must_wait = super::automation::waits_for_earlier_batches(tx.index, jid);
+    let taken_elsewhere = super::automation::slots_of_other_runs(tx.index, jid);
     let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
     let expires = open_job.expires;
     let running = open_job.running();
@@ -169,15 +199,18 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
     // In a rollout, the failure budget decides which minions may start, and how many.
     let (candidates, free_slots) = match &admitted {
         Some((candidates, free_places)) => (candidates, *free_places),
-        None => (&open_job.queued, free_slots),
+        None => (in_turn.as_ref().unwrap_or(&open_job.queued), free_slots),
     };
     let free_slots = cast::saturating::<usize>(free_slots);
-    let minions: RoaringBitmap =
-        candidates.iter().take(free_slots.min(MINIONS_PER_STEP_MAX)).collect();
-    if minions.is_empty() {
+    if free_slots == 0 || candidates.is_empty() {
         return;
     }
-    if must_wait {
+
+    // Nothing advances this job when another run of its schedule frees a slot, so it looks again.
+    let usable_slots = free_slots.saturating_sub(cast::saturating::<usize>(taken_elsewhere));
+    let minions: RoaringBitmap =
+        candidates.iter().take(usable_slots.min(MINIONS_PER_STEP_MAX)).collect();
+    if must_wait || minions.is_empty() {
         defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
         return;
     }
@@ -199,17 +232,20 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
     open_job.queued -= &minions;
     open_job.waiting |= &minions;
 
-    // If the step limit left slots unused, the next tick offers them.
-    if free_slots > MINIONS_PER_STEP_MAX && !open_job.queued.is_empty() {
+    // If the step limit or another run left slots unused, the next tick offers them.
+    let has_unused_slots = free_slots > MINIONS_PER_STEP_MAX || taken_elsewhere > 0;
+    let are_others_in_turn = in_turn.is_none_or(|in_turn| in_turn.len() > minions.len());
+    if has_unused_slots && !open_job.queued.is_empty() && are_others_in_turn {
         defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
     }
 
+    tx.overtaken_turns.extend(tx.index.turns_overtaken_by(jid, &minions));
     tx.effects.push(Effect::Released { jid, ordinals: minions });
 }
 
-/// Stops waiting for the minions that will never start a job that was ended early. After a failhard
-/// failure, queued minions are skipped. After a kill, all minions that have not accepted the job
-/// are marked as killed.
+/// Stops waiting for the minions that will never start a job that was ended early. After a kill,
+/// all minions that have not accepted it are marked as killed. Otherwise, the queued minions are
+/// skipped.
 ///
 /// Any minions beyond [`MINIONS_PER_STEP_MAX`] are left for the next `Tick` command.
 fn settle_unstarted_minions(
@@ -220,7 +256,9 @@ fn settle_unstarted_minions(
     let time = tx.time;
     let Some(open_job) = tx.index.open.get_mut(&jid) else { return Ok(()) };
     let (minions, progress) = match end_reason {
-        EndReason::Failhard => (open_job.queued.clone(), Progress::Skipped),
+        EndReason::Failhard | EndReason::Frozen | EndReason::Unordered => {
+            (open_job.queued.clone(), Progress::Skipped)
+        }
         EndReason::Killed => (&open_job.queued | &open_job.waiting, Progress::Killed),
     };
     if minions.len() > MINIONS_PER_STEP_MAX as u64 {
@@ -348,7 +386,7 @@ pub(super) fn stop_after_failure(tx: &mut Transaction<'_>, jid: JobId) -> Result
     let Some(open_job) = tx.index.open.get(&jid) else { return Ok(()) };
     let offered = open_job.waiting.clone();
     if open_job.status.end_reason.is_none() && !open_job.queued.is_empty() {
-        let status = JobStatus { paused: false, end_reason: Some(EndReason::Failhard) };
+        let status = JobStatus::unpaused(Some(EndReason::Failhard));
         set_status(tx, jid, status, None);
     }
     offered.iter().try_for_each(|ordinal| job::settle(tx, jid, Ordinal(ordinal), Progress::Skipped))
@@ -362,11 +400,13 @@ pub(super) fn stop_after_failure(tx: &mut Transaction<'_>, jid: JobId) -> Result
 pub(super) fn pause_if_running(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
     let Some(open_job) = tx.index.open.get(&jid) else { return };
 
-    let gives_out_slots = !open_job.queued.is_empty()
+    let gives_out_slots = open_job.limits_concurrency()
+        && !open_job.queued.is_empty()
         && !open_job.status.paused
         && open_job.status.end_reason.is_none();
     if gives_out_slots && open_job.has_confirmed_slot(ordinal) {
-        let status = JobStatus { paused: true, ..open_job.status };
+        let status =
+            JobStatus { paused: true, paused_by_cluster_at: Some(tx.time), ..open_job.status };
         set_status(tx, jid, status, None);
     }
 }
@@ -401,7 +441,8 @@ pub(super) fn set_paused(
     }
 
     // Store a changed status, and let a resumed batch fill its free slots.
-    let status = JobStatus { paused, ..open_job.status };
+    let paused_by_cluster_at = open_job.status.paused_by_cluster_at.filter(|_| paused);
+    let status = JobStatus { paused, paused_by_cluster_at, ..open_job.status };
     if status != open_job.status {
         set_status(tx, jid, status, Some(by));
         advance(tx, jid)?;
@@ -411,7 +452,7 @@ pub(super) fn set_paused(
 }
 
 /// Puts the minions that have been offered a slot in the batch `jid`, and have not claimed it, back
-/// into the queue. The caller has paused the job or its rollout, so the slots stay free.
+/// into the queue. The caller pauses or ends the job or its rollout, so the slots stay free.
 pub(super) fn withdraw_offers(tx: &mut Transaction<'_>, jid: JobId) {
     let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
     let offered = std::mem::take(&mut open_job.waiting);
@@ -422,12 +463,28 @@ pub(super) fn withdraw_offers(tx: &mut Transaction<'_>, jid: JobId) {
     open_job.queued |= offered;
 }
 
+/// Ends the job `jid` of a rule for the minions that have not claimed their slot, because the user
+/// `by` has frozen its environment. A pause would hold up all later jobs of the rule.
+///
+/// Later `Tick` commands mark those minions as skipped, because there may be thousands of such
+/// jobs.
+pub(super) fn end_for_freeze(tx: &mut Transaction<'_>, jid: JobId, by: &str) {
+    withdraw_offers(tx, jid);
+    end_deferred(tx, jid, EndReason::Frozen, by);
+}
+
+/// Ends the job `jid` on behalf of the user `by`, and leaves its minions to later `Tick` commands.
+pub(super) fn end_deferred(tx: &mut Transaction<'_>, jid: JobId, reason: EndReason, by: &str) {
+    set_status(tx, jid, JobStatus::unpaused(Some(reason)), Some(by));
+    advance_at_next_tick(tx, jid);
+}
+
 /// Kills an open job on behalf of the user `by`, so that no further minion starts it.
 ///
 /// Fails with `NotFound` if the job does not exist, and with `Conflict` if it has finished.
 pub(super) fn kill(tx: &mut Transaction<'_>, jid: JobId, by: &str) -> Result<Reply, ApplyError> {
     let open_job = require_open_job(tx, jid)?;
-    let status = JobStatus { paused: false, end_reason: Some(EndReason::Killed) };
+    let status = JobStatus::unpaused(Some(EndReason::Killed));
     if status != open_job.status {
         set_status(tx, jid, status, Some(by));
         job::close_if_done(tx, jid)?;
@@ -441,8 +498,7 @@ pub(super) fn kill(tx: &mut Transaction<'_>, jid: JobId, by: &str) -> Result<Rep
 /// Later `Tick` commands mark the remaining minions as killed, because there may be thousands of
 /// such jobs.
 pub(super) fn kill_deferred(tx: &mut Transaction<'_>, jid: JobId, by: &str) {
-    set_status(tx, jid, JobStatus { paused: false, end_reason: Some(EndReason::Killed) }, Some(by));
-    advance_at_next_tick(tx, jid);
+    end_deferred(tx, jid, EndReason::Killed, by);
 }
 
 /// Estimates the cost of the work on a job that was deferred to a `Tick` command. The result is an
@@ -462,7 +518,7 @@ pub(super) fn deferred_step_cost(
 /// Returns the open job `jid`, for a command that changes it.
 ///
 /// Fails with `NotFound` if the job does not exist, and with `Conflict` if it has finished.
-fn require_open_job<'a>(
+pub(super) fn require_open_job<'a>(
     tx: &'a mut Transaction<'_>,
     jid: JobId,
 ) -> Result<&'a OpenJob, ApplyError> {

@@ -188,11 +188,18 @@ fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
             events.push(StoredEvent::Returned(*jid, *ordinal));
         }
         Effect::JobDone { jid } => events.push(StoredEvent::Done(*jid)),
-        Effect::Released { jid, ordinals } => events.push(batch_event(index, *jid, ordinals)),
+        Effect::Released { jid, ordinals } => {
+            let open = index.open.get(jid).filter(|open| open.batch.is_some());
+            if open.is_none_or(|open| open.limits_concurrency()) {
+                events.push(batch_event(index, *jid, ordinals));
+            }
+        }
         Effect::JobStatusChanged { jid, status, by } => {
             let action = match (status.end_reason, status.paused) {
                 (Some(EndReason::Killed), _) => "killed",
                 (Some(EndReason::Failhard), _) => "failhard",
+                (Some(EndReason::Frozen), _) => "frozen",
+                (Some(EndReason::Unordered), _) => "unordered",
                 (None, true) => "paused",
                 (None, false) => "resumed",
             };

@@ -261,6 +261,7 @@ pub(crate) fn ages_of(index: &Index, revisions: &Revisions) -> Option<Box<Revisi
         files: ages_in(TreeKind::Files),
         pillar: ages_in(TreeKind::Pillar),
         undoes: None,
+        stops: Vec::new(),
     }))
 }
 

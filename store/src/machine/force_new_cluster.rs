@@ -124,6 +124,7 @@ pub(crate) fn fresh_id(next_master: u64) -> MasterId {
 fn cancel_jobs(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let open: Vec<JobId> = tx.index.open.keys().copied().collect();
     for jid in open {
+        super::automation::effect::count_cancellation(tx, jid)?;
         let outstanding = tx
             .index
             .open

@@ -7,18 +7,18 @@
 //! - A highstate succeeds.
 //! - Every state that failed has succeeded in some later run.
 //! - Any run succeeds, if the failure is that of an ad hoc run, or of named states that did not
-//!   compile. A mistyped SLS name could otherwise never be fixed.
+//!   compile. The failure of an SLS that has been deleted could otherwise never be fixed.
 //!
 //! A state that a plan reports as drifted counts until a later run or dry run finds it in order,
 //! until the same selection is applied successfully, or until a newer plan takes its place.
 //!
 //! A dry run neither causes nor fixes a failure. A run that the minion did not attempt changes
-//! nothing.
+//! nothing, and neither does a call that names an SLS which does not exist.
 //!
 //! Runs count in the order in which they took place. Their returns may be stored in another order,
 //! if one has several parts or its call is repeated.
 
-use super::Transaction;
+use super::{Transaction, quota};
 use crate::error::StoreError;
 use crate::returns::{RunSummary, StateSet, Summarized};
 use crate::table::health::{self, Failure, HealthRow, PlanFinding, RecentRun};
@@ -68,6 +68,11 @@ pub(super) fn record_return(
         return Ok(());
     }
 
+    // A mistyped name is a problem of the call. Salt has the same error for a name in the top file.
+    if states.lacks_named_sls && call.selection != Selection::Highstate {
+        return Ok(());
+    }
+
     let progress = job::progress(&tx.overlay, jid, ordinal)?;
     let accepted = progress.filter(|row| row.progress == Progress::Accepted).map(|row| row.since);
     let run = RecentRun {
@@ -94,8 +99,8 @@ pub(super) fn record_return(
     apply_in_order(&mut row, &mut recent, run, may_have_waited);
 
     health::put(&mut tx.overlay, ordinal, &row);
-    health::put_recent_runs(&mut tx.overlay, ordinal, recent);
-    Ok(())
+    let rewritten_bytes = health::put_recent_runs(&mut tx.overlay, ordinal, recent);
+    quota::meter_rewrite(tx, jid, ordinal, rewritten_bytes)
 }
 
 /// Inserts `run` into the `recent` runs, and applies it to `row`. The runs that have overtaken it

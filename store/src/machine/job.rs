@@ -5,6 +5,7 @@
 //!               │  └──────────────── Record ─────────────▶       ▲
 //!               ├── Tick after the TTL ──▶ expired ──── Record ──┤
 //!               ├── key gone (also from accepted) ─▶ unreachable ┤
+//!               ├── GiveUp (from any) ─▶ given up ─── Record ───┤
 //!               └── End ─▶ killed ──────────────────── Record ───┘
 //! ```
 //!
@@ -15,8 +16,8 @@
 //! table gives the state. Without a row it is waiting, or queued in a batch or deployment.
 //! `Index::open` mirrors the states in which a return is outstanding.
 
-use super::automation::{rollout, workflow};
-use super::{ApplyError, Transaction, batch, deployment, quota};
+use super::automation::{effect, rollout, workflow};
+use super::{ApplyError, Transaction, batch, deployment, order, quota};
 use crate::clock::ClusterClock;
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
@@ -27,13 +28,14 @@ use crate::table::job::{self, JobEndRow, JobRow, ProgressRow};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{master, meta};
 use roaring::RoaringBitmap;
-use saltern_model::batch::{BatchPolicy, JobStatus};
+use saltern_model::batch::{BatchPolicy, GIVEN_UP_MINIONS_MAX, JobStatus};
 use saltern_model::refusal::JobRefusal;
 use saltern_wire::crypto::Signed;
 use saltern_wire::id::TokenId;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use saltern_wire::{JobId, MinionId, Ordinal};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Opens a job for its targeted minions that have an accepted key. With a `batch_policy`, the job
@@ -92,6 +94,8 @@ pub(super) fn open(
         token,
         scope,
         postponed_until: None,
+        first_failure: None,
+        retried: RoaringBitmap::new(),
     };
 
     job::put(&mut tx.overlay, jid, &row);
@@ -127,6 +131,7 @@ pub(super) fn open(
         partial: empty_set(),
         returned: 0,
         failed: empty_set(),
+        is_counted_as_failed: false,
         status: JobStatus::default(),
         deferred_at: None,
         batch,
@@ -254,7 +259,7 @@ pub(super) fn postpone_expiries(
         timeline::delete(&mut tx.overlay, TimerKind::AcceptDeadline, open.expires, &subject);
         open.expires = open.expires.plus(delay);
         timeline::put(&mut tx.overlay, TimerKind::AcceptDeadline, open.expires, &subject);
-        job::put(&mut tx.overlay, *jid, &JobRow { postponed_until: Some(open.expires), ..row });
+        job::replace(&mut tx.overlay, *jid, &JobRow { postponed_until: Some(open.expires), ..row });
     }
     Ok(())
 }
@@ -285,6 +290,49 @@ pub(super) fn mark_unreachable(
     Ok(())
 }
 
+/// Stops waiting for `minions` in the job `jid`, at an operator's request. That frees their slots,
+/// and counts as a failure for `failhard` and for the workflow that has opened the job.
+///
+/// Fails with `Conflict` unless the job waits for each of the minions.
+pub(super) fn give_up(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    minions: &[MinionId],
+) -> Result<Reply, ApplyError> {
+    if !(1..=GIVEN_UP_MINIONS_MAX).contains(&minions.len()) {
+        return Err(JobRefusal::GiveUpCount { count: minions.len() }.into());
+    }
+
+    let open = batch::require_open_job(tx, jid)?;
+    let awaited = &open.queued | &open.waiting | &open.accepted;
+
+    let mut not_found: BTreeSet<&MinionId> = minions.iter().collect();
+    let mut ordinals = Vec::new();
+    for ordinal in awaited.iter().map(Ordinal) {
+        if tx.index.names.get(&ordinal).is_some_and(|id| not_found.remove(id)) {
+            ordinals.push(ordinal);
+        }
+    }
+    if let Some(minion) = not_found.pop_first() {
+        return Err(JobRefusal::NotAwaited { jid, minion: minion.clone() }.into());
+    }
+
+    for ordinal in ordinals {
+        rollout::lose_given_up(tx, jid, ordinal);
+
+        // The masters go on serving the run of a given-up minion. A queued minion has none, and
+        // neither has one that is only offered a batch, because its claim will be denied.
+        let has_no_run = tx.index.open.get(&jid).is_some_and(|open| {
+            open.queued.contains(ordinal.0)
+                || (open.batch.is_some() && !open.accepted.contains(ordinal.0))
+        });
+        settle(tx, jid, ordinal, if has_no_run { Progress::Expired } else { Progress::GivenUp })?;
+    }
+    batch::handle_minion_failure(tx, jid);
+    close_if_done(tx, jid)?;
+    Ok(Reply::Done)
+}
+
 /// Lets the open job `newest` replace the `older` jobs, for each of its minions that has not
 /// accepted them yet.
 ///
@@ -312,7 +360,7 @@ pub(super) fn supersede(
 }
 
 /// Stops waiting for a minion's return, and records `progress` (such as expired or killed) as its
-/// state in the job. Does nothing if the job is not open. Never fails.
+/// state in the job. Does nothing if the job is not open. Fails only on a storage error.
 pub(super) fn settle(
     tx: &mut Transaction<'_>,
     jid: JobId,
@@ -322,6 +370,8 @@ pub(super) fn settle(
     let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
     batch::remove_minion(&mut tx.overlay, open, jid, ordinal, tx.time);
     put_progress(tx, jid, ordinal, progress);
+    order::end_turn(tx, jid, ordinal);
+    effect::count_failure(tx, jid, ordinal, progress)?;
     tx.effects.push(Effect::Settled { jid, ordinal, progress });
     workflow::wake_owner(tx, jid);
     Ok(())
@@ -361,6 +411,7 @@ pub(super) fn put_result(
     }
 
     put_progress(tx, jid, ordinal, progress);
+    effect::count_failure(tx, jid, ordinal, progress)?;
     workflow::wake_owner(tx, jid);
     if let Some(open) = tx.index.open.get_mut(&jid) {
         batch::remove_minion(&mut tx.overlay, open, jid, ordinal, tx.time);
@@ -369,6 +420,7 @@ pub(super) fn put_result(
         if is_failure(progress) {
             batch::handle_minion_failure(tx, jid);
         }
+        order::end_turn(tx, jid, ordinal);
         return Ok(());
     }
 
@@ -450,6 +502,7 @@ pub(super) fn close_if_done(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), 
     rollout::record_last_results(tx, jid)?;
     workflow::wake_owner(tx, jid);
     let Some(open) = tx.index.remove_open(jid) else { return Ok(()) };
+    effect::resolve_failures(tx, jid, &open)?;
     let end = JobEndRow {
         done: tx.time,
         returned: open.returned,

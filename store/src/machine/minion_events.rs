@@ -8,7 +8,8 @@
 //! for another one.
 //!
 //! A stock minion has no numbers, and sends each event to all of its masters. Equal events from
-//! different masters are therefore copies, and equal events from one master are separate events.
+//! different masters are therefore copies, and equal events from one master are separate events,
+//! unless that master has given them the same number.
 //!
 //! The command is never refused, because one entry has the events of many minions.
 
@@ -144,6 +145,8 @@ fn record_copy(sender: &mut SenderRow, copy: EventCopy, masters: usize, now: Log
         request.digest == digest && request.copies.iter().all(|(other, _)| *other != master)
     });
     if let Some(original) = original {
+        // The minion may repeat this copy too, however late it is.
+        original.time = now;
         original.copies.push((master, number));
         return false;
     }
@@ -198,6 +201,12 @@ mod tests {
     fn a_late_event_is_a_copy_only_if_the_minion_has_sent_it_to_several_masters() {
         assert_eq!(count_published(&[(0, 1, 7, 1), (0, 2, 7, 2), (3600, 3, 7, 3)]), 1);
         assert_eq!(count_published(&[(0, 1, 7, 1), (3600, 3, 7, 3)]), 2);
+    }
+
+    #[test]
+    fn a_late_copy_is_recognised_when_the_minion_repeats_it() {
+        let copies = [(0, 1, 7, 1), (0, 2, 7, 1), (3600, 3, 7, 1), (3660, 3, 7, 1)];
+        assert_eq!(count_published(&copies), 1);
     }
 
     #[test]

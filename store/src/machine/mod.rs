@@ -56,6 +56,7 @@ mod minion;
 mod minion_events;
 mod names;
 pub(crate) mod open_work;
+mod order;
 mod orphan;
 pub(crate) mod parts;
 pub(crate) mod peer;
@@ -88,7 +89,7 @@ use saltern_model::refusal::RepairRefusal;
 use saltern_wire::build_table::LogOnly;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::testing::rewording;
-use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, RequestId};
+use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,6 +125,10 @@ pub(crate) struct Transaction<'a> {
     effect_causes: event::EffectCauses,
     /// The orchestrations and rollouts whose jobs the current command has changed.
     woken: BTreeSet<AutomationId>,
+    /// The minions that have left an ordered job in the current command, by the job's rule.
+    ended_turns: BTreeMap<AutomationId, RoaringBitmap>,
+    /// The suspended jobs, each with a minion that the current command has offered a later job.
+    overtaken_turns: Vec<(JobId, Ordinal)>,
     /// Whether an operator has asked for the actions of the current command on automations, so that
     /// its jobs ignore the maintenance window of their rule or schedule.
     ignores_windows: bool,
@@ -175,6 +180,8 @@ impl<'a> Transaction<'a> {
             effects: Vec::new(),
             effect_causes: Vec::new(),
             woken: BTreeSet::new(),
+            ended_turns: BTreeMap::new(),
+            overtaken_turns: Vec::new(),
             ignores_windows: false,
             settings_dirty: false,
             audit_head_dirty: false,
@@ -185,7 +192,7 @@ impl<'a> Transaction<'a> {
 
     /// Returns the id of the minion that has the number `ordinal`, or `None` if that number was
     /// never assigned.
-    fn minion_id(&self, ordinal: saltern_wire::Ordinal) -> Option<MinionId> {
+    fn minion_id(&self, ordinal: Ordinal) -> Option<MinionId> {
         self.index.names.get(&ordinal).cloned()
     }
 }
@@ -247,6 +254,7 @@ fn apply_proposal(
         Err(ApplyError::Store(error)) => return Err(error),
     };
 
+    order::offer_next_jobs(tx)?;
     automation::workflow::announce_woken(tx);
     event::record(tx)?;
     audit::record_proposal(tx, proposal, &applied)?;
@@ -310,6 +318,7 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
             }
             batch::kill(tx, *jid, by)
         }
+        Command::Job(JobCommand::GiveUp { jid, minions }) => job::give_up(tx, *jid, minions),
         // `Accept` notes that minions have taken jobs, `Record` stores their returns, and `Deliver`
         // does both in one entry.
         Command::Job(JobCommand::Accept { accepted }) => {

@@ -6,6 +6,7 @@
 //! - After that log entry, no minion starts a batch job or the plan of a rollout with an unwanted
 //!   revision, and no orchestration that has one begins a step, until an operator resumes it.
 //!   The exception is work that is spared (see [`Reach`]), which is only named.
+//! - The job of a rule is ended instead of paused, so that the rule's later jobs can run.
 //! - A rollout can always roll back.
 //! - Work counts as affected unless it certainly is not. That includes work with a bad row.
 
@@ -88,7 +89,19 @@ pub(super) fn pause_if_overtaken(tx: &mut Transaction<'_>, job: &Job) -> Result<
         return Ok(());
     }
 
-    pause_late_work(tx, job.jid, WorkKind::Batch, |unwanted| unwanted.reach_of_job(job))
+    let kind = open.map_or(WorkKind::Batch, kind_of);
+    pause_late_work(tx, job.jid, kind, |unwanted| unwanted.reach_of_job(job))
+}
+
+/// Returns the kind of work that the job `open` is.
+fn kind_of(open: &OpenJob) -> WorkKind {
+    if open.batch.is_none() || open.status.end_reason.is_some() {
+        WorkKind::WaitingJob
+    } else if open.ordering_rule().is_some() {
+        WorkKind::RuleJob
+    } else {
+        WorkKind::Batch
+    }
 }
 
 /// Pauses the orchestration `jid`, which has just been started at `revisions`, if a rollback has
@@ -139,6 +152,10 @@ fn pause_one(tx: &mut Transaction<'_>, work: OpenWork, by: &str) -> Result<(), S
         WorkKind::Orchestration => workflow::set_paused(tx, work.jid, true, by),
         WorkKind::Rollout => {
             rollout::pause_for_freeze(tx, work.jid, by);
+            return Ok(());
+        }
+        WorkKind::RuleJob => {
+            batch::end_for_freeze(tx, work.jid, by);
             return Ok(());
         }
         WorkKind::WaitingJob => return Ok(()),
@@ -192,8 +209,7 @@ pub(crate) fn find(
         // A step is paused with its orchestration, whatever it names.
         let owner = open.rule.as_ref().and_then(|rule| rule.workflow()).map(|(_, id)| id);
         let follows_owner = found.iter().any(|one| Some(one.jid) == owner && !one.is_spared);
-        let can_pause = open.batch.is_some() && open.status.end_reason.is_none();
-        let kind = if can_pause { WorkKind::Batch } else { WorkKind::WaitingJob };
+        let kind = kind_of(open);
         found.push(work(*jid, kind, if follows_owner { Reach::Direct } else { reach })?);
     }
     Ok(found)

@@ -192,6 +192,28 @@ pub(super) fn meter_targets(tx: &mut Transaction<'_>, job: &Job) {
     }
 }
 
+/// Adds the `bytes` of a row that the return of `minion` for the job `jid` has rewritten to the
+/// running meter. The meter sees only the row's growth, so tiny returns could otherwise make the
+/// masters write a large row without limit.
+///
+/// Nothing is added if another account has opened the job, because that account could then use up
+/// the minion's quota.
+///
+/// Fails only on a storage error.
+pub(super) fn meter_rewrite(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    minion: Ordinal,
+    bytes: usize,
+) -> Result<(), StoreError> {
+    if share_of(&tx.overlay, tx.index, jid, minion)?.is_none()
+        && let Some(meter) = &mut tx.overlay.meter
+    {
+        meter.add(Lifetime::Log, cast::saturating(bytes));
+    }
+    Ok(())
+}
+
 /// Returns whether `part` is a small return for which another account has asked, and has paid with
 /// the targets of its job. That account could otherwise use up the minion's quota with many jobs.
 ///

@@ -7,7 +7,7 @@
 
 use super::{
     ApplyError, REQUEST_RETENTION, Transaction, access, audit, batch, deployment, enrolment, job,
-    key, master, orphan, retention, scrub,
+    key, master, order, orphan, retention, scrub,
 };
 use crate::command::Reply;
 use crate::error::StoreError;
@@ -95,9 +95,10 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
         }
     }
 
-    // While a jump of the clocks is unconfirmed, a deployment can become suspended at any time.
+    // While a jump of the clocks is unconfirmed, a job can become suspended at any time.
     if tx.index.clock.jump().is_some() {
         deployment::offer_next_deployments(tx);
+        order::pass_suspended_jobs(tx);
     }
 
     // Do the routine maintenance: note where scans for timers may start (the horizons), delete old

@@ -18,6 +18,7 @@ use super::{bad_key, cloud, decode, decode_value, key, rollout, subject};
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
+use roaring::RoaringBitmap;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_model::automation::window::WindowState;
 use saltern_model::automation::{Automation, AutomationId};
@@ -83,6 +84,11 @@ pub(crate) struct AutomationRow {
     /// pushed, paused or resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) window: Option<WindowState>,
+    /// The ordinals of the minions on which recent jobs have failed first, and no job has succeeded
+    /// since.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    #[serde(with = "saltern_wire::job::bitmap")]
+    pub(crate) failing_minions: RoaringBitmap,
 }
 
 impl Encoded for AutomationRow {

@@ -227,9 +227,16 @@ pub(crate) fn recent_runs(
     Ok(row.map(|row| row.0).unwrap_or_default())
 }
 
-pub(crate) fn put_recent_runs(overlay: &mut Overlay, ordinal: Ordinal, all: Vec<RecentRun>) {
+/// Replaces the recent runs of the minion `ordinal`, and returns the size of their row in bytes.
+pub(crate) fn put_recent_runs(
+    overlay: &mut Overlay,
+    ordinal: Ordinal,
+    all: Vec<RecentRun>,
+) -> usize {
     let row = saltern_wire::encode(&RecentRunsRow(all));
+    let bytes = row.len();
     overlay.put(Table::Facts, key(ordinal, &[RECENT_RUNS]), row);
+    bytes
 }
 
 /// Returns the stored changes to the grains of the minion `ordinal`, oldest first.

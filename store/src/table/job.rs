@@ -6,6 +6,7 @@ use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_model::automation::AutomationId;
+use saltern_model::automation::reaction::JobFailure;
 use saltern_model::batch::{BatchPolicy, EndReason, JobStatus};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::Signed;
@@ -47,6 +48,13 @@ pub(crate) struct JobRow {
     /// clocks that has been confirmed since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) postponed_until: Option<LogicalTime>,
+    /// The first minion on which the job did not succeed, if a rule or a schedule has opened it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) first_failure: Option<JobFailure>,
+    /// The ordinals of the minions on which a retry of its reaction has run the job again.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    #[serde(with = "saltern_wire::job::bitmap")]
+    pub(crate) retried: RoaringBitmap,
 }
 
 impl JobRow {
@@ -145,6 +153,11 @@ pub(crate) fn get(read: &impl Read, jid: JobId) -> Result<Option<JobRow>, StoreE
 pub(crate) fn put(overlay: &mut Overlay, jid: JobId, row: &JobRow) {
     overlay.put(Table::Jobs, key(jid), saltern_wire::encode(row));
     overlay.put(Table::OpenJobs, key(jid), []);
+}
+
+/// Replaces the row of a stored job, which stays open or closed and keeps its status.
+pub(crate) fn replace(overlay: &mut Overlay, jid: JobId, row: &JobRow) {
+    overlay.put(Table::Jobs, key(jid), saltern_wire::encode(row));
 }
 
 /// Stores the status of an open job, which shows whether it is paused or was ended early.
@@ -322,6 +335,7 @@ fn encode_progress(progress: Progress) -> u8 {
         Progress::Killed => 10,
         Progress::Superseded => 11,
         Progress::LeftOut => 12,
+        Progress::GivenUp => 13,
     }
 }
 
@@ -340,6 +354,7 @@ fn decode_progress(code: u8) -> Option<Progress> {
         10 => Progress::Killed,
         11 => Progress::Superseded,
         12 => Progress::LeftOut,
+        13 => Progress::GivenUp,
         _ => return None,
     })
 }
@@ -396,8 +411,8 @@ mod tests {
         }
 
         assert_eq!(
-            [11, 12, 13].map(decode_progress),
-            [Some(Progress::Superseded), Some(Progress::LeftOut), None]
+            [11, 12, 13, 14].map(decode_progress),
+            [Some(Progress::Superseded), Some(Progress::LeftOut), Some(Progress::GivenUp), None]
         );
     }
 }

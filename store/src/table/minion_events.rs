@@ -34,7 +34,7 @@ pub(crate) struct SenderRow {
 pub(crate) struct PublishedRequest {
     /// The hash of the events.
     pub(crate) digest: u64,
-    /// The time of the first copy.
+    /// The time of the latest copy.
     pub(crate) time: LogicalTime,
     /// The master and the number of each copy so far.
     pub(crate) copies: Vec<(MasterId, u32)>,

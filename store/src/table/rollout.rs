@@ -34,8 +34,9 @@ pub(crate) fn put(overlay: &mut Overlay, all: &mut Rollouts, mut rollout: Rollou
     let of_waves = rollout.waves.iter_mut().map(|wave| &mut wave.minions);
     let of_steps = rollout.spec.back_to.iter_mut().map(|step| &mut step.minions);
     let of_runs = rollout.spec.earlier_runs.iter_mut().map(|group| &mut group.minions);
-    let of_jobs = (rollout.jobs.iter_mut())
-        .flat_map(|job| [&mut job.started, &mut job.passed, &mut job.failed]);
+    let of_jobs = (rollout.jobs.iter_mut()).flat_map(|job| {
+        [&mut job.started, &mut job.passed, &mut job.failed, &mut job.overdue, &mut job.given_up]
+    });
     let of_parts = of_waves.chain(of_steps).chain(of_runs).chain(of_jobs);
     for minions in own.into_iter().chain(left_out).chain(of_parts) {
         minions.remove_run_compression();

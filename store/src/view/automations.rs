@@ -1,16 +1,17 @@
 //! Reads automations, their memory, and the history of their reactions and runner calls.
 
 use crate::error::StoreError;
-use crate::machine::automation::{refusal, shares, workflow};
+use crate::machine::automation::{
+    effect, has_unfinished_batches, minions_at_limit, refusal, runner_calls_of, shares, workflow,
+};
 use crate::table::automation;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
-use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_model::automation::reaction::{ActionOutcome, ActionSource, JobEffect, ReactionRecord};
 use saltern_model::automation::step::Action;
-use saltern_model::automation::{Automation, AutomationId, Definition, DefinitionKind};
+use saltern_model::automation::{Automation, AutomationId, Definition};
 use saltern_wire::event::Cursor;
 use saltern_wire::{JobId, LogicalTime, Map, Value};
-use std::collections::BTreeMap;
 
 /// The minions that have too many unfinished jobs of one automation.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -89,16 +90,7 @@ impl Tables {
     /// Returns the number of runner calls in progress that the automation `id` has started. They
     /// include its orchestrations.
     pub fn runner_calls_of(&self, id: &AutomationId) -> u64 {
-        let live = self.live();
-        let rows = live.index.automations.rows.values();
-        let own = rows.filter(|row| {
-            matches!(&row.automation.definition.kind, DefinitionKind::Runner(started)
-                if started.cause.as_ref().is_some_and(|cause| cause.rule == *id))
-        });
-        let orchestrations = workflow::all(&live.index).filter(|each| {
-            each.parent.is_none() && each.starter.cause().is_some_and(|cause| cause.rule == *id)
-        });
-        (own.count() + orchestrations.count()) as u64
+        runner_calls_of(&self.live().index, id)
     }
 
     /// Returns the minions that have at least `jobs_max` unfinished jobs of the automation `id`.
@@ -109,26 +101,10 @@ impl Tables {
             return busy;
         }
 
-        let jobs = || live.index.open.values().filter(|job| job.rule.as_ref() == Some(id));
-        let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
-        for job in jobs() {
-            // No further minion starts a suspended job, so the job must not hold up its schedule.
-            let mut unfinished = job.accepted.clone();
-            if !live.index.is_suspended(job) {
-                unfinished |= &job.waiting | &job.queued;
-            }
-            for minion in unfinished {
-                *counts.entry(minion).or_default() += 1;
-            }
-        }
-        let at_limit = counts.into_iter().filter(|(_, count)| *count >= jobs_max);
-        busy.minions = at_limit.map(|(minion, _)| minion).collect();
+        busy.minions = minions_at_limit(&live.index, id, jobs_max);
+        busy.has_unfinished_batches = has_unfinished_batches(&live.index, id, jobs_max);
 
-        let batches = jobs().filter(|job| job.batch.is_some() && !job.queued.is_empty());
-        let batches = batches.filter(|job| !live.index.is_suspended(job));
-        busy.has_unfinished_batches = batches.count() as u64 >= u64::from(jobs_max);
-
-        for job in jobs() {
+        for job in live.index.open.values().filter(|job| job.rule.as_ref() == Some(id)) {
             if !job.waiting.is_disjoint(&busy.minions) {
                 busy.newest_unaccepted = busy.newest_unaccepted.max(Some(job.opened));
             }
@@ -162,7 +138,7 @@ impl Tables {
 
         // The id of a schedule's record may equal that of an event, but is unrelated to it.
         records.retain(|record| record.occurrences.is_none());
-        Ok(records)
+        self.with_job_effects(records)
     }
 
     /// Returns up to `limit` reactions of the rule `id`, newest first. With `before`, only the
@@ -176,7 +152,46 @@ impl Tables {
         limit: usize,
     ) -> Result<Vec<ReactionRecord>, StoreError> {
         let before = before.unwrap_or(Cursor::after_entry(u64::MAX));
-        self.read_checked(|live| automation::records_of_rule(&live.kv, id, before, limit))
+        let records =
+            self.read_checked(|live| automation::records_of_rule(&live.kv, id, before, limit))?;
+        self.with_job_effects(records)
+    }
+
+    /// Returns whether the job `jid` counts as a failure of its rule or schedule.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn is_failure_of_automation(&self, jid: JobId) -> Result<bool, StoreError> {
+        let found = self.read_checked(|live| effect::of_job(&live.kv, jid))?;
+        Ok(matches!(found, Some(JobEffect::Failed(_) | JobEffect::Retried(_))))
+    }
+
+    /// Adds to each action of `records` what has come of its job.
+    fn with_job_effects(
+        &self,
+        mut records: Vec<ReactionRecord>,
+    ) -> Result<Vec<ReactionRecord>, StoreError> {
+        for action in records.iter_mut().flat_map(|record| &mut record.actions) {
+            let ActionOutcome::Opened(jid) = action.outcome else { continue };
+
+            // The bad row of one job must not hide the history.
+            action.job = match self.read_checked(|live| effect::of_job(&live.kv, jid)) {
+                Err(StoreError::BadRow(_)) => None,
+                found => found?,
+            };
+        }
+        Ok(records)
+    }
+
+    /// Returns the ordinals of the minions on which a retry may run the call `source` of `record`
+    /// again. Returns `None` if the call has never opened a job, so that it may run on any minion.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn retry_targets(
+        &self,
+        record: &ReactionRecord,
+        source: &ActionSource,
+    ) -> Result<Option<RoaringBitmap>, StoreError> {
+        self.read_checked(|live| effect::retry_targets(&live.kv, record, source))
     }
 
     /// Returns the outcome of the runner call `jid`, which is `Started` while the call is in

@@ -3,10 +3,11 @@
 use crate::error::StoreError;
 use crate::index::{Index, OpenJob};
 use crate::kv::Kv;
+use crate::machine::automation::rollout::is_dropped;
 use crate::table::job::{self, JobRow};
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
-use saltern_model::batch::{BatchView, JobStatus, OFFER_CUTOFF_MS};
+use saltern_model::batch::{BatchView, EndReason, JobStatus, OFFER_CUTOFF_MS};
 use saltern_wire::batch::SlotVerdict;
 use saltern_wire::cast;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
@@ -40,7 +41,7 @@ impl Tables {
     }
 
     /// Returns the progress of the batched job `jid`, or `None` if the job is not batched or not
-    /// open.
+    /// open. A job that is only ordered counts as batched here.
     pub fn batch_of(&self, jid: &JobId) -> Option<BatchView> {
         let live = self.live();
         live.index.open.get(jid).and_then(open_batch_view)
@@ -57,6 +58,30 @@ impl Tables {
     pub fn is_killed(&self, jid: &JobId) -> bool {
         let live = self.live();
         live.index.open.get(jid).is_some_and(|open| open.is_killed())
+    }
+
+    /// Returns the reason why the job `jid` was ended early, if it was.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn end_reason(&self, jid: &JobId) -> Result<Option<EndReason>, StoreError> {
+        self.read_checked(|live| match live.index.open.get(jid) {
+            Some(open) => Ok(open.status.end_reason),
+            None => Ok(job::get_end(&live.kv, *jid)?.and_then(|end| end.ending)),
+        })
+    }
+
+    /// Returns whether the minion `ordinal` must not continue its run of the job `jid`, which may
+    /// have closed: the job was killed, or its rollout has gone on without the offline minion.
+    ///
+    /// Fails if the row of a closed job cannot be read.
+    pub fn is_killed_for(&self, jid: &JobId, ordinal: Ordinal) -> Result<bool, StoreError> {
+        self.read_checked(|live| {
+            if let Some(open) = live.index.open.get(jid) {
+                return Ok(open.is_killed() || is_dropped(&live.index, *jid, ordinal.0));
+            }
+            let end = job::get_end(&live.kv, *jid)?;
+            Ok(end.is_some_and(|end| end.ending == Some(EndReason::Killed)))
+        })
     }
 
     /// Returns whether the minion `ordinal` is in the queue of the open job `jid`.
@@ -88,7 +113,7 @@ impl Tables {
 
             let batch = open.filter(|open| open.has_confirmed_slot(ordinal));
             let Some(batch) = batch else { return Ok(Some(SlotVerdict::Denied)) };
-            batch.is_killed()
+            batch.is_killed() || is_dropped(&live.index, *jid, ordinal.0)
         };
 
         if is_killed {
@@ -133,7 +158,7 @@ fn open_batch_view(open: &OpenJob) -> Option<BatchView> {
 }
 
 /// Returns the batch progress of the job `jid`, whether it is open or finished. Returns `None` if
-/// it is not batched.
+/// it is not batched. A job that is only ordered is shown as a batch while it is paused.
 pub(super) fn batch_progress(
     kv: &Arc<dyn Kv>,
     index: &Index,
@@ -142,11 +167,16 @@ pub(super) fn batch_progress(
 ) -> Result<Option<BatchView>, StoreError> {
     let Some(policy) = row.batch_policy else { return Ok(None) };
     if let Some(open) = index.open.get(&jid) {
-        return Ok(open_batch_view(open));
+        return Ok(
+            open_batch_view(open).filter(|_| policy.limits_concurrency() || open.status.paused)
+        );
+    }
+    if !policy.limits_concurrency() {
+        return Ok(None);
     }
 
     let ending = job::get_end(kv, jid)?.and_then(|end| end.ending);
     let slots = cast::saturating::<u32>(policy.size.slot_count(row.expected.len()));
-    let status = JobStatus { paused: false, end_reason: ending };
+    let status = JobStatus::unpaused(ending);
     Ok(Some(BatchView { policy, slots, held: 0, running: 0, cooling_down: 0, status }))
 }

@@ -9,7 +9,7 @@ use saltern_model::binary::BinaryRecord;
 use saltern_model::environment::EnvironmentRecord;
 use saltern_wire::LogicalTime;
 use saltern_wire::binary::BinaryId;
-use saltern_wire::fetch::Revisions;
+use saltern_wire::fetch::{EnvironmentStop, RevisionAge, Revisions};
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -60,6 +60,30 @@ impl Tables {
     /// and the options that they are rendered with.
     pub fn revisions(&self) -> Revisions {
         current_revisions(&self.live().index)
+    }
+
+    /// Returns the environments of files and pillar that have been rolled back or are frozen.
+    pub fn environment_stops(&self) -> Vec<EnvironmentStop> {
+        let live = self.live();
+        let index = &live.index;
+        let Some(ages) = ages_of(index, &Revisions::default()) else { return Vec::new() };
+
+        let mut stops = Vec::new();
+        for ((tree, environment), row) in &index.environments {
+            if !matches!(tree, TreeKind::Files | TreeKind::Pillar) {
+                continue;
+            }
+            let rollbacks = row.revisions.iter().filter(|revision| revision.restores.is_some());
+
+            // A freeze that a restore has brought back can have the index of another log.
+            let freeze = of_environment(&index.freezes, *tree, environment)
+                .filter(|row| row.freeze.id <= index.applied)
+                .map(|row| RevisionAge::new(ages.generation, row.freeze.id));
+            if let Some(age) = rollbacks.map(|revision| revision.age()).chain(freeze).max() {
+                stops.push(EnvironmentStop { tree: *tree, environment: environment.clone(), age });
+            }
+        }
+        stops
     }
 
     /// Lets a run at `revisions`, in which earlier commits were selected, take hosts back from

@@ -134,7 +134,7 @@ impl Tables {
                 let is_of_rollout =
                     workflow.is_some_and(|workflow| workflow.kind == WorkflowKind::Rollout);
                 let has_queue = open.status.end_reason.is_none() && !open.queued.is_empty();
-                if open.batch.is_some() && has_queue && !is_of_rollout {
+                if open.limits_concurrency() && has_queue && !is_of_rollout {
                     batches.push((*jid, open.queued.clone()));
                 }
             }

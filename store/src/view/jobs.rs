@@ -9,7 +9,7 @@ use crate::table::{job, returns};
 use crate::tables::Tables;
 use crate::view::batch;
 use roaring::RoaringBitmap;
-use saltern_model::batch::BatchView;
+use saltern_model::batch::{BatchPolicy, BatchView};
 use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress, ReturnRecord, Unexpanded};
@@ -53,6 +53,8 @@ pub struct JobRecord {
     pub done: Option<LogicalTime>,
     /// The progress of the batch, if the job is batched.
     pub batch: Option<BatchView>,
+    /// The rules for the job's slots. Unlike `batch`, this is set for a job that is only ordered.
+    pub batch_policy: Option<BatchPolicy>,
 }
 
 /// A job as it appears in a list of jobs.
@@ -134,6 +136,7 @@ impl Tables {
                     | Progress::Expired
                     | Progress::Unreachable
                     | Progress::Cancelled
+                    | Progress::GivenUp
                     | Progress::Held
                     | Progress::Skipped
                     | Progress::Superseded
@@ -154,6 +157,7 @@ impl Tables {
                 left_out,
                 done: job::get_end(&live.kv, *jid)?.map(|end| end.done),
                 batch,
+                batch_policy: row.batch_policy,
             }))
         })
     }
@@ -475,7 +479,7 @@ impl Tables {
     pub fn state_run_width(&self, jid: &JobId) -> u64 {
         let live = self.live();
         let open = live.index.open.get(jid);
-        open.filter(|open| open.state_call.is_some() && open.batch.is_none())
+        open.filter(|open| open.state_call.is_some() && !open.limits_concurrency())
             .map_or(0, |open| open.expected.len())
     }
 

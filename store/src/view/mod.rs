@@ -25,6 +25,7 @@ mod notices;
 mod omitted;
 mod open_work;
 mod orchestrations;
+mod order;
 mod peers;
 mod pillar;
 mod quotas;
@@ -33,6 +34,7 @@ mod rollouts;
 mod saved_commands;
 mod staging;
 mod targets;
+mod unfinished;
 mod webhooks;
 mod windows;
 
@@ -51,6 +53,7 @@ pub use machines::MachineStep;
 pub use minions::FactsRecord;
 pub use orchestrations::StoredOrchestration;
 pub use targets::{MineReader, SelectError};
+pub use unfinished::UnfinishedJob;
 
 use crate::tables::Tables;
 use saltern_wire::LogIndex;

@@ -7,11 +7,10 @@ use crate::error::StoreError;
 use crate::table::orchestration as table;
 use crate::tables::Tables;
 use saltern_wire::id::MASTER_ID;
-use saltern_wire::job::{OutcomeKind, Progress};
+use saltern_wire::job::Progress;
+use saltern_wire::state_run::StateRunVerdict;
 use saltern_wire::value::check_depth;
-use saltern_wire::{
-    JobId, OMITTED, Value, has_changed_state, has_no_failed_state, omitted_returns,
-};
+use saltern_wire::{JobId, OMITTED, Value, has_changed_state, omitted_returns};
 use serde_json::json;
 
 /// The maximum number of bytes of JSON that are added to one orchestration's return.
@@ -66,13 +65,11 @@ impl Tables {
             if progress == Progress::LeftOut && record.outcome.value.is_string() {
                 continue;
             }
+            let verdict = record.outcome.judge_state_run();
             let value = record.outcome.value;
 
             // `salt.state` does not list a minion that has succeeded without changes.
-            let is_clean = record.outcome.success
-                && record.outcome.kind != OutcomeKind::OutputDropped
-                && (value.is_string() || has_no_failed_state(&value))
-                && !has_changed_state(&value);
+            let is_clean = verdict == StateRunVerdict::Succeeded && !has_changed_state(&value);
             if (runs_states && is_clean) || check_depth([&value]).is_err() {
                 continue;
             }

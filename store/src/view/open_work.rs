@@ -63,7 +63,7 @@ fn describe(
     };
 
     let name_and_user = match kind {
-        WorkKind::Batch | WorkKind::WaitingJob => {
+        WorkKind::Batch | WorkKind::WaitingJob | WorkKind::RuleJob => {
             let row = job::get(read, jid)?.filter(|row| row.expected.iter().any(is_readable));
             let decoded = row.map(|row| job::decode_job(jid, &row.job)).transpose()?;
             decoded.map(|decoded| (decoded.function, decoded.user))

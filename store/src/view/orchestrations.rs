@@ -3,8 +3,9 @@
 use super::omitted::RESTORED_BYTES_MAX;
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::automation::workflow;
+use crate::machine::automation::{paused_batches, workflow};
 use crate::table::orchestration as table;
+use crate::table::overlay::Read;
 use crate::tables::Tables;
 use saltern_model::access::Grant;
 use saltern_model::automation::orchestration::{
@@ -78,16 +79,21 @@ impl Tables {
     ) -> Result<Vec<OrchestrationSummary>, StoreError> {
         let mut found = Vec::new();
         if only_open {
-            let open = self.open_orchestrations()?.into_iter().rev().map(|record| record.summary);
+            let open = self.open_orchestrations()?.into_iter().rev();
             found.extend(open.filter(|each| before.is_none_or(|before| each.jid < before)));
             found.retain(wanted);
         } else {
             for _ in 0..EXAMINED_MAX / PAGE_RECORDS {
-                let page = self
-                    .read_checked(|live| table::records_before(&live.kv, before, PAGE_RECORDS))?;
+                let page: Vec<OrchestrationSummary> = self.read_checked(|live| {
+                    let records = table::records_before(&live.kv, before, PAGE_RECORDS)?;
+                    let show = |record: OrchestrationRecord| {
+                        shown_summary(&live.kv, &live.index, record.summary)
+                    };
+                    records.into_iter().map(show).collect()
+                })?;
                 let is_last = page.len() < PAGE_RECORDS;
-                before = page.last().map(|record| record.summary.jid);
-                found.extend(page.into_iter().map(|record| record.summary).filter(wanted));
+                before = page.last().map(|summary| summary.jid);
+                found.extend(page.into_iter().filter(wanted));
                 if is_last || found.len() >= limit {
                     break;
                 }
@@ -112,7 +118,10 @@ impl Tables {
         &self,
         jid: JobId,
     ) -> Result<Option<OrchestrationSummary>, StoreError> {
-        Ok(self.orchestration_record(jid)?.map(|record| record.summary))
+        self.read_checked(|live| {
+            let record = table::record(&live.kv, jid)?;
+            record.map(|record| shown_summary(&live.kv, &live.index, record.summary)).transpose()
+        })
     }
 
     /// Returns the orchestration `jid` with its steps, or `None` if it is not retained.
@@ -126,7 +135,8 @@ impl Tables {
                 step.waits_for = wait.and_then(|wait| waits_for(&live.index, wait));
                 steps.push(step);
             }
-            Ok(Some(OrchestrationView { summary: record.summary, errors: record.errors, steps }))
+            let summary = shown_summary(&live.kv, &live.index, record.summary)?;
+            Ok(Some(OrchestrationView { summary, errors: record.errors, steps }))
         })
     }
 
@@ -216,18 +226,36 @@ impl Tables {
         })
     }
 
-    /// Returns the records of the open orchestrations, oldest first.
-    fn open_orchestrations(&self) -> Result<Vec<OrchestrationRecord>, StoreError> {
+    /// Returns the summaries of the open orchestrations, oldest first.
+    fn open_orchestrations(&self) -> Result<Vec<OrchestrationSummary>, StoreError> {
         self.read_checked(|live| {
-            let mut records = Vec::new();
+            let mut summaries = Vec::new();
             for open in workflow::all(&live.index) {
-                if open.kind == WorkflowKind::Orchestration {
-                    records.extend(table::record(&live.kv, open.jid)?);
+                if open.kind == WorkflowKind::Orchestration
+                    && let Some(record) = table::record(&live.kv, open.jid)?
+                {
+                    summaries.push(shown_summary(&live.kv, &live.index, record.summary)?);
                 }
             }
-            Ok(records)
+            Ok(summaries)
         })
     }
+}
+
+/// Returns the stored `summary` as operators see it: an orchestration whose batch is paused has the
+/// status `Paused` too.
+fn shown_summary(
+    read: &impl Read,
+    index: &Index,
+    mut summary: OrchestrationSummary,
+) -> Result<OrchestrationSummary, StoreError> {
+    if summary.status == OrchestrationStatus::Running
+        && let Some(open) = workflow::find(index, summary.jid)
+        && !paused_batches(read, index, open)?.is_empty()
+    {
+        summary.status = OrchestrationStatus::Paused;
+    }
+    Ok(summary)
 }
 
 /// Returns the part of `wait` that is still outstanding, or `None` if the leader has only to note

@@ -12,7 +12,7 @@ use saltern_model::access::{Actor, ReadScope, site_of};
 use saltern_model::automation::workflow::WorkflowKind;
 use saltern_model::freeze::{NAMED_MAX, name_some};
 use saltern_model::rollout::record::{RolloutJob, Stage, removed_notice};
-use saltern_model::rollout::view::JobPurpose;
+use saltern_model::rollout::view::{JobPurpose, OVERDUE};
 use saltern_model::rollout::{
     MinionState, Rollout, RolloutMinion, RolloutSpec, RolloutStatus, RolloutSummary, RolloutView,
     RolloutWait, WaveStatus, WaveView,
@@ -107,6 +107,14 @@ impl Tables {
         let live = self.live();
         let rollout = live.index.automations.rollouts.get(&id);
         rollout.map(|rollout| awaited(&live.index, rollout, true)).unwrap_or_default()
+    }
+
+    /// Returns the ordinals of the minions that have accepted the current job of the rollout `id`,
+    /// and for which the rollout still waits. A check also has those that have not accepted it.
+    pub fn running_minions(&self, id: JobId) -> RoaringBitmap {
+        let live = self.live();
+        let rollout = live.index.automations.rollouts.get(&id);
+        rollout.map(|rollout| awaited(&live.index, rollout, false)).unwrap_or_default()
     }
 
     /// Returns the ordinals of the minions on which the rollout `id` has yet to apply its plan or,
@@ -345,6 +353,7 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
         healthy_for_ms: request.healthy_for_ms,
         soak_ms: request.soak_ms,
         timeout_ms: request.timeout_ms,
+        time_limit_ms: request.time_limit_ms,
         check_site: request.check_url.as_deref().map(site_of),
         promotion: rollout.promotion.clone(),
         approve: request.approve,
@@ -388,7 +397,9 @@ fn minion_view(
     };
 
     let mut jid = failed_in.filter(|_| !is_lost).or(applied).map(|job| job.jid);
-    let mut detail = is_lost.then_some("stopped answering after it had started to apply the plan");
+    let mut detail = failed_in
+        .and_then(|job| why_abandoned(job, minion))
+        .or(is_lost.then_some("stopped answering after it had started to apply the plan"));
     let mut state = match applied {
         _ if is_lost => MinionState::Lost,
         _ if failed_in.is_some() => MinionState::Failed,
@@ -420,7 +431,8 @@ fn minion_view(
             state = MinionState::NotRolledBack;
             jid = Some(job.jid);
             let was_lost = is_running(job) || job.passed.contains(minion);
-            detail = was_lost.then_some("stopped answering during the rollback");
+            detail = why_abandoned(job, minion)
+                .or(was_lost.then_some("stopped answering during the rollback"));
         } else if rolled_back.contains(minion) {
             state = MinionState::RolledBack;
             let last_job = rollout.rollback_jobs().find(|job| Some(job.step) == last_step);
@@ -451,6 +463,16 @@ fn minion_view(
         jid,
         detail: detail.map(str::to_owned),
     })
+}
+
+/// Returns why the rollout stopped waiting for `minion` in `job`, unless that was for being
+/// offline.
+fn why_abandoned(job: &RolloutJob, minion: u32) -> Option<&'static str> {
+    if job.overdue.contains(minion) {
+        Some(OVERDUE)
+    } else {
+        job.given_up.contains(minion).then_some("was given up by an operator")
+    }
 }
 
 /// Returns one line about the first failure in `value`, which a minion has returned for a state run

@@ -6,14 +6,14 @@ use crate::world::{
     outcome, record_return, return_parts, set_setting, sign, submit_key,
 };
 use saltern_model::access::{Actor, ApiToken, Grant, Role};
-use saltern_model::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
+use saltern_model::automation::reaction::{ActionOutcome, ActionSource, JobEffect, SkipReason};
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::automation::step::{Action, Decision};
 use saltern_model::automation::{self, Automation, AutomationId, PauseReason, Step};
 use saltern_model::event::SentEvent;
 use saltern_store::command::{
-    AccessCommand, Applied, AutomationCommand, Command, CommandError, Effect, MasterCommand,
-    RefusalKind, Reply,
+    AccessCommand, Applied, AutomationCommand, Command, CommandError, Effect, JobCommand,
+    MasterCommand, RefusalKind, Reply,
 };
 use saltern_store::quota::Account;
 use saltern_wire::event::{Cause, Cursor, Origin};
@@ -21,9 +21,10 @@ use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::freeze::FreezeOwner;
-use saltern_wire::job::Job;
+use saltern_wire::job::{Job, Outcome};
 use saltern_wire::opaque::Opaque;
 use saltern_wire::runner::{Client, KeyChange, RunnerCall};
+use saltern_wire::state_run::RETCODE_LEFT_OUT;
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 use std::time::Duration;
@@ -198,6 +199,29 @@ impl World {
     fn outcomes(&self, revision: u64) -> Vec<ActionOutcome> {
         let records = self.replica.tables.reactions_to(event(revision)).unwrap();
         records.into_iter().flat_map(|record| record.actions).map(|each| each.outcome).collect()
+    }
+
+    /// Lets the rule open a job for the minions `ordinals`, in reaction to the event `revision`.
+    fn react(&mut self, revision: u64, ordinals: &[u32]) -> JobId {
+        let action = self.open_job("test.ping", ordinals);
+        self.step(vec![decision(revision, vec![action])]).unwrap();
+        let ActionOutcome::Opened(jid) = self.outcomes(revision)[0] else { panic!("not opened") };
+        jid
+    }
+
+    fn answer(&mut self, jid: JobId, ordinal: u32, success: bool) {
+        let returned = record_return(ordinal, return_parts(jid, &outcome("x", success)));
+        self.replica.run(returned).unwrap();
+    }
+
+    /// Returns what has come of the first job of the reaction to the event `revision`.
+    fn effect(&self, revision: u64) -> JobEffect {
+        let records = self.replica.tables.reactions_to(event(revision)).unwrap();
+        records[0].actions[0].job.clone().unwrap()
+    }
+
+    fn is_failing(&self) -> bool {
+        self.row().last_error.is_some_and(|error| error.is_current(self.replica.now))
     }
 
     fn job_count(&self) -> usize {
@@ -529,6 +553,134 @@ fn only_failed_actions_are_retried_and_only_once() {
     ));
 }
 
+#[test]
+fn a_job_counts_as_failed_once_at_its_first_failed_minion() {
+    let mut world = World::new(&json!({}));
+    let jid = world.react(100, &[1, 2]);
+    let version = world.row().version;
+    assert_eq!(world.effect(100), JobEffect::Running);
+
+    world.answer(jid, 1, false);
+    assert_eq!(world.row().counts.failed, 1);
+    let listed = world.replica.tables.search_jobs(None, 9, &Default::default(), |_| true).unwrap();
+    assert_eq!(listed.len(), 1, "the job's row was rewritten, but it is the same job");
+    let mut world = world.restart();
+    world.answer(jid, 2, false);
+
+    let row = world.row();
+    assert_eq!((row.counts.failed, row.version), (1, version));
+    let message = row.last_error.unwrap().message.to_string();
+    assert!(message.starts_with(&format!("job {jid} failed on web1")), "{message}");
+    assert!(matches!(world.effect(100), JobEffect::Failed(_)));
+}
+
+#[test]
+fn an_expired_job_counts_as_failed_and_a_killed_one_does_not() {
+    let mut world = World::new(&json!({}));
+    let killed = world.react(100, &[1]);
+    world.replica.run(Command::Job(JobCommand::End { jid: killed, by: "ann".into() })).unwrap();
+    let expired = world.react(101, &[2]);
+
+    for _ in 0..40 {
+        world.replica.advance_seconds(3);
+        world.replica.apply(Command::Tick);
+    }
+
+    assert_eq!((world.row().counts.failed, world.effect(100)), (1, JobEffect::Withdrawn));
+    let message = world.row().last_error.unwrap().message.to_string();
+    assert!(message.starts_with(&format!("job {expired} expired for db1")), "{message}");
+}
+
+#[test]
+fn a_rule_fails_until_its_jobs_succeed_on_the_minions_where_they_failed() {
+    let mut world = World::new(&json!({}));
+
+    for (revision, ordinal, success, is_failing) in [
+        (100, 1, false, true),
+        (101, 2, false, true),
+        (102, 2, true, true),
+        (103, 1, true, false),
+        (104, 1, false, true),
+    ] {
+        let jid = world.react(revision, &[ordinal]);
+        world.answer(jid, ordinal, success);
+        assert_eq!(world.is_failing(), is_failing, "after event {revision}");
+    }
+    assert_eq!(world.effect(103), JobEffect::Succeeded);
+}
+
+#[test]
+fn a_success_from_before_a_failure_does_not_resolve_it() {
+    let mut world = World::new(&json!({}));
+    let slow = world.react(100, &[1, 2]);
+    world.answer(slow, 1, true);
+    let later = world.react(101, &[1]);
+    world.answer(later, 1, false);
+
+    world.answer(slow, 2, true);
+
+    assert!(world.is_failing());
+}
+
+#[test]
+fn a_run_that_is_left_out_fails_a_rule_but_not_a_schedule() {
+    let mut world = World::new(&json!({}));
+    let mut config = shop_with(&json!({}));
+    config["schedule"] =
+        json!({ "nightly": { "function": "state.apply", "tgt": "*", "hours": 24 } });
+    world.run(push(&config, None)).unwrap();
+    let nightly = AutomationId("nightly".into());
+
+    // Returns whether `id` is failing after a job with these outcomes on the two minions.
+    let mut is_failing_after = |id: &AutomationId, outcomes: [&Outcome; 2]| {
+        world.replica.advance_seconds(1);
+        let plain = job(world.replica.now, 1, &[1, 2], 60_000);
+        let cause = Some(Cause::of(id.clone()));
+        let job = Job { function: "state.apply".into(), cause, ..plain };
+        world.replica.run(Command::Job(JobCommand::Open { job: sign(&job) })).unwrap();
+        for (ordinal, returned) in (1..).zip(outcomes) {
+            world.replica.record(ordinal, return_parts(job.jid, returned));
+        }
+
+        let error = world.replica.tables.automation(id).unwrap().last_error;
+        let is_failing = error.is_some_and(|error| error.is_current(world.replica.now));
+        assert_eq!(world.replica.tables.is_failure_of_automation(job.jid).unwrap(), is_failing);
+        is_failing
+    };
+
+    let left_out = Outcome { retcode: RETCODE_LEFT_OUT, ..outcome("Left out: frozen", false) };
+    let (good, bad) = (outcome("x", true), outcome("x", false));
+    assert!(is_failing_after(&shop(), [&left_out, &good]));
+    assert!(!is_failing_after(&nightly, [&left_out, &good]));
+
+    // A minion that is left out hides neither the failure nor the recovery of another.
+    assert!(is_failing_after(&nightly, [&left_out, &bad]));
+    assert!(!is_failing_after(&nightly, [&left_out, &good]));
+}
+
+#[test]
+fn a_failed_job_is_retried_once_on_each_minion_where_it_has_failed() {
+    let mut world = World::new(&json!({}));
+    let jid = world.react(100, &[1, 2]);
+    let retry = |world: &mut World, ordinals: &[u32]| {
+        let actions = with_sources(vec![world.open_job("test.ping", ordinals)]);
+        world.run(AutomationCommand::Retry { id: shop(), cause: cause(100), actions })
+    };
+
+    // The second minion may still be running the job.
+    world.answer(jid, 1, false);
+    assert_refused(retry(&mut world, &[1, 2]), "because it has not failed");
+    retry(&mut world, &[1]).unwrap();
+    assert!(matches!(world.effect(100), JobEffect::Retried(_)));
+    let mut world = world.restart();
+    assert_refused(retry(&mut world, &[1]), "or another retry has run it");
+
+    world.answer(jid, 2, false);
+    assert!(matches!(world.effect(100), JobEffect::Failed(_)));
+    retry(&mut world, &[2]).unwrap();
+    assert_eq!(world.job_count(), 3);
+}
+
 /// Returns a world whose rule has reacted to reactions until it has paused itself.
 fn world_after_a_loop() -> World {
     let mut world = World::new(&json!({}));
@@ -562,6 +714,19 @@ fn a_rule_that_keeps_reacting_to_reactions_pauses_itself() {
     assert_eq!(last_audit_entry(&world), ("rule shop".into(), "automation.pause".into()));
     world.set_paused(false);
     assert_eq!(world.row().cursor, paused.cursor, "no event is lost");
+}
+
+#[test]
+fn a_rule_that_has_paused_itself_holds_its_ordered_jobs() {
+    let mut world = world_after_a_loop();
+    let job = job(world.replica.now, 1, &[1], 60_000);
+    let jid = job.jid;
+
+    world.replica.run(crate::order::open_ordered("shop", job)).unwrap();
+
+    assert!(world.replica.tables.is_held_by_pause(&jid));
+    world.set_paused(false);
+    assert!(!world.replica.tables.is_held_by_pause(&jid));
 }
 
 /// Recovers the cluster, and returns the position after that log entry.

@@ -28,6 +28,7 @@ fn policy(size: &str) -> BatchPolicy {
         wait_ms: 0,
         failhard: false,
         slot_timeout_ms: 60_000,
+        ordered: false,
     }
 }
 
@@ -466,6 +467,72 @@ fn a_job_is_paused_resumed_and_ended() {
     }
 }
 
+fn give_up(jid: JobId, names: &[&str]) -> Command {
+    let minions = names.iter().map(|name| name.parse().unwrap()).collect();
+    Command::Job(JobCommand::GiveUp { jid, minions })
+}
+
+#[test]
+fn giving_up_on_a_minion_frees_its_slot_and_keeps_its_late_return() {
+    let mut replica = replica_with_minions(&TestStorage::memory());
+    let jid = open(&mut replica, policy("1"));
+    replica.run(accept_job(jid, 1)).unwrap();
+
+    let reason = refusal_text(replica.run(give_up(jid, &["a", "z"])), RefusalKind::Conflict);
+    assert!(reason.contains("cannot give up on z"), "{reason}");
+    refusal_text(replica.run(give_up(jid, &[])), RefusalKind::Invalid);
+
+    assert_eq!(granted_slots(&replica.apply(give_up(jid, &["a", "b"]))), [3]);
+    assert_eq!(minion_progress(&replica, jid)[..3], [Progress::GivenUp, Expired, Waiting]);
+    refusal_text(replica.run(give_up(jid, &["a"])), RefusalKind::Conflict);
+
+    assert_eq!(granted_slots(&replica.apply(job_return(jid, 1, true))), [0; 0]);
+    assert_eq!(minion_progress(&replica, jid)[0], Returned);
+}
+
+#[test]
+fn giving_up_on_an_offer_expires_it_only_in_a_batch() {
+    let mut replica = replica_with_minions(&TestStorage::memory());
+    let jid = open(&mut replica, policy("1"));
+
+    assert_eq!(granted_slots(&replica.apply(give_up(jid, &["a"]))), [2]);
+    replica.run(accept_job(jid, 1)).unwrap();
+    assert_eq!(minion_progress(&replica, jid)[..2], [Expired, Waiting]);
+
+    let mut replica = replica_with_minions(&TestStorage::memory());
+    let jid = replica.open_job(5, &[1, 2]);
+    replica.run(give_up(jid, &["a"])).unwrap();
+    assert_eq!(minion_progress(&replica, jid)[0], Progress::GivenUp);
+}
+
+#[test]
+fn a_kill_still_applies_to_a_given_up_minion_after_the_job_has_closed() {
+    for is_killed in [false, true] {
+        let mut replica = replica_with_minions(&TestStorage::memory());
+        let jid = open(&mut replica, BatchPolicy { failhard: true, ..policy("1") });
+        replica.run(accept_job(jid, 1)).unwrap();
+        if is_killed {
+            replica.run(Command::Job(JobCommand::End { jid, by: "ann".into() })).unwrap();
+        }
+        replica.run(give_up(jid, &["a"])).unwrap();
+
+        assert!(replica.tables.offers_of(&jid).is_none());
+        assert_eq!(replica.tables.is_killed_for(&jid, Ordinal(1)).unwrap(), is_killed);
+    }
+}
+
+#[test]
+fn giving_up_on_a_minion_ends_a_batch_with_failhard() {
+    let mut replica = replica_with_minions(&TestStorage::memory());
+    let jid = open(&mut replica, BatchPolicy { failhard: true, ..policy("1") });
+    replica.run(accept_job(jid, 1)).unwrap();
+
+    replica.run(give_up(jid, &["a"])).unwrap();
+
+    assert_eq!(minion_progress(&replica, jid)[1..], [Skipped; 9]);
+    assert!(replica.tables.job(&jid).unwrap().unwrap().done.is_some());
+}
+
 #[test]
 fn an_unbatched_job_can_be_killed_but_not_paused() {
     let mut replica = replica_with_minions(&TestStorage::memory());
@@ -611,6 +678,7 @@ fn case() -> impl Strategy<Value = (BatchPolicy, Vec<(Step, u64)>)> {
         wait_ms,
         failhard,
         slot_timeout_ms: 20_000,
+        ordered: false,
     });
     (policy, proptest::collection::vec(step(), 1..80))
 }

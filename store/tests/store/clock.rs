@@ -59,7 +59,13 @@ impl Work {
         let batch = job(replica.now, 10 + u64::from(number), &[1, 2], week_ms);
         let batch = Job { batched: true, ..batch };
         let size = "1".parse().unwrap();
-        let policy = BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 };
+        let policy = BatchPolicy {
+            size,
+            wait_ms: 0,
+            failhard: false,
+            slot_timeout_ms: 60_000,
+            ordered: false,
+        };
         replica.run(Command::Job(JobCommand::OpenBatch { job: sign(&batch), policy })).unwrap();
         Self { number, finished, batch: batch.jid }
     }
@@ -128,7 +134,8 @@ fn open_batch(replica: &mut TestReplica, cause: Option<Cause>, wait_ms: u64) -> 
     replica.advance_seconds(1);
     let batch = Job { batched: true, cause, ..job(replica.now, 1, &[1, 2], cast::millis(WEEK)) };
     let size = "1".parse().unwrap();
-    let policy = BatchPolicy { size, wait_ms, failhard: false, slot_timeout_ms: 60_000 };
+    let policy =
+        BatchPolicy { size, wait_ms, failhard: false, slot_timeout_ms: 60_000, ordered: false };
     replica.run(Command::Job(JobCommand::OpenBatch { job: sign(&batch), policy })).unwrap();
     batch.jid
 }
@@ -329,6 +336,9 @@ fn batches_of_one_schedule_take_turns_after_the_clocks_are_corrected() {
 
     finish(&mut replica, old, 1);
     assert_eq!(offered_after(&mut replica, 1, old), [2]);
+    assert!(offered_after(&mut replica, 1, young).is_empty(), "the batches share one slot");
+
+    finish(&mut replica, old, 2);
     assert_eq!(offered_after(&mut replica, 1, young), [2]);
 }
 

@@ -173,7 +173,7 @@ fn sample_schedule_commands() -> [(&'static str, Command); 3] {
 }
 
 /// Returns samples that contain every kind of definition, action and runner call.
-fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 6] {
+fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 7] {
     let config = json!({
         "reactor": [{ "shop": {
             "files": ["a.sls"], "from": "web*", "once_within": "5m", "max_age": "1h",
@@ -243,6 +243,7 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
         ],
     };
     let actions = vec![(source, Action::Fail("still broken".into()))];
+    let offline = ("20261123000000000001".parse().unwrap(), Ordinal(1));
 
     [
         ("automation_push", AutomationCommand::Push { definitions, based_on: Some(0) }),
@@ -250,6 +251,7 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
         ("automation_retry", AutomationCommand::Retry { id: id.clone(), cause, actions }),
         ("automation_run", AutomationCommand::Run(call(7, "test.sleep", RunnerWork::Start))),
         ("automation_cursors", AutomationCommand::MoveCursors(vec![(id.clone(), 25, event)])),
+        ("automation_offline", AutomationCommand::ExpireOffline(vec![offline])),
         ("automation_pause", AutomationCommand::SetPaused { id, paused: true }),
     ]
     .map(|(name, command)| (name, Command::Automation(command)))

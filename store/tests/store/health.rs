@@ -5,6 +5,7 @@ use crate::world::{
     record_return, return_parts, set_setting, sign,
 };
 use saltern_store::command::{Command, JobCommand, MinionCommand};
+use saltern_store::quota::Account;
 use saltern_store::view::{FailureTotals, HealthRecord};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome, ReturnPart, ScheduledRun};
@@ -173,12 +174,25 @@ fn long_runs_fix_the_findings_of_the_runs_that_they_have_overtaken() {
 }
 
 #[test]
-fn any_success_fixes_a_mistyped_sls_but_not_a_broken_highstate() {
+fn a_call_that_names_no_sls_says_nothing_about_the_host() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    let missing = error("No matching sls found for 'wbe' in env 'base'");
+
+    run(&mut replica, "state.apply wbe", &missing);
+    assert_eq!(failed_job(&replica), None);
+
+    let highstate = run(&mut replica, "state.highstate", &missing);
+    assert_eq!(failed_job(&replica), Some(highstate));
+}
+
+#[test]
+fn any_success_fixes_an_sls_that_did_not_compile_but_not_a_broken_highstate() {
     let storage = TestStorage::memory();
     let mut replica = enrolled(&storage);
     let highstate = run(&mut replica, "state.highstate", &error("Rendering SLS 'web' failed"));
-    let typo = run(&mut replica, "state.apply wbe", &error("No matching sls found for 'wbe'"));
-    assert_eq!(failed_job(&replica), Some(typo));
+    let named = run(&mut replica, "state.apply web", &error("web.sls:1: No matching sls found"));
+    assert_eq!(failed_job(&replica), Some(named));
 
     run(&mut replica, "state.apply db", &states("d=ok"));
     assert_eq!(failed_job(&replica), Some(highstate));
@@ -473,4 +487,26 @@ fn a_packed_run_cannot_evade_return_bytes_max() {
         let stored = replica.tables.return_of(&jid, Ordinal(ordinal)).unwrap().unwrap().outcome;
         assert!(!stored.success && stored.value.as_str().unwrap().contains(reason), "{stored:?}");
     }
+}
+
+#[test]
+fn a_tiny_return_pays_for_an_hour_for_the_recent_runs_that_it_rewrites() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let used = |replica: &TestReplica| replica.tables.used_bytes(&Account::Minion(WEB));
+    for sls in 0..8 {
+        let failures: Vec<String> =
+            (0..128).map(|state| format!("s{sls}-{state}=failed")).collect();
+        run(&mut replica, &format!("state.apply s{sls}"), &states(&failures.join(" ")));
+    }
+    replica.advance_seconds(2 * 3600);
+    replica.run(Command::Tick).unwrap();
+    let before = used(&replica);
+
+    // Each of the seven runs that stay has 128 fingerprints of 8 bytes.
+    run(&mut replica, "state.apply tiny", &states("a=ok"));
+    assert!(used(&replica) > before + 5000, "{before} to {}", used(&replica));
+
+    replica.advance_seconds(2 * 3600);
+    replica.run(Command::Tick).unwrap();
+    assert!(used(&replica) < before + 5000, "{before} to {}", used(&replica));
 }

@@ -819,6 +819,19 @@ fn a_listing_during_a_destruction_reports_the_duplicate_that_survives_it() {
 }
 
 #[test]
+fn a_duplicate_that_is_listed_only_after_the_destruction_is_an_orphan() {
+    let mut world = World::new();
+    let id = world.run(apply(&["a"])).tasks[0].id;
+    assert_eq!(statuses(&world.run(json!({"destroy": ["a"]}))), [Changed]);
+
+    world.replica.advance_seconds(600);
+    world.instances.push(instance(7, id, "a"));
+    world.query();
+
+    assert_eq!(world.orphans(), [OrphanKind::Unrecorded]);
+}
+
+#[test]
 fn a_key_that_arrives_just_after_its_machine_was_destroyed_is_refused() {
     let mut world = World::new();
     world.run(apply(&["a"]));

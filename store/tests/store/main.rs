@@ -39,6 +39,7 @@ mod minion_events;
 mod opaque;
 mod open_work;
 mod orchestrations;
+mod order;
 mod properties;
 mod quotas;
 mod recorded_log;

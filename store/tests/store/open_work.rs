@@ -57,7 +57,8 @@ fn job_of(scene: &mut Scene, line: &str, minions: &[u32]) -> Job {
 fn open_batch(scene: &mut Scene, line: &str, size: u32) -> JobId {
     let job = Job { batched: true, ..job_of(scene, line, &[1, 2, 3]) };
     let size = BatchSize::Minions(size);
-    let policy = BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 };
+    let policy =
+        BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms: 60_000, ordered: false };
     scene.0.run(Command::Job(JobCommand::OpenBatch { job: sign(&job), policy })).unwrap();
     job.jid
 }
@@ -158,6 +159,50 @@ fn a_rollback_pauses_a_batch_and_withdraws_its_offers_until_it_is_resumed() {
 }
 
 #[test]
+fn a_rollback_ends_the_job_of_a_rule_so_that_the_next_one_proceeds() {
+    let storage = TestStorage::memory();
+    let mut scene = scene_on(&storage);
+    let [bad, late] = [(); 2].map(|()| job_of(&mut scene, "state.apply app", &[1, 2]));
+    let (jid, late_jid) = (bad.jid, late.jid);
+    scene.0.run(crate::order::open_ordered("shop", bad)).unwrap();
+    scene.0.run(accept_job(jid, 1)).unwrap();
+
+    let work = roll_back(&mut scene);
+    scene.0.run(crate::order::open_ordered("shop", late)).unwrap();
+    let next = job_of(&mut scene, "state.apply app", &[1, 2]);
+    scene.0.run(crate::order::open_ordered("shop", next.clone())).unwrap();
+    scene.0.run(Command::Tick).unwrap();
+
+    assert_eq!(work, [OpenWork { jid, kind: WorkKind::RuleJob, is_spared: false }]);
+    assert_eq!(progress(&scene, jid), [Accepted, Progress::Skipped]);
+    assert_eq!(progress(&scene, late_jid), [Progress::Skipped; 2]);
+    assert_eq!(progress(&scene, next.jid), [Held, Waiting]);
+}
+
+#[test]
+fn a_rollback_ends_the_job_of_a_rule_even_if_it_has_a_batch_size() {
+    let storage = TestStorage::memory();
+    let mut scene = scene_on(&storage);
+    let bad = job_of(&mut scene, "state.apply app", &[1, 2]);
+    let jid = bad.jid;
+    let mut command = crate::order::open_ordered("shop", bad);
+    if let Command::Job(JobCommand::OpenBatch { policy, .. }) = &mut command {
+        policy.size = BatchSize::Minions(1);
+    }
+    scene.0.run(command).unwrap();
+    scene.0.run(accept_job(jid, 1)).unwrap();
+
+    let work = roll_back(&mut scene);
+    let next = job_of(&mut scene, "state.apply app", &[1, 2]);
+    scene.0.run(crate::order::open_ordered("shop", next.clone())).unwrap();
+    scene.0.run(Command::Tick).unwrap();
+
+    assert_eq!(work, [OpenWork { jid, kind: WorkKind::RuleJob, is_spared: false }]);
+    assert_eq!(progress(&scene, jid), [Accepted, Progress::Skipped]);
+    assert_eq!(progress(&scene, next.jid), [Held, Waiting]);
+}
+
+#[test]
 fn a_batch_that_a_rollback_has_overtaken_begins_paused() {
     let storage = TestStorage::memory();
     let mut scene = scene_on(&storage);
@@ -165,7 +210,8 @@ fn a_batch_that_a_rollback_has_overtaken_begins_paused() {
     roll_back(&mut scene);
 
     let size = BatchSize::Minions(1);
-    let policy = BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 };
+    let policy =
+        BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms: 60_000, ordered: false };
     scene.0.run(Command::Job(JobCommand::OpenBatch { job: sign(&late), policy })).unwrap();
     let repair = open_batch(&mut scene, "state.apply app", 1);
 
@@ -215,7 +261,13 @@ fn a_late_batch_that_names_no_environment_is_paused_only_for_those_who_control_i
         let rollback = FilesCommand::Advance { advance, holders: vec![MasterId(1)], held_until };
         scene.0.run_as(actor, Command::Files(rollback)).unwrap();
         let size = BatchSize::Minions(1);
-        let policy = BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 };
+        let policy = BatchPolicy {
+            size,
+            wait_ms: 0,
+            failhard: false,
+            slot_timeout_ms: 60_000,
+            ordered: false,
+        };
         scene.0.run(Command::Job(JobCommand::OpenBatch { job: sign(&late), policy })).unwrap();
 
         assert_eq!(scene.0.tables.batch_of(&late.jid).unwrap().status.paused, is_paused);

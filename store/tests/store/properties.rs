@@ -232,11 +232,16 @@ fn may_follow(previous: Progress, current: Progress) -> bool {
             Progress::Waiting => true,
             Progress::Accepted => {
                 has_result(current)
-                    || matches!(current, Progress::Unreachable | Progress::Cancelled)
+                    || matches!(
+                        current,
+                        Progress::Unreachable | Progress::Cancelled | Progress::GivenUp
+                    )
             }
-            Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Killed => {
-                has_result(current)
-            }
+            Progress::Expired
+            | Progress::Unreachable
+            | Progress::Cancelled
+            | Progress::Killed
+            | Progress::GivenUp => has_result(current),
             // Only batches and deployments use these states, and they have their own tests.
             Progress::Held | Progress::Skipped | Progress::Superseded => false,
             Progress::Returned | Progress::Failed | Progress::Interrupted | Progress::LeftOut => {

@@ -567,6 +567,7 @@ impl ScriptRunner {
                 wait_ms: args.take_key("wait").unwrap_or("0").parse::<u64>()? * 1000,
                 failhard: args.take_key("failhard").is_some(),
                 slot_timeout_ms: ttl * 1000,
+                ordered: false,
             }),
         };
 

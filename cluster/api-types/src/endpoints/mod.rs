@@ -65,9 +65,9 @@ use crate::revisions::{HostRevisionsPage, RevisionSummary};
 use crate::statistics::{GroupStatistics, HostStatistics, Ranking};
 use crate::{
     Answer, AuditPage, ClusterStatus, ClusterWarning, DeviceLogin, DevicePoll, DevicePollRequest,
-    Forecast, JobEvent, JobHistory, JobPage, JobView, JoinGrant, JoinRequest, JoinTokenRequest,
-    JoinTokenView, KeyChanges, KeyDecision, KeyView, KillResult, MinionList, MinionView, NewToken,
-    SubmitJobRequest, SubmittedJob, TokenRequest, WhoAmI,
+    Forecast, GiveUpRequest, GiveUpResult, JobEvent, JobHistory, JobPage, JobView, JoinGrant,
+    JoinRequest, JoinTokenRequest, JoinTokenView, KeyChanges, KeyDecision, KeyView, KillResult,
+    MinionList, MinionView, NewToken, SubmitJobRequest, SubmittedJob, TokenRequest, WhoAmI,
 };
 use call::fill_path;
 use declaration::declare;
@@ -210,6 +210,10 @@ declare! {
 
     /// Kill a job.
     KillJob { jid: JobId } = POST "/v1/jobs/{jid}/kill" -> Answer<KillResult>;
+
+    /// Stop waiting for some minions of a job.
+    GiveUpMinions { jid: JobId } = POST "/v1/jobs/{jid}/give-up"
+        body(GiveUpRequest) -> Answer<GiveUpResult>;
 
     /// Get the changes of a plan or state run, grouped across minions.
     ShowJobChanges { jid: PlanId } = GET "/v1/jobs/{jid}/changes" -> Answer<JobChanges>;

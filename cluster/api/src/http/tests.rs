@@ -292,6 +292,7 @@ fn readiness_names_the_checks_that_fail() {
         dir: "/var/lib/saltern".into(),
         free_bytes,
         reserve_bytes: 1 << 30,
+        size_bytes: 50 << 30,
     };
 
     // A disk that is too full only for returns leaves the master ready, because the minions hold

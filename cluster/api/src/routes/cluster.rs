@@ -21,7 +21,7 @@ use saltern_node::background::PROBE_TIMEOUT;
 use saltern_store::bad_row::BadRow;
 use saltern_wire::MasterId;
 use saltern_wire::master::{MasterRecord, MasterState, master_name};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,15 +71,18 @@ pub async fn status_for(api: Arc<Api>, reader: Role, scope: ReadScope) -> ApiRes
 
         let newest_log_index =
             raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
-        let members = master_list
-            .masters
-            .iter()
-            .map(|record| {
-let gateway = gateways.get(&record.id).cloned();
-member_status(api, &raft, &file_survey, newest_log_index, record, gateway)})
-            .collect();
+        let short_of_space = api.consensus.voters_short_of_space();
+        let mut members = Vec::new();
+        for record in &master_list.masters {
+            let gateway = gateways.get(&record.id).cloned();
+            let mut member =
+                member_status(api, &raft, &file_survey, newest_log_index, record, gateway);
+            member.disk_full = member.reachable && short_of_space.contains(&record.id);
+            members.push(member);
+        }
 
-        let mut warnings = super::warnings::collect(api, &master_list, &configured, &responsive);
+        let mut warnings =
+            super::warnings::collect(api, &master_list, &configured, &responsive, &scope);
         warnings.extend(super::storage::warnings(api, &master_list, &scope));
         for (master, status) in &remote_write {
             let name = master_name(Some(&master_list), *master);
@@ -92,7 +95,7 @@ member_status(api, &raft, &file_survey, newest_log_index, record, gateway)})
             cluster: master_list.cluster,
             ca_fingerprint: api.credentials.ca_fingerprint(),
             quorum: raft.quorum.fresh,
-            failure_tolerance: failure_tolerance(&raft),
+            failure_tolerance: failure_tolerance(&raft, &short_of_space),
             leader: raft.quorum.leader.map(|leader| master_name(Some(&master_list), leader)),
             term: raft.quorum.term,
             members,
@@ -244,8 +247,8 @@ pub async fn join(
 }
 
 /// Returns how many more voters can fail before the cluster loses its quorum. Returns 0 if this
-/// master has no quorum now.
-pub(crate) fn failure_tolerance(raft: &RaftStatus) -> u32 {
+/// master has no quorum now. The voters in `short_of_space` count as failed.
+pub(crate) fn failure_tolerance(raft: &RaftStatus, short_of_space: &BTreeSet<MasterId>) -> u32 {
     // Voters can be reachable without forming a quorum, for example during an election.
     if !raft.quorum.fresh {
         return 0;
@@ -253,9 +256,10 @@ pub(crate) fn failure_tolerance(raft: &RaftStatus) -> u32 {
 
     let voters = raft.members.iter().filter(|member| member.voter);
     let all = voters.clone().count();
-    let reachable = voters.filter(|member| member.reachable).count();
+    let working =
+        voters.filter(|member| member.reachable && !short_of_space.contains(&member.id)).count();
     let majority = all / 2 + 1;
-    u32::try_from(reachable.saturating_sub(majority)).unwrap_or(0)
+    u32::try_from(working.saturating_sub(majority)).unwrap_or(0)
 }
 
 /// Builds the status of the master in `record`. Its lag is measured against `newest_log_index`, the
@@ -291,6 +295,7 @@ fn member_status(
         zone: record.zone.clone(),
         reachable,
         quarantined,
+        disk_full: false,
         last_log,
         lag: newest_log_index
             .zip(last_log)
@@ -362,7 +367,7 @@ mod tests {
             (&[true, true, true, true, true], 2),
             (&[true, true, true, true, false], 1),
         ] {
-            assert_eq!(failure_tolerance(&raft(voters)), expect, "{voters:?}");
+            assert_eq!(failure_tolerance(&raft(voters), &BTreeSet::new()), expect, "{voters:?}");
         }
     }
 
@@ -370,6 +375,13 @@ mod tests {
     fn failure_tolerance_is_zero_without_a_quorum() {
         let mut status = raft(&[true, true, true]);
         status.quorum.fresh = false;
-        assert_eq!(failure_tolerance(&status), 0);
+        assert_eq!(failure_tolerance(&status, &BTreeSet::new()), 0);
+    }
+
+    #[test]
+    fn a_voter_with_a_full_disk_adds_no_failure_tolerance() {
+        let full = BTreeSet::from([MasterId(2)]);
+        assert_eq!(failure_tolerance(&raft(&[true; 3]), &full), 0);
+        assert_eq!(failure_tolerance(&raft(&[true; 5]), &full), 1);
     }
 }

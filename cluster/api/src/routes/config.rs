@@ -34,6 +34,8 @@ pub async fn set(
     let request_id = request_id.bind(&api, &operator, "config.set", &(&setting, &value))?;
     let commands = settings::plan_change(&api.consensus, &setting, &value)
         .map_err(|error| setting_error_to_http(&error))?;
+    settings::check_names(&api.consensus, &setting, &value)
+        .map_err(|error| setting_error_to_http(&error))?;
     for (step, command) in (0..).zip(commands) {
         api.propose(&operator, command, step_request_id(request_id, step)).await?.applied?;
     }

@@ -187,11 +187,14 @@ impl FromRequestParts<Arc<Api>> for Fresh {
 fn unconfirmed_error(error: ProposeError) -> HttpError {
     match error {
         ProposeError::Stopped => error.into(),
+        ProposeError::NoDiskSpace(disk) => HttpError::new(
+            ApiErrorCode::NoQuorum,
+            format!("cannot confirm that this master's data is current, because {disk}"),
+        ),
         ProposeError::NoQuorum
         | ProposeError::Unknown
         | ProposeError::Busy
         | ProposeError::Unreadable(_)
-        | ProposeError::NoDiskSpace(_)
         | ProposeError::OverQuota(_) => HttpError::new(
             ApiErrorCode::NoQuorum,
             "no quorum: a majority of the masters did not confirm that this master's data is \

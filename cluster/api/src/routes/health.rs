@@ -11,7 +11,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use saltern_api_types::ApiErrorCode;
+use saltern_api_types::{ApiErrorCode, GatewayPorts, GatewayState};
 use saltern_consensus::handle::RaftStatus;
 use saltern_consensus::space::{DiskSpace, SpaceLevel};
 use saltern_wire::master::MasterState;
@@ -42,8 +42,9 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
     let own_state = api
         .master_list()
         .and_then(|master_list| master_list.master(api.consensus.id()).map(|master| master.state));
-    let checks =
+    let mut checks =
         readiness_checks(&api.consensus.status(), own_state, &api.consensus.space().disk_space());
+    checks.extend(api.gateway.iter().map(|gateway| gateway_check(&gateway.ports())));
     let failures: Vec<String> = checks
         .iter()
         .filter_map(|check| Some(format!("{}: {}", check.name, check.failure.as_ref()?)))
@@ -122,6 +123,28 @@ pub fn readiness_checks(
     ]
 }
 
+/// Checks that the ports for stock minions are open.
+///
+/// The check also passes while the cluster has no gateway key. No other master would do better, and
+/// an operator needs the API to store a key.
+fn gateway_check(ports: &GatewayPorts) -> ReadinessCheck {
+    let is_ready = match ports.state {
+        GatewayState::Listening => true,
+        GatewayState::NoKey => ports.error.is_none(),
+        GatewayState::NoQuorum
+        | GatewayState::Starting
+        | GatewayState::Draining
+        | GatewayState::CannotBind => false,
+    };
+    let failure = (!is_ready).then(|| {
+        format!(
+            "the ports for stock minions are closed ({}); see `saltern gateway status`",
+            ports.state
+        )
+    });
+    ReadinessCheck { name: "gateway", failure }
+}
+
 /// Formats the checks for `/readyz?verbose`, one on each line.
 fn format_checks(checks: &[ReadinessCheck]) -> String {
     let mut text = String::new();
@@ -140,9 +163,12 @@ pub async fn metrics(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
 ) -> Response {
-    let (statuses, hosts) =
-        tokio::join!(super::metrics::automation_statuses(&api), super::metrics::count_hosts(&api));
-    match api.metrics.render(&api, &operator.scope, &statuses, hosts) {
+    let (statuses, hosts, stalled) = tokio::join!(
+        super::metrics::automation_statuses(&api),
+        super::metrics::count_hosts(&api),
+        super::metrics::find_stalled_work(&api, operator.scope.clone())
+    );
+    match api.metrics.render(&api, &operator.scope, &statuses, hosts, stalled.as_ref()) {
         Ok(text) => {
             let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             ([(header::CONTENT_TYPE, kind)], text).into_response()
@@ -152,5 +178,30 @@ pub async fn metrics(
             format!("cannot encode the metrics: {error}; this is a bug, please report it"),
         )
         .into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn closed_ports_for_stock_minions_make_a_master_unready() {
+        let is_ready = |state, error: Option<&str>| {
+            let ports = GatewayPorts {
+                state,
+                interface: None,
+                ret_port: 4506,
+                publish_port: 4505,
+                minions: 0,
+                error: error.map(Into::into),
+            };
+            gateway_check(&ports).failure.is_none()
+        };
+
+        assert!(is_ready(GatewayState::Listening, None));
+        assert!(is_ready(GatewayState::NoKey, None));
+        assert!(!is_ready(GatewayState::NoKey, Some("cannot decrypt")));
+        assert!(!is_ready(GatewayState::CannotBind, Some("address in use")));
     }
 }

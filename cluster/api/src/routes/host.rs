@@ -10,7 +10,9 @@ use crate::http::{HttpError, Operator, PathPart, Query};
 use axum::Extension;
 use axum::extract::State;
 use roaring::RoaringBitmap;
-use saltern_api_types::host::{Condition, HostCounts, HostOrder, HostPage, HostView};
+use saltern_api_types::host::{
+    Condition, HostCounts, HostOrder, HostPage, HostView, RECENT_RUN_PERIOD,
+};
 use saltern_api_types::query::HostQuery;
 use saltern_api_types::{ApiErrorCode, Presence};
 use saltern_model::host::{GrainChange, StateRun};
@@ -18,7 +20,7 @@ use saltern_store::{StoreError, Tables};
 use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::pillar::Labels;
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{Map, MinionId, Ordinal, Value, cast};
+use saltern_wire::{LogicalTime, Map, MinionId, Ordinal, Value, cast};
 use std::sync::Arc;
 
 /// The number of hosts in a page if the query gives no limit.
@@ -43,6 +45,7 @@ pub(super) struct HostReader<'a> {
     tables: &'a Tables,
     master_list: Option<MasterList>,
     frozen: RoaringBitmap,
+    now: LogicalTime,
 }
 
 /// Returns the distinct names in `grains`.
@@ -92,7 +95,13 @@ fn search_words(query: &HostQuery) -> Result<Vec<String>, HttpError> {
 
 impl<'a> HostReader<'a> {
     pub(super) fn new(api: &'a Api, tables: &'a Tables) -> Self {
-        Self { api, tables, master_list: api.master_list(), frozen: tables.frozen() }
+        Self {
+            api,
+            tables,
+            master_list: api.master_list(),
+            frozen: tables.frozen(),
+            now: api.consensus.now(),
+        }
     }
 
     /// Builds the view of one host, without its labels and grains.
@@ -105,6 +114,7 @@ impl<'a> HostReader<'a> {
         let summary = summary.filter(|summary| summary.is_running_out_of_disk());
         let low_disk = summary.and_then(|summary| Some(summary.running_out.as_ref()?.text()));
         let drift = health.drift();
+        let run_age = health.last_run.as_ref().map(|run| self.now.since(run.time));
 
         let candidates = [
             (Condition::Failed, health.failed_run.is_some()),
@@ -112,6 +122,7 @@ impl<'a> HostReader<'a> {
             (Condition::LowDisk, low_disk.is_some()),
             (Condition::Drifted, drift.is_some()),
             (Condition::Frozen, self.frozen.contains(ordinal.0)),
+            (Condition::NoRecentRun, run_age.is_none_or(|age| age > RECENT_RUN_PERIOD)),
         ];
         let mut conditions: Vec<Condition> = candidates
             .into_iter()

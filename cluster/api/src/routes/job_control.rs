@@ -1,4 +1,4 @@
-//! Routes for pausing and resuming a batch job, and for killing any job.
+//! Routes for pausing and resuming a batch job, for killing any job, and for giving up on minions.
 //!
 //! A kill has two parts. First, a command in the Raft log ends the job for the minions that have
 //! not accepted it. That takes effect before the request returns. Second, minions that already have
@@ -7,17 +7,17 @@
 
 use super::job::{no_such_job, not_a_job, submitted_before};
 use super::{Api, ApiResult, step_request_id};
-use crate::http::{HttpError, Operator, PathPart};
+use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use crate::routes::extract::ClientRequestId;
 use axum::Extension;
 use axum::extract::State;
 use roaring::RoaringBitmap;
-use saltern_api_types::{ApiErrorCode, KillResult};
+use saltern_api_types::{ApiErrorCode, GiveUpRequest, GiveUpResult, KillResult, Presence};
 use saltern_model::batch::BatchView;
 use saltern_store::command::{Command, JobCommand};
-use saltern_wire::JobId;
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
+use saltern_wire::{JobId, MinionId};
 use std::sync::Arc;
 
 /// The step number from which a kill derives the request id for pausing a batch job. The pause
@@ -81,7 +81,7 @@ async fn set_paused(
     committed.applied?;
 
     let job = api.consensus.tables().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
-    let batch = job.batch.ok_or_else(|| {
+    let batch = job.batch.or_else(|| api.consensus.tables().batch_of(&jid)).ok_or_else(|| {
         HttpError::new(
             ApiErrorCode::Conflict,
             format!(
@@ -126,6 +126,7 @@ pub async fn kill(
             not_started,
             jid: Some(submitted.jid),
             targeted: submitted.targeted,
+            offline: offline_minions(&api, jid)?,
         }));
     }
 
@@ -168,8 +169,10 @@ pub async fn kill(
         ));
     }
 
-    // End the job for the minions that have not accepted it.
-    if !ended_before {
+    // End the job for the minions that have not accepted it. A closed job can only be running on
+    // minions that were given up.
+    let is_open = api.consensus.tables().offers_of(&jid).is_some();
+    if is_open && !ended_before {
         let command = Command::Job(JobCommand::End { jid, by: operator.name.clone() });
         api.propose(&operator, command, step_request_id(request_id, STEP_END)).await?.applied?;
     }
@@ -181,6 +184,7 @@ pub async fn kill(
             not_started,
             jid: None,
             targeted: Vec::new(),
+            offline: Vec::new(),
         }));
     }
 
@@ -201,7 +205,50 @@ pub async fn kill(
         not_started,
         jid: Some(submitted.jid),
         targeted: submitted.targeted,
+        offline: offline_minions(&api, jid)?,
     }))
+}
+
+/// Handles `POST /v1/jobs/{jid}/give-up`: ends a job's wait for some minions. It stops nothing on
+/// them.
+///
+/// Fails with `NotFound` if there is no such job, and with `Conflict` unless it waits for each of
+/// the minions. Also fails if the command is denied or cannot be committed.
+pub async fn give_up(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(jid): PathPart,
+    request_id: ClientRequestId,
+    JsonBody(GiveUpRequest { mut minions }): JsonBody<GiveUpRequest>,
+) -> ApiResult<GiveUpResult> {
+    let jid: JobId = jid.parse()?;
+    minions.sort();
+    minions.dedup();
+    let request_id = request_id.bind(&api, &operator, "job.give_up", &(jid, &minions))?;
+
+    if api.consensus.tables().workflow(jid).is_some() {
+        return Err(not_a_job(api.consensus.tables(), jid));
+    }
+
+    let command = Command::Job(JobCommand::GiveUp { jid, minions: minions.clone() });
+    api.propose(&operator, command, request_id).await?.applied?;
+
+    let is_open = api.consensus.tables().offers_of(&jid).is_some();
+    Ok(api.answer(GiveUpResult { jid, minions, is_open }))
+}
+
+/// Returns the sorted ids of the minions that have accepted the job `jid`, and are not connected.
+fn offline_minions(api: &Api, jid: JobId) -> Result<Vec<MinionId>, HttpError> {
+    let mut offline = Vec::new();
+    for (_, minion, progress) in api.consensus.tables().progress(&jid)? {
+        if progress == Progress::Accepted
+            && api.presence.where_is(&minion).presence != Presence::Connected
+        {
+            offline.push(minion);
+        }
+    }
+    offline.sort();
+    Ok(offline)
 }
 
 /// Returns whether a minion with this `progress` may be running the job, and so must be told to
@@ -213,8 +260,7 @@ pub async fn kill(
 /// `ended_before` means that an earlier attempt of the same kill ended the job and got no further.
 /// The minions that were waiting then are now marked `Killed`, but have not been told to stop.
 fn may_be_running(progress: Progress, ended_before: bool) -> bool {
-    matches!(progress, Progress::Waiting | Progress::Accepted)
-        || (ended_before && progress == Progress::Killed)
+    progress.may_be_running() || (ended_before && progress == Progress::Killed)
 }
 
 /// Counts the minions that are no longer offered the killed job. These are the minions already
@@ -233,7 +279,7 @@ mod tests {
 
     #[test]
     fn retried_kill_stops_minions_that_were_waiting_at_the_first_attempt() {
-        for progress in [Progress::Waiting, Progress::Accepted] {
+        for progress in [Progress::Waiting, Progress::Accepted, Progress::GivenUp] {
             assert!(
                 may_be_running(progress, false) && may_be_running(progress, true),
                 "{progress:?}"

@@ -298,6 +298,7 @@ impl OutputStream {
                 Progress::Expired
                 | Progress::Unreachable
                 | Progress::Cancelled
+                | Progress::GivenUp
                 | Progress::Skipped
                 | Progress::Killed
                 | Progress::Superseded => {

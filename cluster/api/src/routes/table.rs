@@ -55,6 +55,7 @@ pub(super) fn routes() -> Vec<Route> {
         PauseJob::served_by(job_control::pause).role(Operator),
         ResumeJob::served_by(job_control::resume).role(Operator),
         KillJob::served_by(job_control::kill).role(Operator),
+        GiveUpMinions::served_by(job_control::give_up).role(Operator),
         ShowJobChanges::served_by(changes::show).role(Viewer),
         ListDrift::served_by(changes::drift).role(Viewer),
         ListMine::served_by(mine::list).role(Viewer),

@@ -3,6 +3,7 @@
 use super::Api;
 use saltern_api_types::ClusterWarning;
 use saltern_api_types::reactor::{failure_text, is_failing, is_rule, pause_text};
+use saltern_api_types::stall::{RuleLoop, STALL_CHECK, Stall, StallKind};
 use saltern_model::access::ReadScope;
 use saltern_model::automation::orchestration::OrchestrationSummary;
 use saltern_model::automation::window::WindowView;
@@ -22,18 +23,23 @@ const HIDDEN_WARNINGS_MAX: usize = 5;
 /// The maximum number of automations that get a warning.
 const RULE_WARNINGS_MAX: usize = 5;
 
+/// The maximum number of stalls that get a warning. One dead host can cause many.
+const STALL_WARNINGS_MAX: usize = 10;
+
 /// The remedy for a rule or a returner that an operator has paused.
 const RESUME_IN_TIME: &str = "run `saltern automation resume` before the waiting events expire";
 
 /// Collects the cluster-wide warnings for the status.
 ///
 /// `configured` holds the cluster settings from the configuration file of each master that
-/// responded. `reachable` is the set of masters that respond to probes.
+/// responded. `reachable` is the set of masters that respond to probes. Only the minions in
+/// `scope` are named.
 pub(super) fn collect(
     api: &Api,
     master_list: &MasterList,
     configured: &BTreeMap<MasterId, ConfiguredSettings>,
     reachable: &BTreeSet<MasterId>,
+    scope: &ReadScope,
 ) -> Vec<ClusterWarning> {
     let settings = api.consensus.tables().settings();
     let mut warnings = Vec::new();
@@ -87,14 +93,24 @@ pub(super) fn collect(
         remedy: format!("unless this is a practice restore: {}", freeze.owner.remedy()),
         is_error: false,
     }));
-    warnings.extend(rule_warnings(&automations, now));
+    let stalls = api.automations.stalls(scope);
+    warnings.extend(stall_warnings(&stalls, now));
+    let loops = api.automations.loops(scope);
+    warnings.extend(loops.iter().take(RULE_WARNINGS_MAX).map(RuleLoop::warning));
+
+    // The stall of a returner already says that its writes fail.
+    let mut others = automations.clone();
+    for stall in stalls.iter().filter(|stall| stall.kind == StallKind::Returner) {
+        others.retain(|row| row.definition.id.0 != stall.subject);
+    }
+    warnings.extend(rule_warnings(&others, now));
     let windows = api.consensus.tables().windows();
     warnings.extend(window_warnings(&windows, &automations, settings.event_retention(), now));
 
     // The status must stay available even if the orchestrations or rollouts cannot be read.
     let only_open = true;
     let open = api.consensus.tables().orchestrations(None, usize::MAX, only_open, &|_| true);
-    warnings.extend(orchestration_warnings(&open.unwrap_or_default(), api.consensus.now()));
+    warnings.extend(orchestration_warnings(&open.unwrap_or_default()));
     let rollouts = api.consensus.tables().rollouts(&ReadScope::default()).unwrap_or_default();
     let mut about_rollouts: Vec<_> = rollouts.iter().filter_map(rollout_warning).collect();
     about_rollouts.sort_by_key(|warning| !warning.is_error);
@@ -148,31 +164,37 @@ fn hidden_sls_files(api: &Api) -> Vec<ClusterWarning> {
     warnings.take(HIDDEN_WARNINGS_MAX).collect()
 }
 
-/// Returns a warning for the oldest few of the `open` orchestrations that are paused or blocked.
+/// Returns a warning for the first few `stalls`, and one that counts the others.
+fn stall_warnings(stalls: &[Stall], now: LogicalTime) -> Vec<ClusterWarning> {
+    let shown = stalls.iter().take(STALL_WARNINGS_MAX);
+    let mut warnings: Vec<_> = shown.map(|stall| stall.warning(now)).collect();
+
+    let omitted = stalls.len().saturating_sub(STALL_WARNINGS_MAX);
+    if omitted > 0 {
+        warnings.push(ClusterWarning {
+            check: STALL_CHECK.into(),
+            subject: "cluster".into(),
+            text: format!("further work is stalled ({omitted} more)"),
+            remedy: "end the stalls that are listed, and check again".into(),
+            is_error: false,
+        });
+    }
+    warnings
+}
+
+/// Returns a warning for the oldest few of the `open` orchestrations that are paused.
 ///
 /// A warning has only the id, because every viewer can read the cluster's status.
-fn orchestration_warnings(open: &[OrchestrationSummary], now: LogicalTime) -> Vec<ClusterWarning> {
-    let warning = |summary: &OrchestrationSummary| {
-        let jid = summary.jid;
-        let (text, remedy) = if summary.paused_by.is_some() {
-            let remedy = format!("run `saltern orchestration resume {jid}`, or kill it");
-            ("the orchestration is paused", remedy)
-        } else if summary.is_stuck(now) {
-            let remedy = format!("see the reason with `saltern orchestration show {jid}`");
-            ("the orchestration is blocked, and cannot start its next step", remedy)
-        } else {
-            return None;
-        };
-
-        Some(ClusterWarning {
-            check: "orchestrations".into(),
-            subject: jid.to_string(),
-            text: text.into(),
-            remedy,
-            is_error: false,
-        })
+fn orchestration_warnings(open: &[OrchestrationSummary]) -> Vec<ClusterWarning> {
+    let warning = |summary: &OrchestrationSummary| ClusterWarning {
+        check: "orchestrations".into(),
+        subject: summary.jid.to_string(),
+        text: "the orchestration is paused".into(),
+        remedy: format!("run `saltern orchestration resume {}`, or kill it", summary.jid),
+        is_error: false,
     };
-    open.iter().rev().filter_map(warning).take(RULE_WARNINGS_MAX).collect()
+    let paused = open.iter().rev().filter(|summary| summary.paused_by.is_some());
+    paused.take(RULE_WARNINGS_MAX).map(warning).collect()
 }
 
 /// Returns a warning if `rollout` needs an operator, or has stopped and is not over yet. It is an
@@ -302,8 +324,12 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
     }
 
     let error = automation.last_error.as_ref().filter(|_| is_failing(automation, now))?;
-    let text =
-        format!("the {noun} had a failure {}", failure_text(&automation.definition.kind, error));
+    let when = failure_text(&automation.definition.kind, error);
+    if let Some(jid) = error.job {
+        let text = format!("the {noun}'s job {jid} did not succeed on a minion {when}");
+        return Some(warning(text, &format!("see the reason with `saltern job why {jid}`"), false));
+    }
+    let text = format!("the {noun} had a failure {when}");
     Some(warning(text, "see the reason with `saltern automation show NAME`", false))
 }
 
@@ -331,24 +357,6 @@ mod tests {
         let warning = rule_warning(&failed, LogicalTime::ZERO).expect("a warning");
         assert!(warning.text.ends_with(", for event 7.0"), "{warning:?}");
         assert!(rule_warning(&failed, LogicalTime::ZERO.plus(FAILING_PERIOD)).is_none());
-    }
-
-    #[test]
-    fn a_blocked_orchestration_is_reported_after_a_minute_and_without_its_reason() {
-        let summary = json!({
-            "jid": "20261123000630290107", "function": "state.orchestrate", "name": "a",
-            "user": "root", "status": "running", "started": 0, "updated": 0, "blocked": "hunter2",
-            "total_steps": 1, "finished_steps": 0, "failed_steps": 0,
-        });
-        let open: [OrchestrationSummary; 1] = [serde_json::from_value(summary).expect("a summary")];
-        let after = |seconds: u64| {
-            orchestration_warnings(&open, LogicalTime::from_unix_micros(seconds * 1_000_000))
-        };
-
-        assert!(after(59).is_empty());
-        let warnings = format!("{:?}", after(60));
-        assert!(warnings.contains("the orchestration is blocked"), "{warnings}");
-        assert!(!warnings.contains("hunter2"), "{warnings}");
     }
 
     #[test]

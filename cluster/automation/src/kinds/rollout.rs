@@ -5,7 +5,7 @@
 //!
 //! A new leader counts the time for which a minion has been offline from its own first look. After
 //! an outage of the masters, the minions therefore get the whole timeout to reconnect, before they
-//! count as failed or lose their turn.
+//! count as failed or lose their turn. It counts the time limit of a run from its first look too.
 
 use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
@@ -55,6 +55,9 @@ pub(crate) struct RolloutKind {
     no_skips_before: Option<Duration>,
     /// The job that checks the changed minions, and the monotonic time at which it was first seen.
     check: Option<(JobId, Duration)>,
+    /// The monotonic time since which each minion has been seen applying states, by job and
+    /// ordinal.
+    running_since: BTreeMap<(JobId, u32), Duration>,
 }
 
 impl Kind for RolloutKind {
@@ -73,7 +76,10 @@ impl Kind for RolloutKind {
 
         let action = match (self.find_lost(context, &rollout)?, rollout.stage) {
             (Some(lost), _) => Some(RolloutAction::Lose(lost)),
-            (None, Stage::Running) => self.find_absent(context, &rollout).map(RolloutAction::Skip),
+            (None, Stage::Running) => match self.find_overdue(context, &rollout) {
+                Some(overdue) => Some(RolloutAction::TimeOut(overdue)),
+                None => self.find_absent(context, &rollout).map(RolloutAction::Skip),
+            },
             (None, _) if rollout.paused_by.is_some() => None,
             (None, Stage::Due(purpose)) => {
                 open_job(context, workflow, &rollout, purpose, grant).await?
@@ -139,6 +145,24 @@ impl RolloutKind {
             }
         }
         Ok(Some(lost).filter(|lost| !lost.is_empty()))
+    }
+
+    /// Returns the minions that have been applying states for longer than the time limit.
+    fn find_overdue(&mut self, context: &Context, rollout: &Rollout) -> Option<RoaringBitmap> {
+        let limit = rollout.spec.request.run_time_max()?;
+        let job = rollout.current_job().filter(|job| job.purpose != JobPurpose::Check)?;
+        let now = context.io.clock.monotonic();
+
+        let earlier = std::mem::take(&mut self.running_since);
+        let mut overdue = RoaringBitmap::new();
+        for minion in context.tables().running_minions(rollout.spec.id) {
+            let since = earlier.get(&(job.jid, minion)).copied().unwrap_or(now);
+            self.running_since.insert((job.jid, minion), since);
+            if now >= since + limit {
+                overdue.insert(minion);
+            }
+        }
+        Some(overdue).filter(|overdue| !overdue.is_empty())
     }
 
     /// Returns the minions that have their turn in the current job, but are offline.

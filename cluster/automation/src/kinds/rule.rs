@@ -36,6 +36,12 @@ const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of senders that one step forgets. Together with a batch, that is 256 keys.
 const FORGET_MAX: usize = 128;
 
+/// The age from which an event belongs to a backlog, as after a pause or an outage.
+const BACKLOG_AGE: Duration = Duration::from_secs(10);
+
+/// The time that a rule takes for each event of a backlog, which makes 100 events a second.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The leader's state for one reactor rule.
 pub(crate) struct RuleKind {
     rule: Rule,
@@ -45,6 +51,30 @@ pub(crate) struct RuleKind {
     proposed_from: Option<u64>,
     /// The cluster time from which the next step also forgets senders.
     forget_at: LogicalTime,
+    pace: Pace,
+}
+
+/// The limit on the rate at which a rule works off a backlog.
+#[derive(Default)]
+struct Pace {
+    /// The time of the last event to which the rule has reacted.
+    last_event: Option<LogicalTime>,
+    /// The monotonic time before which the rule begins no further step.
+    not_before: Duration,
+}
+
+impl Pace {
+    /// Delays the next step for a reaction to an event that was stored at `time` and is `age` old.
+    /// `now` is the monotonic time.
+    ///
+    /// A backlog is worked off at least twice as fast as it arrived, so a rule always catches up.
+    fn count(&mut self, time: LogicalTime, age: Duration, now: Duration) {
+        let previous = self.last_event.replace(time);
+        if age >= BACKLOG_AGE {
+            let gap = previous.map_or(Duration::ZERO, |previous| time.since(previous));
+            self.not_before = self.not_before.max(now) + BACKLOG_INTERVAL.min(gap / 2);
+        }
+    }
 }
 
 impl Kind for RuleKind {
@@ -52,6 +82,11 @@ impl Kind for RuleKind {
         // The last step was refused, for example for its many runner calls. A smaller one may fit.
         if self.proposed_from.take() == Some(row.version) {
             self.batch_size = (self.batch_size / 4).max(1);
+        }
+
+        let delay = self.pace.not_before.saturating_sub(context.io.clock.monotonic());
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
         }
 
         let mut next = self.handle_events(context, row).await?;
@@ -79,6 +114,7 @@ impl RuleKind {
             batch_size: BATCH_FIRST,
             proposed_from: None,
             forget_at: LogicalTime::ZERO,
+            pace: Pace::default(),
         }
     }
 
@@ -158,6 +194,10 @@ impl RuleKind {
             let actions = reaction::plan(context, &row.definition, event, calls).await?;
             let acts = reaction::acts(&actions);
             builder.push(Decision { cause, skipped: None, actions, occurrences: None })?;
+            if acts {
+                let age = tables.clock().age(event.time, now);
+                self.pace.count(event.time, age, context.io.clock.monotonic());
+            }
 
             // A template that renders to nothing does not use up the sender's turn.
             if acts && self.rule.once_within_ms.is_some() {
@@ -258,4 +298,27 @@ fn read_batch(
 /// Returns whether a reaction that is `age` old still prevents another one.
 pub(crate) fn is_within(rule: &Rule, age: Duration) -> bool {
     rule.once_within_ms.is_some_and(|window_ms| age < Duration::from_millis(window_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the time that a rule takes for 1,000 events that are `age` old and `gap` apart.
+    fn time_for_events(age: Duration, gap: Duration) -> Duration {
+        let mut pace = Pace { last_event: Some(LogicalTime::ZERO), ..Pace::default() };
+        for number in 1..=1_000 {
+            pace.count(LogicalTime::ZERO.plus(gap * number), age, Duration::ZERO);
+        }
+        pace.not_before
+    }
+
+    #[test]
+    fn only_a_backlog_is_paced_and_it_is_always_caught_up() {
+        let second = Duration::from_secs(1);
+
+        assert_eq!(time_for_events(second, second), Duration::ZERO);
+        assert_eq!(time_for_events(BACKLOG_AGE, second), 10 * second);
+        assert_eq!(time_for_events(BACKLOG_AGE, Duration::from_millis(2)), second);
+    }
 }

@@ -22,6 +22,7 @@ use saltern_store::Tables;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::io::draw;
+use saltern_wire::job::Progress;
 use saltern_wire::reaction::Request;
 use saltern_wire::schedule::{Calendar, Missed, TimeZone, Timing};
 use saltern_wire::testing::planted::{self, Planted};
@@ -369,8 +370,12 @@ pub(crate) fn status(context: &Context, row: &Automation) -> Result<ScheduleStat
         is_ahead: position.timing.is_some() && reached_ms > now_ms + AHEAD_MS,
     };
 
-    if let Some(jid) = status.last_job() {
-        status.failed_minions = tables.failed_minions(&jid)?.len();
+    if let Some(jid) = status.last_job()
+        && tables.is_failure_of_automation(jid)?
+    {
+        let minions = tables.progress(&jid)?;
+        let given_up = minions.iter().filter(|(.., progress)| *progress == Progress::GivenUp);
+        status.failed_minions = tables.failed_minions(&jid)?.len() + given_up.count() as u64;
     }
     Ok(status)
 }

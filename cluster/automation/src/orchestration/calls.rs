@@ -30,6 +30,14 @@ use std::time::Duration;
 const RESULT_GONE: &str = "the call has ended, but its result is no longer retained; check whether \
                            it took effect, and raise keep_events_bytes";
 
+/// The longest time that a wait for events gives minions after an outage of the masters, to
+/// reconnect and to send the events that they have kept. It is a rollout's default timeout.
+const RECONNECT_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// The longest time between two rounds during a wait for events. A leader notices that it was
+/// frozen only by a round that is late.
+const EVENT_POLL_PERIOD: Duration = Duration::from_secs(2);
+
 /// One pending call, with all that is needed to start or to conclude it.
 pub(super) struct CallInRound<'a> {
     pub(super) round: &'a Round<'a>,
@@ -63,9 +71,10 @@ pub(super) fn surroundings<'a>(
     arguments: &'a OrchestrateCall,
     minion: Option<&'a str>,
     random: u64,
+    is_automatic: bool,
 ) -> Surroundings<'a> {
     let pillarenv = arguments.pillarenv.as_ref().map(|name| name.as_str());
-    Surroundings { minion, pillar: &arguments.pillar, pillarenv, random }
+    Surroundings { minion, pillar: &arguments.pillar, pillarenv, random, is_automatic }
 }
 
 impl CallInRound<'_> {
@@ -147,11 +156,19 @@ impl CallInRound<'_> {
                 *has_gap |= page.gap.is_some();
                 (*missing, *missing_count) = list_missing(&awaited, seen, self.values);
 
+                // A minion could not deliver an event that it sent during an outage.
+                let mut until = *until;
+                if *since < self.round.watched_since {
+                    let reconnect_time = awaited.timeout.min(RECONNECT_TIME_MAX);
+                    until = until.max(self.round.watched_since.plus(reconnect_time));
+                }
+
                 // An event that arrived in time counts, however late a new leader reads it.
-                if *missing_count == 0 || (is_last && *until <= now) {
+                if *missing_count == 0 || (is_last && until <= now) {
                     Poll::Ended(Finished::Events { seen: seen.clone(), waited, has_gap: *has_gap })
                 } else {
-                    Poll::Until(Some(if is_last { *until } else { now }))
+                    let next = if is_last { until.min(now.plus(EVENT_POLL_PERIOD)) } else { now };
+                    Poll::Until(Some(next))
                 }
             }
             Wait::Retry { until } if *until <= now => Poll::Ended(Finished::Slept),
@@ -167,12 +184,17 @@ impl CallInRound<'_> {
 
     fn work(&self) -> Work {
         let Pending { call, state, .. } = self.pending;
+        let minion = self.round.context.tables().orchestration_minion();
+        let replacement = states::with_full_result(call, self.round.grant, minion.as_ref());
+        let call = replacement.as_ref().unwrap_or(call);
         self.with_surroundings(|surroundings| states::prepare(call, state, surroundings))
     }
 
     fn with_surroundings<T>(&self, act: impl FnOnce(&Surroundings<'_>) -> T) -> T {
         let minion = self.round.context.tables().orchestration_minion();
-        act(&surroundings(self.arguments, minion.as_ref().map(MinionId::as_str), self.random()))
+        let minion = minion.as_ref().map(MinionId::as_str);
+        let is_automatic = self.round.workflow.starter.cause().is_some();
+        act(&surroundings(self.arguments, minion, self.random(), is_automatic))
     }
 
     fn random(&self) -> u64 {

@@ -129,7 +129,8 @@ async fn compile(
     };
 
     let minion = context.tables().orchestration_minion();
-    let surroundings = super::calls::surroundings(call, minion.as_ref().map(MinionId::as_str), 0);
+    let minion = minion.as_ref().map(MinionId::as_str);
+    let surroundings = super::calls::surroundings(call, minion, 0, /* is_automatic */ false);
     Ok(states::check(&low, &surroundings).map(|()| (low, json)))
 }
 

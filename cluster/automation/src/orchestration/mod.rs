@@ -27,11 +27,16 @@ use crate::kinds::{Kind, Next, step_from};
 use saltern_model::automation::orchestration::{OrchestrationChange, OrchestrationRecord};
 use saltern_model::automation::workflow::{Workflow, WorkflowChange};
 use saltern_model::automation::{Automation, Step};
+use saltern_wire::LogicalTime;
 use saltern_wire::event::Cursor;
 use saltern_wire::io::draw;
 use saltern_wire::text::truncate;
 use session::{Progress, Round, Session};
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The delay of a round from which the leader counts as having been out of service.
+const OUTAGE_MIN: Duration = Duration::from_secs(5);
 
 /// The logic of one orchestration.
 #[derive(Default)]
@@ -39,6 +44,10 @@ pub(crate) struct OrchestrationKind {
     session: Option<Session>,
     /// The reason why the orchestration cannot continue, until it is stored for operators.
     blocked: Option<String>,
+    /// The time of this leader's first round, or of its first one after an outage.
+    watched_since: Option<LogicalTime>,
+    /// The time at which the next round is due, if the last one has set a time.
+    round_due: Option<LogicalTime>,
 }
 
 impl OrchestrationKind {
@@ -62,9 +71,19 @@ impl OrchestrationKind {
             },
         };
 
+        // A master that was frozen may still be the leader afterwards.
+        let now = context.replica.now();
+        if self.round_due.take().is_some_and(|due| due.plus(OUTAGE_MIN) <= now) {
+            self.watched_since = None;
+        }
+        let watched_since = *self.watched_since.get_or_insert(now);
+
         // After an error, the session may be half updated, so it is dropped.
-        let round = Round { context, workflow, record, grant, now: context.replica.now() };
+        let round = Round { context, workflow, record, grant, now, watched_since };
         let mut progress = session.advance(&round).await?;
+        if let Progress::Idle { wake_after: Some(delay) } = &progress {
+            self.round_due = Some(now.plus(*delay));
+        }
         if let Progress::Change(change) = &mut progress {
             change.stamp = u64::from_be_bytes(draw(&*context.io.entropy));
             session.stamp = change.stamp;

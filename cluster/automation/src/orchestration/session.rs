@@ -72,6 +72,8 @@ pub(super) struct Round<'a> {
     /// The starter's current permissions.
     pub(super) grant: &'a Grant,
     pub(super) now: LogicalTime,
+    /// The time since which this leader has followed the orchestration without an interruption.
+    pub(super) watched_since: LogicalTime,
 }
 
 /// The result of a round.

@@ -43,6 +43,14 @@ struct Found {
     stopped_at: Option<JobId>,
 }
 
+/// The newest orchestrations that a caller may read.
+struct Orchestrations {
+    /// The orchestrations, newest first.
+    summaries: Vec<OrchestrationSummary>,
+    /// The last orchestration that was examined, if there are older ones.
+    stopped_at: Option<OrchestrationSummary>,
+}
+
 impl Reading<'_> {
     /// Returns the argument `jid`.
     pub(super) fn jid(&self) -> Result<JobId, ApiError> {
@@ -79,8 +87,12 @@ impl Reading<'_> {
 
         let mut entries: BTreeMap<JobId, Value> =
             found.jobs.iter().map(|job| (job.jid, summary_fields(job))).collect();
+        let mut last_examined = None;
         if targets.matches(MASTER_ID)? {
-            for orchestration in self.orchestrations(only_open)? {
+            let Orchestrations { summaries, stopped_at } = self.orchestrations(only_open)?;
+            last_examined =
+                stopped_at.filter(|last| since.is_none_or(|since| since <= last.started));
+            for orchestration in summaries {
                 if is_in_time(orchestration.started)
                     && functions.matches(&runner_name(&orchestration))?
                 {
@@ -90,9 +102,15 @@ impl Reading<'_> {
         }
 
         let surplus = entries.len().saturating_sub(count);
+        let complete_from = entries.keys().nth(surplus).copied().filter(|_| entries.len() >= count);
         let newest = entries.into_iter().skip(surplus);
         let value: Value = newest.map(|(jid, fields)| (jid.to_string(), fields)).collect();
-        Ok(with_cut_warning(value, found.stopped_at.filter(|_| found.jobs.len() < count)))
+
+        let mut response =
+            with_cut_warning(value, found.stopped_at.filter(|_| found.jobs.len() < count));
+        let stopped_at = last_examined.map(|last| last.jid);
+        response.warnings.extend(orchestrations_warning(stopped_at, complete_from));
+        Ok(response)
     }
 
     /// Runs `jobs.active`, which names for each open job the minions that have returned and those
@@ -120,7 +138,7 @@ impl Reading<'_> {
             jobs.insert(job.jid.to_string(), fields);
         }
 
-        for orchestration in self.orchestrations(only_open)?.iter().rev() {
+        for orchestration in self.orchestrations(only_open)?.summaries.iter().rev() {
             let mut fields = orchestration_fields(orchestration);
             fields["Returned"] = json!([]);
             fields["Running"] = json!([{ MASTER_ID: null }]);
@@ -138,7 +156,8 @@ impl Reading<'_> {
 
         // The result of an orchestration is not for every reader of jobs.
         let mut newest = found.jobs.first().map(|job| job.jid);
-        for orchestration in self.orchestrations(only_open)? {
+        let Orchestrations { summaries, stopped_at } = self.orchestrations(only_open)?;
+        for orchestration in summaries {
             if newest < Some(orchestration.jid)
                 && orchestration.require_result_reader(&self.caller.actor).is_ok()
                 && functions.matches(&runner_name(&orchestration))?
@@ -147,10 +166,12 @@ impl Reading<'_> {
             }
         }
 
-        match newest {
-            Some(jid) => self.job(jid, Read::JobByJid),
-            None => Ok(with_cut_warning(json!({}), found.stopped_at)),
-        }
+        let mut response = match newest {
+            Some(jid) => self.job(jid, Read::JobByJid)?,
+            None => with_cut_warning(json!({}), found.stopped_at),
+        };
+        response.warnings.extend(orchestrations_warning(stopped_at.map(|last| last.jid), newest));
+        Ok(response)
     }
 
     /// Runs `jobs.exit_success`. A minion that has not returned counts as failed, and so does an
@@ -208,10 +229,14 @@ impl Reading<'_> {
     }
 
     /// Returns the newest orchestrations that the caller may read.
-    fn orchestrations(&self, only_open: bool) -> Result<Vec<OrchestrationSummary>, ApiError> {
-        let mut found = self.tables.orchestrations(None, JOBS_MAX, only_open, &|_| true)?;
-        found.retain(|summary| summary.is_visible_to(&self.scope, self.caller.actor.token));
-        Ok(found)
+    fn orchestrations(&self, only_open: bool) -> Result<Orchestrations, ApiError> {
+        let mut summaries = self.tables.orchestrations(None, JOBS_MAX + 1, only_open, &|_| true)?;
+        let has_older = summaries.len() > JOBS_MAX;
+        summaries.truncate(JOBS_MAX);
+        let stopped_at = summaries.last().filter(|_| has_older).cloned();
+
+        summaries.retain(|summary| summary.is_visible_to(&self.scope, self.caller.actor.token));
+        Ok(Orchestrations { summaries, stopped_at })
     }
 
     /// Runs `jobs.lookup_jid`, `jobs.list_job` or `jobs.print_job` for an orchestration. Fails
@@ -387,6 +412,19 @@ fn with_cut_warning(value: Value, stopped_at: Option<JobId>) -> RunnerResponse {
     RunnerResponse { warnings: warning.into_iter().collect(), ..value.into() }
 }
 
+/// Returns a warning if the orchestrations before `stopped_at` were not examined, and could belong
+/// in the result. `complete_from` is the oldest job of a result that has no room for older ones.
+fn orchestrations_warning(
+    stopped_at: Option<JobId>,
+    complete_from: Option<JobId>,
+) -> Option<String> {
+    let jid = stopped_at.filter(|jid| complete_from.is_none_or(|oldest| oldest < *jid))?;
+    Some(format!(
+        "only the newest {JOBS_MAX} orchestrations were examined; for older ones, run: saltern \
+         orchestration list --before {jid}"
+    ))
+}
+
 /// Returns the fields that Salt shows for every job, such as `Function`, `Target` and `StartTime`.
 fn summary_fields(job: &JobSummary) -> Value {
     let mut arguments = job.arguments.clone();
@@ -451,5 +489,18 @@ mod tests {
         let warning = warnings.concat();
         assert!(warning.starts_with("there are too many jobs to show"), "{warning}");
         assert!(warning.ends_with(&format!("--before {jid}")), "{warning}");
+    }
+
+    #[test]
+    fn orchestrations_that_were_not_examined_are_named_if_they_could_matter() {
+        let [older, last, newer] =
+            [1, 2, 3].map(|seconds| JobId::mint(LogicalTime::from_unix_micros(seconds << 20), 0));
+
+        for complete_from in [None, Some(older)] {
+            let warning = orchestrations_warning(Some(last), complete_from).expect("a warning");
+            assert!(warning.ends_with(&format!("orchestration list --before {last}")), "{warning}");
+        }
+        assert_eq!(orchestrations_warning(Some(last), Some(newer)), None);
+        assert_eq!(orchestrations_warning(None, None), None);
     }
 }

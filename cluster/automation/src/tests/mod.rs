@@ -10,6 +10,7 @@ mod rules;
 mod runners;
 mod schedules;
 mod senders;
+mod stalls;
 mod windows;
 
 use crate::context::{Blocked, Renderer};
@@ -51,6 +52,7 @@ const JUMP: Duration = Duration::from_secs(24 * 3600);
 ///
 /// - `job.sls` opens a job for `data.tgt`, or else for web-1. It is empty if `data.ignore` is set.
 /// - `broken.sls` fails until it is repaired, and then does the same.
+/// - `command.sls` opens a job for web-1 that has side effects, and is therefore ordered.
 /// - `echo.sls` sends the event `shop/echo`.
 /// - `python.sls` is a file in Python.
 ///
@@ -84,6 +86,13 @@ impl FakeRenderer {
                 let keywords = json!({ "file": file, "tag": event.tag, "data": event.data });
                 let call = json!({ "function": "reactor.python", "keywords": keywords });
                 Ok(vec![runner_call(call)])
+            }
+            "command.sls" => {
+                let job = json!({
+                    "target": { "expression": "web-1" }, "function": "cmd.run", "arguments": ["id"],
+                });
+                let request = Request::Job(serde_json::from_value(job).unwrap());
+                Ok(vec![RenderedCall { id: "command".into(), request: Ok(request) }])
             }
             "echo.sls" => {
                 let call = json!({ "function": "event.send", "arguments": ["shop/echo"] });

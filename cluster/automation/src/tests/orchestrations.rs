@@ -539,6 +539,60 @@ async fn a_batch_is_paused_with_its_orchestration_and_ended_at_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_orchestration_shows_and_resumes_the_paused_batch_of_its_child() {
+    let scene = Scene::new(json!({
+        "main": { "a": orchestrate("child") },
+        "child": { "b": ping("web-*", &[json!({ "batch": 1 })]) },
+    }));
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+    let job = scene.world.opened().remove(0).jid;
+
+    scene.set_paused(admin("bob"), job, true).unwrap();
+    assert_eq!(scene.view(jid).summary.status, OrchestrationStatus::Paused);
+
+    scene.set_paused(admin("bob"), jid, false).unwrap();
+    assert!(!scene.world.replica.tables().batch_of(&job).unwrap().status.paused);
+    assert_eq!(scene.view(jid).summary.status, OrchestrationStatus::Running);
+}
+
+#[tokio::test(start_paused = true)]
+async fn giving_up_on_a_minion_runs_the_onfail_step() {
+    let onfail = [json!({ "onfail": [{ "salt": "a" }] })];
+    let steps = json!({ "a": ping("web-1", &[]), "b": ping("web-2", &onfail) });
+    let scene = Scene::new(json!({ "main": steps }));
+    let _leader = scene.lead();
+    scene.start();
+    pass(1).await;
+
+    let jid = scene.world.opened().remove(0).jid;
+    let give_up = JobCommand::GiveUp { jid, minions: vec![minion("web-1")] };
+    scene.world.replica.apply(Command::Job(give_up), None).applied.unwrap();
+    pass(1).await;
+
+    assert_eq!(scene.started(), ["a", "b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_gives_minions_time_to_reconnect_after_an_outage() {
+    let wait = json!([{ "name": "up" }, { "id_list": ["x"] }, { "timeout": 40 }]);
+    let scene = Scene::new(json!({ "main": { "a": { "salt.wait_for_event": wait } } }));
+    let first = scene.lead();
+    let jid = scene.start();
+    pass(6).await;
+    drop(first);
+    pass(45).await;
+
+    let _second = scene.lead();
+    pass(10).await;
+    scene.world.send_as("bob", "up", json!({ "id": "x" }));
+    pass(1).await;
+
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_kill_ends_the_children_and_their_jobs() {
     let scene = Scene::new(json!({
         "main": { "a": orchestrate("child"), "b": ping("web-2", &[]) },
@@ -781,4 +835,28 @@ async fn a_leader_that_cannot_follow_the_stored_run_stops_it() {
         scene.assert_ended(jid, OrchestrationStatus::Stopped, reason);
         assert_eq!(scene.started(), ["a"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_orchestration_that_waits_for_a_dead_minion_is_stalled_unless_it_is_paused() {
+    let scene = Scene::new(json!({
+        "main": { "a": orchestrate("inner") },
+        "inner": { "b": ping("web-1", &[]) },
+    }));
+    let jid = scene.start();
+    let leader = scene.lead();
+    let stalls = || leader.automations.stalls(&saltern_model::access::ReadScope::default());
+    pass(2).await;
+    let job = scene.world.opened()[0].jid;
+    let accepted = vec![(job, Ordinal(1))];
+    let accept = JobCommand::Accept { accepted };
+    scene.world.replica.apply(Command::Job(accept), None).applied.unwrap();
+    assert!(stalls().is_empty());
+
+    pass(600).await;
+    let found: Vec<_> = stalls().into_iter().map(|each| (each.subject, each.waits_for)).collect();
+    assert_eq!(found, [(jid.to_string(), format!("job {job} on web-1, which is offline"))]);
+
+    scene.set_paused(admin("ann"), jid, true).unwrap();
+    assert!(stalls().is_empty());
 }

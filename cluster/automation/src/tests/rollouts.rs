@@ -759,6 +759,76 @@ async fn a_running_minion_whose_key_is_deleted_counts_as_failed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_hung_minion_fails_at_the_time_limit_and_is_rolled_back_last() {
+    let fleet = Fleet::new().await;
+    let options = json!({
+        "waves": ["100%"], "concurrency": "2", "back_to": "0101", "time_limit_ms": 20_000,
+    });
+    let run = fleet.start(options).await;
+    let applying = run.job().jid;
+    run.accept(1);
+    run.answer(2, false);
+    fleet.pass(15).await;
+    assert_eq!(run.status(), RolloutStatus::Stopping);
+
+    fleet.pass(8).await;
+    assert_eq!(run.status(), RolloutStatus::RollingBack);
+    let (progress, _) = run.tables().progress_of(&applying, Ordinal(1)).unwrap().unwrap();
+    assert_eq!(progress, Progress::Accepted, "the run goes on");
+    assert!(!run.tables().is_killed_for(&applying, Ordinal(1)).unwrap(), "also after a reboot");
+
+    run.answer(2, true);
+    fleet.pass(1).await;
+    run.accept(1);
+    fleet.pass(23).await;
+    assert_eq!(run.status(), RolloutStatus::RollbackFailed);
+    assert_eq!(run.states()[..2], [NotRolledBack, RolledBack]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_that_is_given_up_counts_against_the_budget_only_if_it_has_started() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"], "no_rollback": true })).await;
+    let jid = run.job().jid;
+    let give_up = |number| Command::Job(JobCommand::GiveUp { jid, minions: vec![web(number)] });
+
+    fleet.apply(give_up(1)).unwrap();
+    assert_eq!((run.status(), run.offered()), (RolloutStatus::Running, vec![2]));
+
+    run.accept(2);
+    fleet.apply(give_up(2)).unwrap();
+    record(&fleet.world, jid, 2, true, json!({}));
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopped, StopReason::Budget));
+    assert_eq!(run.states()[..3], [Absent, Lost, Pending]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connected_minion_stalls_a_rollout_after_two_hours_unless_its_time_limit_is_longer() {
+    for (time_limit_ms, is_stalled) in [(0, true), (3 * 3_600_000, false)] {
+        let fleet = Fleet::new().await;
+        let stalls = || fleet.driver.automations.stalls(&ReadScope::default());
+        let options =
+            json!({ "waves": ["100%"], "no_rollback": true, "time_limit_ms": time_limit_ms });
+        let run = fleet.start(options).await;
+        let jid = run.job().jid;
+        run.accept(1);
+
+        pass(7_100).await;
+        assert!(stalls().is_empty());
+
+        pass(200).await;
+        let found: Vec<_> =
+            stalls().into_iter().map(|each| (each.subject, each.waits_for)).collect();
+        let cause = format!("job {jid} on web-1, which is connected but does not finish");
+        assert_eq!(found, Vec::from_iter(is_stalled.then(|| (run.id.to_string(), cause))));
+
+        fleet.apply(Command::Job(JobCommand::GiveUp { jid, minions: vec![web(1)] })).unwrap();
+        fleet.pass(2).await;
+        assert!(stalls().is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn operators_pause_resume_kill_and_unfreeze_a_rollout() {
     let fleet = Fleet::new().await;
     let run = fleet.start(json!({ "waves": ["100%"], "back_to": "0101" })).await;

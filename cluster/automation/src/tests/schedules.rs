@@ -9,6 +9,7 @@ use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest, Quorum}
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::raft::subscribers::Observer;
 use saltern_model::automation::schedule::Occurrences;
+use saltern_store::command::JobCommand;
 use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::crypto::Signature;
 use saltern_wire::{LogIndex, LogicalTime, MasterId, RequestId};
@@ -136,6 +137,49 @@ async fn a_batch_does_not_start_while_the_last_one_has_minions_left() {
     pass(10).await;
 
     assert_eq!((world.opened().len(), world.skipped(SkipReason::MaxRunning)), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_waits_for_the_slot_of_the_last_minion_of_the_run_before() {
+    let batch = json!({ "maxrunning": 1, "tgt": "web-*", "batch": 1 });
+    let world = World::new(&every_ten_seconds(&batch));
+    let _driver = world.start();
+    pass(1).await;
+    let give_up = |jid, name: &str| {
+        let command = JobCommand::GiveUp { jid, minions: vec![minion(name)] };
+        world.replica.apply(Command::Job(command), None).applied.unwrap();
+    };
+    let offered = |jid| world.replica.tables().waiting_for(&jid).unwrap().len();
+
+    let first = world.opened()[0].jid;
+    give_up(first, "web-1");
+    pass(10).await;
+    let second = world.opened()[1].jid;
+    assert_eq!((offered(first), offered(second)), (1, 0));
+
+    give_up(first, "web-2");
+    pass(1).await;
+    world.replica.apply(Command::Tick, None).applied.unwrap();
+    assert_eq!(offered(second), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_extra_runs_that_were_planned_together_do_not_pass_maxrunning() {
+    let world = World::new(&every_ten_seconds(&json!({ "enabled": false, "maxrunning": 1 })));
+    let context = world.context();
+    let definition = world.row("shop").definition;
+    let automation::DefinitionKind::Schedule(schedule) = &definition.kind else { panic!() };
+    let plan = async || {
+        let planned = crate::kinds::schedule::plan_run(&context, &definition, schedule, 1, false);
+        Command::Automation(AutomationCommand::RunSchedule(Box::new(planned.await.unwrap())))
+    };
+    let [first, second] = [plan().await, plan().await];
+
+    world.replica.apply_as(Some(admin("ann")), first, None).applied.unwrap();
+    let refusal = world.replica.apply_as(Some(admin("bob")), second, None).applied.unwrap_err();
+
+    assert!(refusal.to_string().contains("have reached maxrunning"), "{refusal}");
+    assert_eq!(world.opened().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -157,6 +157,9 @@ fn holders_match_voters(
 /// Redistributes the shares of the CA key, if necessary, so that the holders are those `voters`
 /// that are in the master list. Unreachable voters get no share. Call this on the leader.
 ///
+/// A missing share of a master in `postponed` is no reason to redistribute. The reachable voters
+/// that this call has tried to give a share in vain are added to `left_out`, even if it then fails.
+///
 /// Fails with `Unavailable` if there is no quorum, if too few current holders are reachable, if too
 /// few masters stored their new share, or if a dealer failed that others can replace. Fails with
 /// `Rejected` if the state machine refuses the sharing. The previous shares then stay in effect,
@@ -164,6 +167,8 @@ fn holders_match_voters(
 pub async fn reshare_among(
     consensus: &Consensus,
     voters: &BTreeSet<MasterId>,
+    postponed: &BTreeSet<MasterId>,
+    left_out: &mut BTreeSet<MasterId>,
 ) -> Result<(), CaError> {
     // No master has the whole CA key. Each holder has a share, and `threshold` of them can sign
     // together. A "sharing" is one numbered distribution of shares, and the "custody" is the
@@ -183,15 +188,16 @@ pub async fn reshare_among(
     };
 
     // Check the local tables first, which is cheap, and check again after catching up with the log.
+    let due = &reachable - postponed;
     let current = custody(consensus)?.holders;
-    if !needs_resharing(&current, &desired, &reachable, &lost(&current)) {
+    if !needs_resharing(&current, &desired, &due, &lost(&current)) {
         return Ok(());
     }
 
     consensus.confirm(CONFIRM_TIMEOUT).await?;
     let current = custody(consensus)?.holders;
     let lost = lost(&current);
-    if !needs_resharing(&current, &desired, &reachable, &lost) {
+    if !needs_resharing(&current, &desired, &due, &lost) {
         return Ok(());
     }
 
@@ -262,6 +268,9 @@ pub async fn reshare_among(
         )));
     }
 
+    let served: BTreeSet<MasterId> = shares.iter().map(|(holder, _)| *holder).collect();
+    left_out.extend(desired.intersection(&reachable).filter(|id| !served.contains(*id)).copied());
+
     // The new shares may take effect only if there are enough of them to sign.
     let Sharing { number, threshold, .. } = sharing;
     if shares.len() < usize::from(threshold) {
@@ -285,6 +294,13 @@ pub async fn reshare_among(
         threshold,
         "redistributed the shares of the CA key among the voters"
     );
+    if !left_out.is_empty() {
+        tracing::warn!(
+            cause = errors.join("; "),
+            "a reachable voter has received no share of the CA key; retrying, check its log and \
+             its disk"
+        );
+    }
     Ok(())
 }
 

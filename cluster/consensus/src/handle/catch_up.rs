@@ -35,7 +35,7 @@ impl Consensus {
         if result == Err(ProposeError::NoQuorum) {
             self.0.rejections.count_rejection(Reason::NoQuorum);
         }
-        result
+        result.map_err(|error| self.blame_exhausted_disk(error))
     }
 
     /// Fails if this master's disk is exhausted. It then accepts no log entries, and would never

@@ -52,7 +52,8 @@ impl Consensus {
     /// linearizable.
     ///
     /// Fails with `NoQuorum` if `timeout` passes first, with `Busy` if too many callers are
-    /// waiting, and with `Stopped` if the master is stopping.
+    /// waiting, and with `Stopped` if the master is stopping. Fails with `NoDiskSpace` if a full
+    /// disk is the reason for the timeout.
     pub async fn confirm(&self, timeout: Duration) -> Result<LogIndex, ProposeError> {
         let (reply, response) = oneshot::channel();
         let requested_at = self.clock().monotonic();
@@ -67,10 +68,10 @@ impl Consensus {
                     // caller.
                     self.freshness().handle_confirmed(requested_at);
                 }
-                outcome
+                outcome.map_err(|error| self.blame_exhausted_disk(error))
             }
             Ok(Err(_)) => Err(ProposeError::Stopped),
-            Err(_) => Err(ProposeError::NoQuorum),
+            Err(_) => Err(self.blame_exhausted_disk(ProposeError::NoQuorum)),
         }
     }
 

@@ -1,12 +1,13 @@
 //! The leader's check that the masters have enough disk space for a proposal. The result is cached
 //! instead of being computed for every proposal. Quotas and diagnoses read the same measurements.
 
-use super::Consensus;
+use super::{Consensus, ProposeError};
 use crate::mesh::message::ProposeRefusal;
 use crate::space::{DiskSpace, SpaceLevel, limiting_disk, worst_accepted_level};
 use saltern_store::command::Command;
 use saltern_wire::MasterId;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The time for which the leader caches how short of disk space the cluster is. A fresher value
@@ -70,6 +71,27 @@ impl Consensus {
     /// has its reserve free.
     pub fn disk_that_blocks_returns(&self) -> Option<DiskSpace> {
         self.disk_of_majority().filter(|disk| disk.level() > SpaceLevel::Normal)
+    }
+
+    /// Returns the responding voters that have less than their reserve free. A majority that
+    /// depends on one of them refuses writes, so they add nothing to the failure tolerance.
+    pub fn voters_short_of_space(&self) -> BTreeSet<MasterId> {
+        let disks = self.disks_of_voters().into_iter().flatten();
+        disks.filter(|disk| disk.level() > SpaceLevel::Normal).map(|disk| disk.master).collect()
+    }
+
+    /// Replaces an `error` that is only the symptom of an exhausted disk with one that names the
+    /// disk. That is this master's own, or one that every majority depends on.
+    pub(super) fn blame_exhausted_disk(&self, error: ProposeError) -> ProposeError {
+        if !matches!(error, ProposeError::NoQuorum | ProposeError::Busy) {
+            return error;
+        }
+
+        let mut disks = [self.space().disk_space()].into_iter().chain(self.disk_of_majority());
+        match disks.find(|disk| disk.level() == SpaceLevel::Exhausted) {
+            Some(disk) => ProposeError::NoDiskSpace(Box::new(disk)),
+            None => error,
+        }
     }
 
     /// Returns the disk space in bytes that a majority of the voters have above their reserves, or

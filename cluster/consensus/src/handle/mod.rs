@@ -318,7 +318,8 @@ impl Consensus {
 
         let timeout = timeout.unwrap_or(PROPOSE_TIMEOUT).min(PROPOSE_TIMEOUT);
         let deadline = self.0.clock.monotonic() + timeout;
-        let proposed = ProposalAttempts { consensus: self, lane, deadline }.run(proposal).await?;
+        let attempted = ProposalAttempts { consensus: self, lane, deadline }.run(proposal).await;
+        let proposed = attempted.map_err(|error| self.blame_exhausted_disk(error))?;
 
         // Wait until the entry is applied here too, so that the caller can read its own write.
         let remaining = deadline.saturating_sub(self.0.clock.monotonic());

@@ -698,6 +698,7 @@ fn count_deliveries(command: &Command) -> Option<(usize, usize)> {
         JobCommand::Open { .. }
         | JobCommand::OpenBatch { .. }
         | JobCommand::Pause { .. }
+        | JobCommand::GiveUp { .. }
         | JobCommand::End { .. } => None,
     }
 }

@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_model::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, OFFER_CUTOFF_MS, WAIT_MS_MAX};
 use saltern_wire::RequestId;
-use saltern_wire::batch::Batch;
+use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::time::human_millis;
 
@@ -45,7 +45,14 @@ pub(super) fn policy(batch: Batch, ttl_ms: u64) -> BatchPolicy {
         wait_ms: batch.wait_ms,
         failhard: batch.failhard,
         slot_timeout_ms,
+        ordered: false,
     }
+}
+
+/// Builds the policy for an ordered job. Without a `requested` policy, all minions have a slot.
+pub(super) fn ordered_policy(requested: Option<BatchPolicy>, ttl_ms: u64) -> BatchPolicy {
+    let all_at_once = Batch { size: BatchSize::ALL, wait_ms: 0, failhard: false, minions_min: 0 };
+    BatchPolicy { ordered: true, ..requested.unwrap_or_else(|| policy(all_at_once, ttl_ms)) }
 }
 
 /// Selects `count` of `targets` pseudo-randomly, with `request` as the seed. Returns all targets if

@@ -152,6 +152,7 @@ impl Jobs {
             excluded,
             ttl_ms,
             batching,
+            ordered,
             follow,
             returners,
             credentials,
@@ -225,6 +226,7 @@ impl Jobs {
             Batching::Fixed(policy) => Some(policy),
             Batching::Requested(_) | Batching::AllAtOnce => None,
         };
+        let batch = if ordered { Some(batch::ordered_policy(batch, ttl_ms)) } else { batch };
 
         // Draw the subset, and leave out the excluded minions.
         if let Minions::Subset { count, seed } = minions {

@@ -9,9 +9,11 @@ use saltern_model::batch::BatchPolicy;
 use saltern_model::rollout::Rollout;
 use saltern_model::rollout::view::JobPurpose;
 use saltern_wire::batch::Batch;
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::{ACTOR_NAME_BYTES_MAX, SECRET_CHARS_MIN};
 use saltern_wire::peer::CALLER_NAME_BYTES_MAX;
+use saltern_wire::plan::DEPLOY;
 use saltern_wire::sealed_call;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::value::check_depth;
@@ -28,6 +30,8 @@ pub struct JobSpec {
     /// The time to live in milliseconds, or `None` for the default.
     pub(super) ttl_ms: Option<u64>,
     pub(super) batching: Batching,
+    /// Whether the job waits on each minion for the earlier jobs of its rule.
+    pub(super) ordered: bool,
     pub(super) follow: bool,
     pub(super) returners: Vec<String>,
     /// The passwords that the arguments may contain. An argument that has one is sealed.
@@ -72,6 +76,7 @@ impl JobSpec {
             excluded: RoaringBitmap::new(),
             ttl_ms: request.ttl_ms,
             batching: request.batch.map_or(Batching::AllAtOnce, Batching::Requested),
+            ordered: false,
             follow: request.follow,
             returners: request.returners,
             credentials: Vec::new(),
@@ -88,6 +93,7 @@ impl JobSpec {
             excluded: RoaringBitmap::new(),
             ttl_ms: None,
             batching: Batching::AllAtOnce,
+            ordered: false,
             follow: false,
             returners: Vec::new(),
             credentials: Vec::new(),
@@ -117,6 +123,15 @@ impl JobSpec {
     #[must_use]
     pub fn with_ttl_ms(self, ttl_ms: u64) -> Self {
         Self { ttl_ms: Some(ttl_ms), ..self }
+    }
+
+    /// Makes the job of a rule wait on each minion for that rule's earlier jobs (ADR 131). A
+    /// function without side effects needs no order, and deployments have their own.
+    #[must_use]
+    pub fn in_order(self) -> Self {
+        let function = &self.call.function;
+        let ordered = function != DEPLOY && !catalog::has(function, Flag::Pure);
+        Self { ordered, ..self }
     }
 
     /// Sets the names of the returners that get the job's returns.

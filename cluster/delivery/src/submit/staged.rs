@@ -154,6 +154,7 @@ mod tests {
                 files: Default::default(),
                 pillar: Default::default(),
                 undoes,
+                stops: Vec::new(),
             };
             let revisions = Revisions { ages: Some(Box::new(ages)), ..Revisions::default() };
             refuse_for_automation(replica.tables(), origin, function, &revisions)

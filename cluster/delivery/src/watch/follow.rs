@@ -244,6 +244,7 @@ impl JobFollower {
             Progress::Expired
             | Progress::Unreachable
             | Progress::Cancelled
+            | Progress::GivenUp
             | Progress::Skipped
             | Progress::Superseded
             | Progress::Killed => {}
@@ -272,7 +273,8 @@ impl JobFollower {
     /// Queues the current progress of a batch job. If the last queued event is also batch progress,
     /// it is overwritten, so that a slow watcher gets only the newest.
     fn handle_batch(&mut self) {
-        let Some(batch) = self.replica.tables().batch_of(&self.jid) else { return };
+        let batch = self.replica.tables().batch_of(&self.jid);
+        let Some(batch) = batch.filter(|batch| batch.policy.limits_concurrency()) else { return };
         if let Some(QueuedItem::Event(JobEvent::Batch(last))) = self.queue.back_mut() {
             *last = batch;
             return;

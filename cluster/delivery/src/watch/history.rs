@@ -25,6 +25,9 @@ pub struct HistoryFacts {
     pub jid: JobId,
     /// The minion's id.
     pub minion: MinionId,
+    /// Whether the minion is now a stock minion, for which a master accepts each job. It may have
+    /// been of the other kind during a job that has ended.
+    pub is_stock: bool,
     /// The function that the job calls.
     pub function: String,
     /// The user who submitted the job.
@@ -42,6 +45,12 @@ pub struct HistoryFacts {
     pub ttl_ms: u64,
     /// Whether the job runs in batches.
     pub batched: bool,
+    /// Whether the job runs only after the earlier jobs of its rule.
+    pub ordered: bool,
+    /// The earlier job of the same rule that the minion has yet to leave.
+    pub behind: Option<JobId>,
+    /// Whether the job is offered to no further minion, because its rule is paused.
+    pub is_held_by_pause: bool,
     /// Whether the job is not offered, because of an unconfirmed jump of the masters' clocks.
     pub is_suspended: bool,
     /// The minion's progress in the job, and the time at which that last changed.
@@ -90,6 +99,7 @@ pub fn gather_facts(
     Ok(Some(HistoryFacts {
         jid,
         minion: minion.clone(),
+        is_stock: tables.is_stock(ordinal),
         function: stored.job.function.clone(),
         user: stored.job.user.clone(),
         submitted_at: master_name(stored.job.master),
@@ -97,10 +107,13 @@ pub fn gather_facts(
         revision: stored.revision,
         targeted: stored.expected.len(),
         // In a batch job, the minion must claim its slot some time before the slot times out.
-        ttl_ms: stored.batch.map_or(stored.job.ttl_ms, |batch| {
-            batch.policy.slot_timeout_ms.saturating_sub(OFFER_CUTOFF_MS)
+        ttl_ms: stored.batch_policy.map_or(stored.job.ttl_ms, |policy| {
+            policy.slot_timeout_ms.saturating_sub(OFFER_CUTOFF_MS)
         }),
         batched: stored.batch.is_some(),
+        ordered: stored.batch_policy.is_some_and(|policy| policy.ordered),
+        behind: tables.blocking_job(jid, ordinal),
+        is_held_by_pause: tables.is_held_by_pause(&jid),
         is_suspended: tables.is_suspended(&jid),
         progress,
         enrolled: tables.facts(minion)?.map(|facts| facts.enrolled),
@@ -180,6 +193,7 @@ fn obstacle(facts: &HistoryFacts) -> Option<(HistoryStep, String)> {
         | Progress::Interrupted
         | Progress::Unreachable
         | Progress::Cancelled
+        | Progress::GivenUp
         | Progress::Superseded
         | Progress::LeftOut
         | Progress::Skipped
@@ -202,8 +216,12 @@ fn opened_step(facts: &HistoryFacts) -> HistoryStep {
 }
 
 /// Returns the step that describes whether the minion has had its slot in the batch, or `None` if
-/// the job is not batched.
+/// the job is not batched and waits for no earlier job.
 fn slot_step(facts: &HistoryFacts) -> Option<HistoryStep> {
+    if let Some(earlier) = facts.behind {
+        let text = format!("the minion must first finish job {earlier} of the same rule");
+        return Some(step(None, HistoryStepKind::Slot, text));
+    }
     if !facts.batched {
         return None;
     }
@@ -274,6 +292,8 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         Progress::Waiting => {
             let ttl_start = if facts.batched {
                 "the minion got its slot in the batch"
+            } else if facts.ordered {
+                "the minion's turn came"
             } else {
                 "the job was submitted"
             };
@@ -291,6 +311,19 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
                 ),
             };
             vec![presence_step(facts), step(None, HistoryStepKind::Delivery, text)]
+        }
+        Progress::Accepted if facts.is_stock => {
+            let claimed = format!(
+                "a master claimed the job for {minion}; salt-minion does not confirm that a job \
+                 has arrived"
+            );
+            let waiting = "waiting for the minion's return; a master asks the minion about the \
+                           job while it is connected";
+            vec![
+                step(Some(since), HistoryStepKind::Accepted, claimed),
+                presence_step(facts),
+                step(None, HistoryStepKind::Delivery, waiting),
+            ]
         }
         Progress::Accepted => vec![
             step(
@@ -314,6 +347,14 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
                 },
             ),
         ],
+        Progress::Expired if facts.ordered => {
+            let text = format!(
+                "expired: {minion} was offline or did not take the job for {}, so the job never \
+                 started there",
+                human_millis(facts.ttl_ms)
+            );
+            vec![presence_step(facts), step(Some(since), HistoryStepKind::Ended, text)]
+        }
         Progress::Expired if facts.batched => {
             let text = format!(
                 "expired: {minion} did not claim its slot in the batch within {}, so the job \
@@ -361,8 +402,22 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
                  recovered",
             )]
         }
+        Progress::GivenUp => {
+            let text = format!(
+                "an operator gave up on {minion}, which may still be running the job; a return \
+                 that arrives later is still recorded"
+            );
+            vec![step(Some(since), HistoryStepKind::Ended, text)]
+        }
         Progress::Superseded => {
             vec![step(Some(since), HistoryStepKind::Ended, "a newer job superseded this one")]
+        }
+
+        // A rule cannot ask for `failhard`.
+        Progress::Skipped if facts.ordered => {
+            let text = "the job was skipped, because its environment was frozen or rolled back, \
+                        or its rule is no longer ordered";
+            vec![step(Some(since), HistoryStepKind::Ended, text)]
         }
 
         // The batch was started with `failhard`.
@@ -397,6 +452,19 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
             format!("{minion} returned, but the content of its return has since been purged"),
         )];
     };
+
+    // A master has recorded this outcome in the place of a return, with what it knows of the job.
+    // Only such a reason names `salt-minion`. The minion's kind may have changed since the job.
+    if facts.progress.0 == Progress::Interrupted
+        && let Some(reason) = record.outcome.value.as_str()
+        && reason.contains("salt-minion")
+    {
+        let claimed = format!("a master claimed the job for {minion}, which did not return");
+        return vec![
+            step(None, HistoryStepKind::Accepted, claimed),
+            step(Some(record.recorded), HistoryStepKind::Ended, reason),
+        ];
+    }
 
     // `Interrupted` means that the minion crashed while it ran the job.
     let ran = if facts.progress.0 == Progress::Interrupted {
@@ -433,13 +501,26 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
 fn remedy(facts: &HistoryFacts) -> Option<String> {
     let HistoryFacts { jid, minion, function, .. } = facts;
     let again = format!("run the job again with `saltern run -L {minion} {function}`");
+    if facts.is_held_by_pause && facts.progress.0 == Progress::Held {
+        return Some(format!(
+            "the job's rule is paused; resume it with `saltern automation resume`, or end the job \
+             with `saltern job kill {jid}`"
+        ));
+    }
+    if let Some(earlier) = facts.behind {
+        return Some(format!("see what that job waits for with `saltern job why {earlier}`"));
+    }
+
     match (facts.progress.0, facts.whereabouts.presence) {
         (Progress::Returned, _) | (Progress::Failed, _) => None,
         (Progress::Interrupted, _) => {
             Some(format!("check {minion} for partial changes, then {again}"))
         }
-        // Outside a batch, a job is only held back while the minion has yet to finish an older
-        // deployment.
+        (Progress::Held, _) if facts.ordered && !facts.batched => {
+            Some("wait until the maintenance window of the job's rule opens again".into())
+        }
+        // Outside a batch, any other job is only held back while the minion has yet to finish an
+        // older deployment.
         (Progress::Held, _) if !facts.batched => Some(
             "the minion must finish an older deployment first; find it with `saltern job active`"
                 .into(),
@@ -451,9 +532,8 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
              batch is paused, resume it with `saltern job resume {jid}`"
         )),
         (Progress::Accepted, Presentness::Disconnected) if facts.batched => Some(format!(
-            "{minion} keeps its slot in the batch until it returns; bring it back online or, if \
-             it is permanently gone, run `saltern key delete {minion}` and `saltern job resume \
-             {jid}`"
+            "{minion} keeps its slot in the batch until it returns; bring it back online, or make \
+             sure that it is switched off and run `saltern job give-up {jid} {minion}`"
         )),
         // `Unreachable` means that the minion was reinstalled or lost its key before it answered.
         (Progress::Unreachable, _) if facts.batched => Some(format!(
@@ -467,7 +547,11 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
              `saltern cluster status` shows which master is down"
                 .into(),
         ),
-        (Progress::Waiting | Progress::Accepted, Presentness::Disconnected) => {
+        (Progress::Accepted, Presentness::Disconnected) => Some(format!(
+            "check the minion's log on {minion} with `journalctl -u saltern-minion`; to stop \
+             waiting for it, run `saltern job give-up {jid} {minion}`"
+        )),
+        (Progress::Waiting, Presentness::Disconnected) => {
             Some(format!("check the minion's log on {minion} with `journalctl -u saltern-minion`"))
         }
         (Progress::Accepted, Presentness::Connected) => Some(format!(
@@ -480,6 +564,10 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
         (Progress::Unreachable, _) => {
             Some(format!("check the minion's key with `saltern key show {minion}`"))
         }
+        (Progress::GivenUp, _) => Some(format!(
+            "find out whether the job still runs with `saltern run -L {minion} saltutil.find_job \
+             {jid}`"
+        )),
         (Progress::Superseded, _) => None,
         (Progress::LeftOut, _) => {
             Some(format!("once the freeze has ended or the highstate is enabled, {again}"))
@@ -504,6 +592,7 @@ mod tests {
         HistoryFacts {
             jid: "20261123000630290107".parse().expect("a jid"),
             minion: MinionId::new("web-b").expect("an id"),
+            is_stock: false,
             function: "cmd.run".into(),
             user: "root".into(),
             submitted_at: "m1".into(),
@@ -512,6 +601,9 @@ mod tests {
             targeted: 2,
             ttl_ms: 60_000,
             batched: false,
+            ordered: false,
+            behind: None,
+            is_held_by_pause: false,
             is_suspended: false,
             progress: (Progress::Waiting, at(0)),
             enrolled: None,
@@ -648,7 +740,7 @@ mod tests {
 
         assert!(in_batch(Progress::Waiting).contains("within 60 s after the minion got its slot"));
         assert!(in_batch(Progress::Expired).contains("so the job never started"));
-        assert!(in_batch(Progress::Accepted).contains("saltern key delete web-b"));
+        assert!(in_batch(Progress::Accepted).contains("saltern job give-up"));
         assert!(in_batch(Progress::Unreachable).contains("saltern job resume"));
     }
 
@@ -691,6 +783,15 @@ mod tests {
 
         facts.progress.0 = Progress::Interrupted;
         assert!(any_step_contains(&facts, "crashed before the job finished"));
+
+        // The stored outcome decides, even if the minion's kind has changed since.
+        facts.is_stock = true;
+        assert!(any_step_contains(&facts, "crashed before the job finished"));
+
+        facts.is_stock = false;
+        let (record, _) = facts.recorded_return.as_mut().expect("a return");
+        record.outcome.value = "the delivery is in doubt: salt-minion is not running it".into();
+        assert!(any_step_contains(&facts, "in doubt") && !any_step_contains(&facts, "crashed"));
     }
 
     #[test]

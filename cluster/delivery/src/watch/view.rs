@@ -7,6 +7,7 @@ use saltern_api_types::{
     ApiError, ApiErrorCode, JobOutcome, JobState, JobSummary, JobView, MissingMinion,
     Presence as Presentness, ReturnView,
 };
+use saltern_model::batch::EndReason;
 use saltern_store::view::JobSummary as JobSummaryRecord;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::agent::CLONED;
@@ -237,6 +238,7 @@ pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
             Some(problem) => format!("expired, {problem}"),
         },
         Progress::Unreachable => "key not accepted".into(),
+        Progress::GivenUp => "given up by an operator".into(),
         Progress::Held => "waiting for a slot".into(),
         Progress::Superseded => "superseded by a newer job".into(),
         Progress::LeftOut => "left out".into(),
@@ -325,11 +327,23 @@ pub fn missing(
     let is_unstarted = matches!(progress, Progress::Waiting | Progress::Held);
     let ignored = whereabouts.ignore_cause(jid);
     let ignored = ignored.filter(|_| matches!(progress, Progress::Waiting | Progress::Expired));
+    let was_skipped_for = |cause: EndReason| {
+        progress == Progress::Skipped && tables.end_reason(&jid).is_ok_and(|end| end == Some(cause))
+    };
     let reason = match (&activity, ignored) {
         (Some(activity), _) => format!("delivered, still {activity}"),
         (None, Some(cause)) => format!("ignored, because {}", cause.text()),
         (None, None) if is_unstarted && tables.is_suspended(&jid) => {
             "suspended: the masters' clocks have jumped".into()
+        }
+        (None, None) if progress == Progress::Held && tables.is_held_by_pause(&jid) => {
+            "held: the job's rule is paused".into()
+        }
+        (None, None) if was_skipped_for(EndReason::Unordered) => {
+            "skipped: the job's rule is no longer ordered".into()
+        }
+        (None, None) if was_skipped_for(EndReason::Frozen) => {
+            "skipped: the environment was frozen or rolled back".into()
         }
         (None, None) => reason(progress, &whereabouts),
     };

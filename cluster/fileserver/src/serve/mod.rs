@@ -152,12 +152,18 @@ impl FileServer {
                 // A stock minion asks again for each file. Its request for the pillar has waited.
                 let tables = consensus.tables();
                 let mut unchecked = Vec::new();
-                if !tables.ordinal_of(minion).is_some_and(|ordinal| tables.is_stock(ordinal)) {
+                let is_stock =
+                    tables.ordinal_of(minion).is_some_and(|ordinal| tables.is_stock(ordinal));
+                if !is_stock {
                     unchecked = self.files.wait_for_edits(EditsWaiter::Automatic).await;
                 }
 
                 let mut revisions = tables.revisions();
                 revisions.stale.extend(unchecked);
+
+                if !is_stock && let Some(ages) = &mut revisions.ages {
+                    ages.stops = tables.environment_stops();
+                }
                 Ok(FileResponse::Revisions(revisions))
             }
             FileRequest::Read(read) => self.read(read).await.map(FileResponse::Parts),

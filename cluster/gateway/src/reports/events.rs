@@ -3,6 +3,9 @@
 //! Salt sends an event to each master of the minion, and nothing in the copies identifies it. Every
 //! master therefore proposes its copy with a hash, and the state machine publishes one of them.
 //!
+//! Salt repeats a request whose reply it has missed, with a new nonce. Equal events that name the
+//! same job therefore count as one. Any other repetition looks like a second event.
+//!
 //! Salt also sends a start event whenever it connects to a master. That event waits here until a
 //! probe has identified the minion's process, and is published once for each process. Otherwise the
 //! restart of a master would look like a restart of the whole fleet.
@@ -13,8 +16,8 @@ use lru::LruCache;
 use saltern_store::command::EventCopy;
 use saltern_system::lock::Mutex;
 use saltern_wire::minion_event::{
-    CALL_BYTES_MAX, CALL_EVENTS_MAX, ENVELOPE_FIELDS, MinionEvent, omit_details, shorten_tag,
-    start_tag,
+    CALL_BYTES_MAX, CALL_EVENTS_MAX, ENVELOPE_FIELDS, MinionEvent, check_tag_owner, omit_details,
+    shorten_tag, start_tag,
 };
 use saltern_wire::session::CallError;
 use saltern_wire::{Map, MinionId, Ordinal, Value};
@@ -83,6 +86,12 @@ struct ListedEvent {
     error: Option<String>,
 }
 
+/// Returns whether the `fields` of a request have a direct event, whose sender waits for the reply.
+pub(crate) fn is_direct_event(fields: &Map) -> bool {
+    // The minion's main process always adds this field.
+    !fields.contains_key("pretag")
+}
+
 /// Masks and commits the events in the `fields` of a request.
 pub(super) async fn receive(
     sender: &Sender<'_>,
@@ -91,9 +100,7 @@ pub(super) async fn receive(
 ) -> Result<(), CallError> {
     let Sender { context, minion, .. } = *sender;
     let mut receipt = json!(fields.get("nonce"));
-
-    // The minion's main process always adds this field.
-    let is_direct = !fields.contains_key("pretag");
+    let is_direct = is_direct_event(&fields);
 
     let mut fields = Value::Object(fields);
     sender.mask(&mut fields).await?;
@@ -108,7 +115,16 @@ pub(super) async fn receive(
         if is_start && event.tag == start_tag(&minion.id) {
             return starts.update(context, minion, |start| start.event = Some(event.clone())).await;
         }
+
+        // The state machine would skip the event without telling the sender.
         if is_direct {
+            let patterns = context.tables().settings().minion_event_tags.clone();
+            check_tag_owner(&event.tag, &minion.id, &patterns).map_err(invalid)?;
+        }
+
+        if let Some(job) = event.job {
+            receipt = json!(job);
+        } else if is_direct {
             receipt = direct_events.receipt(minion.ordinal, event, context.io.clock.monotonic());
         }
     }
@@ -129,10 +145,6 @@ impl Default for DirectEvents {
 impl DirectEvents {
     /// Returns a value that is the same for all copies of `event`, so that they count as one.
     fn receipt(&self, minion: Ordinal, event: &MinionEvent, now: Duration) -> Value {
-        if let Some(job) = event.job {
-            return json!(job);
-        }
-
         let digest = hash(&json!(event));
         let mut recent = self.0.lock();
         let first = recent.get_or_insert_mut((minion, digest), || now);

@@ -14,6 +14,7 @@ mod mine;
 mod peers;
 mod returns;
 
+pub(crate) use events::is_direct_event;
 pub(crate) use returns::record;
 
 use crate::context::{Context, Minion, parse};

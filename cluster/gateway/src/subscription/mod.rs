@@ -4,6 +4,7 @@
 //! this connection alone. The minion whose authenticated return has the probe's jid is the
 //! subscriber. From then on the connection is that minion's session, and carries only its jobs.
 
+mod pace;
 mod recovery;
 
 use crate::context::{Context, Minion};
@@ -14,6 +15,7 @@ use crate::services::{BUSY, Services, crypto_failed, network};
 use crate::translate::{Translation, translate};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use pace::Pace;
 use saltern_delivery::inbox::unreadable_table_error;
 use saltern_delivery::sessions::stock::StockSession;
 use saltern_model::stock::{Finding, QueryAnswer};
@@ -28,12 +30,12 @@ use saltern_wire::{JobId, Map, MinionId, Value, fault_point};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time for which each probe is awaited before the next one is sent, in seconds. After the last
-/// one the connection is closed, and a real minion opens another.
-const PROBE_WAITS: [u64; 5] = [10, 20, 30, 30, 30];
+/// The number of probes that may time out before the connection is closed. A real minion then
+/// opens another.
+const PROBES_MAX: usize = 3;
 
-/// The time for which any other query is awaited.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pause before a query for the grains is repeated.
+const GRAINS_PAUSE: Duration = Duration::from_secs(20);
 
 /// The time after which a new session first clears its minion's job cache. Lost returns have long
 /// been recovered by then.
@@ -64,6 +66,8 @@ struct Subscription<'a> {
     config: Option<StockConfig>,
     /// The lock that keeps publications in the order of their serial numbers.
     sending: tokio::sync::Mutex<()>,
+    /// The speed of the minion's answers. A query holds the lock, so only one is open at a time.
+    pace: tokio::sync::Mutex<Pace>,
 }
 
 /// A job or a query, in the form in which a stock minion runs it.
@@ -127,7 +131,7 @@ async fn attach_and_publish(
     services: &Services,
     connection: &PublishConnection,
 ) -> Result<(), CallError> {
-    let answer = identify(services, connection).await?;
+    let (answer, pace) = identify(services, connection).await?;
     let accepted = services.accepted(&answer.minion);
     let accepted = accepted.filter(|accepted| accepted.minion.identity == answer.identity);
     let minion = &accepted.as_ref().ok_or(CallError::NotAccepted)?.minion;
@@ -144,7 +148,9 @@ async fn attach_and_publish(
     let session = Box::pin(attaching).await?;
 
     let sending = tokio::sync::Mutex::default();
-    let subscription = Subscription { services, connection, minion, process, config, sending };
+    let pace = tokio::sync::Mutex::new(pace);
+    let subscription =
+        Subscription { services, connection, minion, process, config, sending, pace };
     tokio::select! {
         () = subscription.publish_offers(session) => {}
         () = subscription.recover_jobs() => {}
@@ -157,13 +163,17 @@ async fn attach_and_publish(
     Ok(())
 }
 
-/// Probes the subscriber until it answers. Fails with `NotAccepted` if it never does.
+/// Probes the subscriber until it answers, and returns the answer with its speed.
+///
+/// Fails with `NotAccepted` if the subscriber never answers.
 async fn identify(
     services: &Services,
     connection: &PublishConnection,
-) -> Result<QueryAnswer, CallError> {
+) -> Result<(QueryAnswer, Pace), CallError> {
+    let clock = &services.context.io.clock;
+    let mut pace = Pace::default();
     let mut answers = FuturesUnordered::new();
-    for wait in PROBE_WAITS {
+    for _ in 0..PROBES_MAX {
         // The probe is signed, because it is not yet known whether the minion requires that.
         let query = services.queries.open(&services.context);
         let probe = Message::of_query(query.jid, Query::Probe);
@@ -175,11 +185,13 @@ async fn identify(
         connection.send(sealed.map_err(|_| BUSY)?.map_err(crypto_failed)?);
 
         // A busy minion may still answer an earlier probe.
-        answers.push(query.answer());
-        let answer = tokio::time::timeout(Duration::from_secs(wait), answers.next()).await;
-        if let Ok(Some(Some(answer))) = answer {
-            return Ok(answer);
+        let sent = clock.monotonic();
+        answers.push(async move { query.answer().await.map(|answer| (answer, sent)) });
+        let answer = tokio::time::timeout(pace.timeout(), answers.next()).await;
+        if let Ok(Some(Some((answer, sent)))) = answer {
+            return Ok((answer, Pace::answered_in(clock.monotonic().saturating_sub(sent))));
         }
+        pace.back_off();
     }
     Err(CallError::NotAccepted)
 }
@@ -259,7 +271,7 @@ impl Subscription<'_> {
             if self.ask(Query::Grains).await.is_some() {
                 break;
             }
-            tokio::time::sleep(QUERY_TIMEOUT).await;
+            tokio::time::sleep(GRAINS_PAUSE).await;
         }
 
         tokio::time::sleep(FIRST_CLEARING_AFTER).await;
@@ -272,11 +284,22 @@ impl Subscription<'_> {
         }
     }
 
-    /// Publishes `query`, and returns its result. Returns `None` if no answer arrives in time.
+    /// Publishes `query` once the previous one has ended, and returns its result. Returns `None` if
+    /// no answer arrives in time.
     async fn ask(&self, query: Query) -> Option<Finding> {
-        let open = self.services.queries.open(&self.services.context);
+        let context = &self.services.context;
+        let mut pace = self.pace.lock().await;
+        let open = self.services.queries.open(context);
         self.send(Message::of_query(open.jid, query)).await.ok()?;
-        let answer = tokio::time::timeout(QUERY_TIMEOUT, open.answer()).await.ok()??;
+
+        let sent = context.io.clock.monotonic();
+        let timeout = pace.timeout();
+        let Ok(Some(answer)) = tokio::time::timeout(timeout, open.answer()).await else {
+            pace.back_off();
+            return None;
+        };
+
+        *pace = Pace::answered_in(context.io.clock.monotonic().saturating_sub(sent));
         (answer.identity == self.minion.identity).then_some(answer.finding)
     }
 

@@ -4,7 +4,7 @@
 //! it about each silent job:
 //!
 //! ```text
-//!   running? ── yes ─▶ ask again later
+//!   running or queued? ── yes ─▶ ask again later
 //!      └─ no ─▶ cached? ── yes ─▶ the answer is recorded as the job's return
 //!                  └─ no ─▶ would the minion ignore a second copy? ── yes ─▶ publish it again
 //!                              └─ no, and it stays missing ─▶ interrupted
@@ -22,14 +22,12 @@ use saltern_model::stock::Finding;
 use saltern_wire::JobId;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress};
 use saltern_wire::session::CallError;
+use saltern_wire::stock::StockConfig;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The least time between two inquiries to one minion, each of which takes up to two queries.
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The longest time between two inquiries about a job that is running.
-const RUNNING_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// The time after its claim within which a job may be published again. Even three masters that all
 /// inquire publish only 72 queries in this time, besides at most 15 later jobs.
@@ -51,7 +49,7 @@ const MISSING_UNANSWERED_MIN: Duration = Duration::from_secs(300);
 
 /// The number of unanswered inquiries in a row after which the connection is closed. libzmq still
 /// answers pings when Salt hangs, so such a minion would count as connected and lose every job.
-const UNANSWERED_MAX: u32 = 3;
+const UNANSWERED_MAX: u32 = 2;
 
 /// The inquiries about one job so far. Times are monotonic.
 #[derive(Default)]
@@ -60,8 +58,12 @@ struct Inquiries {
     due: Duration,
     /// The time since which the minion has neither run the job nor had its return.
     missing_since: Option<Duration>,
-    /// Whether the job was seen running or was published again, after which it is never published.
-    was_delivered: bool,
+    /// Whether the minion has ever said that it does not have the job.
+    was_missing: bool,
+    /// Whether the minion has ever said that it has the job, which is then never published again.
+    was_found: bool,
+    /// Whether the job was published a second time. There is no third.
+    was_republished: bool,
 }
 
 impl Subscription<'_> {
@@ -72,13 +74,20 @@ impl Subscription<'_> {
         let mut jobs: BTreeMap<JobId, Inquiries> = BTreeMap::new();
         let mut unanswered = 0;
         while unanswered < UNANSWERED_MAX {
-            // A job is first asked about one interval after this loop has found it.
+            let answer_time = self.pace.lock().await.answer_time;
             let now = context.io.clock.monotonic();
             let mut known = std::mem::take(&mut jobs);
             for open in context.tables().open_jobs_for(self.minion.ordinal) {
                 if open.accepted {
-                    let new = Inquiries { due: now + INQUIRY_INTERVAL, ..Inquiries::default() };
-                    jobs.insert(open.jid, known.remove(&open.jid).unwrap_or(new));
+                    // Even the shortest job needs as long as a query, and gets one interval more.
+                    // The limit keeps one slow answer from using up the time to publish it again.
+                    let inquiries = known.remove(&open.jid).unwrap_or_else(|| {
+                        let age = self.time_since_claim(open.jid).ok().flatten();
+                        let age = age.unwrap_or_default();
+                        let start = answer_time.min(REPUBLISH_WITHIN / 2).saturating_sub(age);
+                        Inquiries { due: now + start + INQUIRY_INTERVAL, ..Inquiries::default() }
+                    });
+                    jobs.insert(open.jid, inquiries);
                 }
             }
 
@@ -86,18 +95,23 @@ impl Subscription<'_> {
                 context.consensus.quorum().fresh
                     && !context.presence.is_at_lower_master(&self.minion.id)
             };
+            let mut pause = INQUIRY_INTERVAL;
             let next = jobs.iter_mut().min_by_key(|(_, inquiries)| inquiries.due);
             if let Some((jid, inquiries)) =
                 next.filter(|(_, next)| next.due <= now && is_in_charge())
             {
                 inquiries.due = now;
-                let running = self.ask(Query::FindJob(*jid)).await;
+                let query = find_query(*jid, self.config, inquiries.was_missing);
+                let running = self.ask(query).await;
                 unanswered = if running.is_some() { 0 } else { unanswered + 1 };
                 if let Err(error) = Box::pin(self.follow_up(*jid, running, inquiries)).await {
                     tracing::debug!(minion = %self.minion.id, %jid, %error, "cannot recover a job yet");
                 }
+
+                // A slow minion needs time for its jobs too.
+                pause = pause.max(self.pace.lock().await.answer_time);
             }
-            tokio::time::sleep(INQUIRY_INTERVAL).await;
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -111,21 +125,23 @@ impl Subscription<'_> {
         let context = &self.services.context;
         let Some(age) = self.time_since_claim(jid)? else { return Ok(()) };
         if running != Some(Finding::NotFound) {
-            inquiries.was_delivered |= running == Some(Finding::Found);
+            inquiries.was_found |= running == Some(Finding::Found);
             inquiries.missing_since = None;
-            inquiries.due += (age / 2).min(RUNNING_INTERVAL_MAX);
+            inquiries.due += self.pace.lock().await.running_interval(age);
             return Ok(());
         }
+        inquiries.was_missing = true;
 
         // The master that receives a cached return records it, before it passes on the answer.
         let cached = self.ask(Query::FindCachedJob(jid)).await;
         let is_killed = context.tables().is_killed(&jid);
         if cached == Some(Finding::NotFound)
             && !is_killed
-            && !inquiries.was_delivered
+            && !inquiries.was_found
+            && !inquiries.was_republished
             && self.publish_again(jid).await?
         {
-            inquiries.was_delivered = true;
+            inquiries.was_republished = true;
             inquiries.missing_since = None;
             return Ok(());
         }
@@ -139,7 +155,8 @@ impl Subscription<'_> {
             Some(_) => MISSING_WITHOUT_CACHE_MIN,
         };
         if missing_for >= limit && self.time_since_claim(jid)?.is_some() {
-            reports::record(context, self.minion, jid, &interrupted(is_killed, has_cache)).await?;
+            let outcome = interrupted(is_killed, inquiries.was_found, has_cache);
+            reports::record(context, self.minion, jid, &outcome).await?;
         }
         Ok(())
     }
@@ -183,17 +200,72 @@ impl Subscription<'_> {
     }
 }
 
-/// Returns the outcome of a job that the minion neither runs nor has a return for.
-fn interrupted(is_killed: bool, has_cache: bool) -> Outcome {
-    let reason = if is_killed {
+/// Returns the query that finds out whether a minion with `config` has the job `jid`.
+///
+/// A search of Salt's queues costs more, and needs the function with which the probe has read the
+/// configuration. Any minion queues jobs when it runs short of resources, so a job that
+/// `was_missing` is looked for there too.
+fn find_query(jid: JobId, config: Option<StockConfig>, was_missing: bool) -> Query {
+    let may_be_queued = config
+        .is_some_and(|config| was_missing || config.state_queue || config.process_count_max > 0);
+    if may_be_queued { Query::FindQueuedJob(jid) } else { Query::FindJob(jid) }
+}
+
+/// Returns the outcome of a job that the minion neither runs nor has a return for. `was_found` is
+/// whether the minion is known to have received the job.
+///
+/// Every reason names `salt-minion`, by which `saltern job why` recognises such an outcome.
+fn interrupted(is_killed: bool, was_found: bool, has_cache: bool) -> Outcome {
+    let mut reason = String::from(if is_killed {
         "the job was killed, and salt-minion returns nothing for a killed job"
-    } else if has_cache {
-        "salt-minion is not running the job and cannot deliver a return for it; the job may have \
-         run in part or in full, so check the host before you run it again"
+    } else if was_found {
+        "salt-minion has received the job, but no longer runs it, and no return has arrived; the \
+         job may have run in part or in full, so check the host before you run it again"
     } else {
-        "salt-minion is not running the job, and no return has arrived; the job may have run, so \
-         check the host, and set `cache_jobs: True` there so that lost returns can be recovered"
-    };
+        "the delivery of the job is in doubt: salt-minion is not running it, and no return has \
+         arrived; it may have run in full, in part or not at all, so check the host"
+    });
+    if !is_killed && !has_cache {
+        reason += "; set `cache_jobs: True` there so that lost returns can be recovered";
+    }
+
     let kind = OutcomeKind::Interrupted;
     Outcome { kind, success: false, retcode: 1, value: reason.into(), duration_ms: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_queues_are_searched_if_the_job_may_wait_there() {
+        let jid: JobId = "20260102030405060700".parse().unwrap();
+        let searches = |config: Option<StockConfig>, was_missing: bool| {
+            matches!(find_query(jid, config, was_missing), Query::FindQueuedJob(_))
+        };
+        let plain = StockConfig::default();
+
+        assert!(searches(Some(StockConfig { state_queue: true, ..plain }), false));
+        assert!(searches(Some(StockConfig { process_count_max: 2, ..plain }), false));
+        assert!(searches(Some(plain), true));
+        assert!(!searches(Some(plain), false));
+        assert!(!searches(None, true), "the minion has refused the function");
+    }
+
+    #[test]
+    fn every_reason_for_an_interruption_names_salt_minion() {
+        for (is_killed, was_found) in [(true, false), (false, true), (false, false)] {
+            let reason = interrupted(is_killed, was_found, true).value.to_string();
+            assert!(reason.contains("salt-minion"), "{reason}");
+        }
+    }
+
+    #[test]
+    fn only_the_delivery_of_a_job_that_was_never_found_is_in_doubt() {
+        let is_in_doubt = |outcome: Outcome| outcome.value.to_string().contains("in doubt");
+
+        assert!(is_in_doubt(interrupted(false, false, true)));
+        assert!(!is_in_doubt(interrupted(false, true, true)));
+        assert!(!is_in_doubt(interrupted(true, false, true)));
+    }
 }

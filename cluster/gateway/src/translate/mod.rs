@@ -26,8 +26,8 @@ use saltern_wire::plan::DEPLOY;
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::state_run::{
-    REFUSED_PREFIX, RETCODE_LEFT_OUT, StateOutline, StateStatus, can_be_left_out, freeze_refusal,
-    is_disabled_highstate, outline,
+    REFUSED_PREFIX, RETCODE_LEFT_OUT, StateOutline, StateRunVerdict, StateStatus, can_be_left_out,
+    freeze_refusal, outline,
 };
 use saltern_wire::{JobId, Map, MinionId, Value};
 
@@ -88,9 +88,9 @@ fn with_job_variable(mut call: Invocation, jid: JobId) -> Invocation {
     call
 }
 
-/// Returns the outcome to record for job `jid`. That is `returned`, unless the highstate is
-/// disabled or the minion's test mode has turned a deployment into a dry run. Salt reports both as
-/// a success.
+/// Returns the outcome to record for job `jid`. That is `returned`, unless Salt reports a success
+/// for a state run that has failed, for a disabled highstate, or for a deployment that the minion's
+/// test mode has turned into a dry run.
 ///
 /// Fails if the tables cannot be read.
 pub(crate) fn check_outcome(
@@ -100,10 +100,17 @@ pub(crate) fn check_outcome(
 ) -> Result<Outcome, CallError> {
     let read_job =
         || context.tables().decoded_job(&jid).map_err(|error| unreadable_table_error(&error));
-    if is_disabled_highstate(&returned.value)
+    let verdict = returned.judge_state_run();
+    if verdict == StateRunVerdict::LeftOut
         && read_job()?.is_none_or(|job| can_be_left_out(&job.function))
     {
         return Ok(left_out(returned.value));
+    }
+    if verdict == StateRunVerdict::Failed
+        && returned.success
+        && read_job()?.is_some_and(|job| job.excerpt.state_call.is_some())
+    {
+        return Ok(outcome(returned.value, false));
     }
 
     let states = outline(&returned.value).unwrap_or_default();

@@ -37,6 +37,7 @@ pub mod progress;
 pub mod reconcile;
 pub mod removed;
 pub mod secrets;
+mod share_retries;
 pub mod sweep;
 pub mod wiped;
 

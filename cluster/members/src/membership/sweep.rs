@@ -5,6 +5,7 @@
 
 use super::absence::{Absences, plan_replacement};
 use super::reconcile::{self, MembershipView, ReconcileStep};
+use super::share_retries::ShareRetries;
 use super::{LAG_MAX, secrets};
 use crate::master_list;
 use crate::membership::is_active_leader;
@@ -41,6 +42,7 @@ const HAND_OVER_PAUSE: Duration = Duration::from_secs(1);
 /// master is the leader. Never returns.
 pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credentials>) {
     let mut absences = Absences::default();
+    let mut retries = ShareRetries::default();
     let mut last_revision = None;
     loop {
         // Every step writes a log entry, so sweep less often while the log does not grow.
@@ -49,11 +51,13 @@ pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credential
         consensus.next_period(if is_idle { period::IDLE } else { SWEEP_INTERVAL }).await;
         if !is_active_leader(&consensus) {
             absences.clear();
+            retries = ShareRetries::default();
             continue;
         }
 
         hand_over_if_disk_low(&consensus).await;
-        if let Err(cause) = sweep(&consensus, &files, &credentials, &mut absences).await {
+        let swept = sweep(&consensus, &files, &credentials, &mut absences, &mut retries).await;
+        if let Err(cause) = swept {
             tracing::info!(
                 cause,
                 "cannot complete a change to the cluster's masters or keys yet; retrying"
@@ -121,6 +125,7 @@ async fn sweep(
     files: &Files,
     credentials: &Credentials,
     absences: &mut Absences,
+    retries: &mut ShareRetries,
 ) -> Result<(), String> {
     let Some(mut snapshot) = MembershipSnapshot::capture(consensus) else { return Ok(()) };
     let now = consensus.clock().monotonic();
@@ -164,9 +169,18 @@ async fn sweep(
 
     // A postponed replacement or a failed resharing must not delay the rotation of the state
     // secret.
-    let sharing_result = sharing::reshare_among(consensus, &snapshot.group.voters)
-        .await
-        .map_err(|error| error.to_string());
+    let postponed = retries.postponed(&snapshot.reachable, now);
+    let mut left_out = BTreeSet::new();
+    let sharing_result =
+        sharing::reshare_among(consensus, &snapshot.group.voters, &postponed, &mut left_out)
+            .await
+            .map_err(|error| error.to_string());
+
+    // A failure that names no voter says nothing about the voters whose attempt was due.
+    if sharing_result.is_ok() || !left_out.is_empty() {
+        retries.record(&left_out, now);
+    }
+
     secrets::rotate_if_wanted(consensus, credentials)
         .await
         .and(replacement_result)
@@ -289,7 +303,9 @@ async fn reshare_before_voter_change(
     if reconcile::reshares_after_change(&custody.holders, new_voters) {
         return Ok(());
     }
-    sharing::reshare_among(consensus, new_voters).await.map_err(|error| error.to_string())
+    let shared =
+        sharing::reshare_among(consensus, new_voters, &BTreeSet::new(), &mut BTreeSet::new()).await;
+    shared.map_err(|error| error.to_string())
 }
 
 /// Commits `next` as the new master list, on the leader's own behalf.

@@ -11,6 +11,7 @@
 //!   precedes it in the log.
 //! - P14: every event triggers each of its rules exactly once. Every occurrence of a schedule runs
 //!   once, or is recorded as skipped.
+//! - P14: each minion runs the jobs of a rule one at a time and in order ([`reaction_order`]).
 //! - P14: no step of an orchestration is lost or doubled ([`orchestrations`]), and a rollout keeps
 //!   its failure budget ([`rollouts`]).
 //! - Every result of a minion's schedule, every beacon event and every row of a returner arrives
@@ -28,6 +29,7 @@
 pub mod deliveries;
 pub mod machines;
 pub mod orchestrations;
+pub mod reaction_order;
 pub mod revisions;
 pub mod rollouts;
 
@@ -84,6 +86,10 @@ pub enum Violation {
     Overlap(Overlap),
     /// A reaction was lost or doubled, or no event caused it.
     Reaction(Breach),
+    /// The jobs of a rule overlapped on a minion, or ran in the wrong order. Holds a description.
+    ReactionOrder(String),
+    /// The job or workflow with this id has not ended, and is not reported as stalled.
+    Silent(String),
     /// An occurrence of a schedule was lost or doubled, or ran when it should not have.
     Occurrence(occurrences::Breach),
     /// A step of an orchestration was lost or doubled, or ran out of order.
@@ -223,6 +229,8 @@ impl fmt::Display for Violation {
             }
             Self::Overlap(overlap) => write!(f, "{overlap}"),
             Self::Reaction(breach) => write!(f, "{breach}"),
+            Self::ReactionOrder(cause) => write!(f, "P14: {cause}"),
+            Self::Silent(jid) => write!(f, "{jid} has not ended, and is not reported as stalled"),
             Self::Occurrence(breach) => write!(f, "{breach}"),
             Self::Orchestration { name, cause } => write!(f, "P14: orchestration {name}: {cause}"),
             Self::Rollout { name, cause } => write!(f, "P14: rollout {name}: {cause}"),
@@ -325,6 +333,7 @@ impl<'a> HistoryIndex<'a> {
                 | Op::SendEvent { .. }
                 | Op::React { .. }
                 | Op::ReactionCutShort { .. }
+                | Op::ReadEvents { .. }
                 | Op::Schedule { .. }
                 | Op::Orchestration { .. }
                 | Op::Rollout { .. }
@@ -394,6 +403,7 @@ pub fn check(history: &[Operation]) -> Vec<Violation> {
 
     check_batches(&index, &mut violations);
     check_reactions(history, &mut violations);
+    violations.extend(reaction_order::check(history));
     check_occurrences(history, &mut violations);
     violations.extend(deliveries::check(history));
     violations.extend(orchestrations::check(history));
@@ -601,9 +611,12 @@ fn check_outcomes(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>
                 });
             };
 
-            // A minion with a corrupted disk may keep the job from finishing.
+            // A minion with a corrupted disk may keep the job from finishing, and also the later
+            // jobs of the same rule.
             let waits_on_corrupted = |(minion, state): (&String, &String)| {
-                state == "waiting" && index.corrupted.contains(minion.as_str())
+                let is_unstarted =
+                    state == "waiting" || (state == "held" && job.batch_size.is_none());
+                is_unstarted && index.corrupted.contains(minion.as_str())
             };
 
             // A batch pauses when it loses a minion that may be running, and no simulated operator

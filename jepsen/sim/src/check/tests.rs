@@ -415,3 +415,36 @@ fn a_lost_and_a_doubled_reaction_are_detected() {
     let expired = Op::ReactionCutShort { reaction: reaction("b"), state: "expired".into() };
     assert_eq!(judge(vec![started("a"), expired]), []);
 }
+
+#[test]
+fn jobs_of_a_rule_that_overlap_or_swap_are_detected() {
+    let send = |event: &str| Op::SendEvent { event: event.into(), expected: BTreeSet::new() };
+    let log = |events: [&str; 2]| Op::ReadEvents {
+        rule: "a".into(),
+        events: events.map(str::to_owned).into(),
+    };
+    let react = |rule: &str, event: &str| Op::React {
+        reaction: saltern_history::reactions::Reaction::new(rule, event, "minion-1"),
+    };
+    let start = |event: &str| vec![react("a", event), Op::Start { jid: event.into() }];
+    let end = |jid: &str| vec![Op::End { jid: jid.into() }];
+    let judge = |parts: &[Vec<Op>]| {
+        let history = History::default();
+        for op in parts.concat() {
+            history.note("minion-1", op, 0, Duration::ZERO);
+        }
+        let violations = reaction_order::check(&history.operations());
+        violations.iter().map(ToString::to_string).collect::<String>()
+    };
+
+    let in_order = [start("e1"), vec![react("b", "e2")], end("e1"), start("e2")].concat();
+    assert_eq!(judge(&[in_order.clone(), vec![log(["e1", "e2"])]]), "");
+    assert!(judge(&[in_order.clone(), vec![log(["e2", "e1"])]]).contains("the later event e1"));
+
+    // The sender's order counts even if the log agrees with the minion.
+    let swapped = judge(&[vec![send("e2"), send("e1")], in_order, vec![log(["e1", "e2"])]]);
+    assert!(swapped.contains("the later event e1"), "{swapped}");
+
+    let overlap = judge(&[start("e1"), end("other"), start("e2"), vec![log(["e1", "e2"])]]);
+    assert!(overlap.contains("e1 was still running"), "{overlap}");
+}

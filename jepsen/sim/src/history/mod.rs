@@ -135,6 +135,15 @@ pub enum Op {
         #[serde(rename = "r")]
         state: String,
     },
+    /// The events of a rule whose jobs are ordered, read from one master at the end of the run.
+    ReadEvents {
+        /// The name of the rule.
+        #[serde(rename = "k")]
+        rule: String,
+        /// The names of the events, in the order of the log.
+        #[serde(rename = "r")]
+        events: Vec<String>,
+    },
     /// An expectation or an observation about a schedule.
     Schedule {
         /// The timetable, the start or the skip.

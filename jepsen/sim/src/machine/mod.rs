@@ -28,6 +28,7 @@ use crate::workflow_jobs::{orchestrations, rollouts};
 use futures::future::BoxFuture;
 use saltern_api_types::member::LevelRequest;
 use saltern_api_types::{JoinRequest, JoinSecret};
+use saltern_automation::Automations;
 use saltern_automation::returners::{Destination, Setup};
 use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
@@ -183,6 +184,8 @@ pub struct Master {
     pub running: RefCell<Option<(Rc<RequestQueue>, Consensus)>>,
     /// The minion sessions. `None` unless the master is running.
     pub sessions: RefCell<Option<Sessions>>,
+    /// The automations. `None` unless the master is running.
+    pub automations: RefCell<Option<Automations>>,
     /// The kill switch of the current boot.
     pub switch: RefCell<Rc<KillSwitch>>,
     /// The machine's wall clock.
@@ -222,6 +225,7 @@ impl Master {
             id: Cell::new(MasterId(0)),
             running: RefCell::new(None),
             sessions: RefCell::new(None),
+            automations: RefCell::new(None),
             switch: RefCell::default(),
             exit: RefCell::new(None),
             engine: MemoryEngine::new(),
@@ -303,6 +307,7 @@ impl Master {
     pub fn drop_handles(&self) {
         *self.running.borrow_mut() = None;
         *self.sessions.borrow_mut() = None;
+        *self.automations.borrow_mut() = None;
     }
 
     /// Builds the request for a new id that this master sends after losing its data, as
@@ -485,6 +490,7 @@ impl Master {
         let requests = Rc::new(RequestQueue::default());
         *self.running.borrow_mut() = Some((Rc::clone(&requests), node.consensus.clone()));
         *self.sessions.borrow_mut() = Some(node.sessions.clone());
+        *self.automations.borrow_mut() = Some(node.automations.clone());
 
         // This `serve` is the free function that answers the queued operator requests.
         tokio::select! {
@@ -555,6 +561,8 @@ pub struct Minion {
     pub wall: WallClock,
     /// The disk with the minion's key, journal and outbox.
     pub disk: SimDisk,
+    /// The number of events that the plan has asked for, and that are not in the outbox yet.
+    pub events_due: Cell<usize>,
     executions: Executions,
     /// The host on which states are applied, if it has to last from one run to the next.
     state_host: Option<StateHost>,
@@ -583,6 +591,7 @@ impl Minion {
             agent: RefCell::new(None),
             switch: RefCell::default(),
             disk: SimDisk::default(),
+            events_due: Cell::new(0),
             executions: Executions::new(host.name(), sim_context.history.clone()),
             ca_fingerprint,
             wall: WallClock::ahead(wall_skew_micros),
@@ -671,7 +680,8 @@ impl Minion {
         *self.agent.borrow_mut() = Some(Rc::clone(&agent));
 
         if shape.reactor {
-            events::send_events(&self.sim_context, self.host, self.boots.get(), &agent).await;
+            let boot = self.boots.get();
+            events::send_events(&self.sim_context, self.host, boot, &agent, &self.events_due).await;
         } else if shape.automation.is_some() {
             beacons::send_events(&self.sim_context, self.host, self.boots.get(), &agent).await;
         }
@@ -750,7 +760,10 @@ impl Executor for RecordingExecutor {
         {
             self.executions.record_reaction(reaction);
             let outcome = modules::outcome(&work.function, Ok(Value::Bool(true).into()), 0);
-            Box::pin(std::future::ready(outcome))
+            Box::pin(async move {
+                tokio::time::sleep(reactor::JOB_DURATION).await;
+                outcome
+            })
         } else if let Some(run) = orchestrations::start_job(&self.history, &work) {
             run
         } else if let Some(run) = rollouts::start_job(&self.history, &work) {

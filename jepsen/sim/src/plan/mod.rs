@@ -120,6 +120,9 @@ pub enum Nemesis {
     Batches,
     /// Leaders fail, links break and masters need snapshots, while rules react to events.
     Reactor,
+    /// Ten minions store events while all masters are down, and leaders fail while the rules catch
+    /// up. The number of faults is the number of events on each minion.
+    Backlog,
     /// The faults of `Reactor`, plus jumps of the clocks and changes of daylight saving time, while
     /// schedules, beacons and a returner work.
     Schedules,
@@ -138,7 +141,7 @@ pub enum Nemesis {
 
 impl Nemesis {
     /// Every nemesis, with its name on the command line.
-    pub const ALL: [(Self, &'static str); 24] = [
+    pub const ALL: [(Self, &'static str); 25] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
         (Self::Power, "power"),
@@ -157,6 +160,7 @@ impl Nemesis {
         (Self::Runs, "runs"),
         (Self::Batches, "batches"),
         (Self::Reactor, "reactor"),
+        (Self::Backlog, "backlog"),
         (Self::Schedules, "schedules"),
         (Self::Outage, "outage"),
         (Self::Orchestration, "orchestration"),
@@ -236,6 +240,8 @@ pub enum NemesisAction {
     /// Pauses a rule until it has fallen behind, restarts all masters, and resumes the rule. Later
     /// actions wait for that. See `crate::world::reaction_trap`.
     RestartWithBacklog,
+    /// Makes each minion send this many events. Later actions wait until all are in the outboxes.
+    SendEvents(usize),
     /// Cuts off the leader, and then cuts the power of the master that votes for a successor. See
     /// `crate::world::vote_trap`.
     VoteTrap,
@@ -311,6 +317,7 @@ impl fmt::Display for NemesisAction {
             Self::StallLeaderAt(Moment::Event) => write!(f, "stall-leader at an event"),
             Self::StallLeaderAt(Moment::Call) => write!(f, "stall-leader at a call"),
             Self::RestartWithBacklog => write!(f, "restart-masters with a backlog"),
+            Self::SendEvents(count) => write!(f, "send-events {count}"),
             Self::VoteTrap => write!(f, "trigger"),
             Self::Rot(host) => write!(f, "rot {host}"),
             Self::Wipe(host) => write!(f, "wipe {host}"),
@@ -393,6 +400,7 @@ impl FaultPlan {
             Nemesis::Files | Nemesis::Runs => builder.files(faults),
             Nemesis::Batches => builder.batches(faults),
             Nemesis::Reactor => builder.reactor(faults),
+            Nemesis::Backlog => builder.backlog(faults),
             Nemesis::Schedules => builder.schedules(faults),
             Nemesis::Outage => builder.outage(faults),
             Nemesis::Orchestration | Nemesis::Rollouts => builder.failovers(faults),

@@ -1,4 +1,4 @@
-//! The plan `reactor`: faults that change the leader while rules react to events.
+//! The plans `reactor` and `backlog`: faults of the masters while rules react to events.
 
 use super::{FaultTarget, Host, Moment, NemesisAction, PlanBuilder};
 use rand::RngExt;
@@ -10,6 +10,10 @@ const LEADER_FAULT_MS: Range<u16> = 300..2_000;
 
 /// The time for which a master lags, in milliseconds. The others purge the entries that it lacks.
 const LAG_MS: Range<u64> = 2_500..4_000;
+
+/// The time for which all masters are down, in milliseconds. The events are then old enough for the
+/// rules to pace them.
+const OUTAGE_MS: Range<u64> = 12_000..15_000;
 
 impl PlanBuilder {
     /// Schedules `faults` faults of masters, one after another. Every other one overlaps with a
@@ -30,6 +34,23 @@ impl PlanBuilder {
         self.push(self.now, NemesisAction::StallLeaderAt(Moment::Event));
         self.push(self.now, NemesisAction::StallLeaderAt(Moment::Call));
         self.push(self.now, NemesisAction::RestartWithBacklog);
+    }
+
+    /// Schedules an outage of all masters, in which each minion stores `events` events. Two leaders
+    /// then die while the rules catch up. No minion fails, so every job has to run.
+    pub(super) fn backlog(&mut self, events: usize) {
+        let end = self.now + self.random_millis(OUTAGE_MS);
+        for host in self.shape.masters() {
+            self.push(self.now, NemesisAction::Kill(host));
+            self.push(end, NemesisAction::Start(host));
+        }
+        self.push(self.now, NemesisAction::SendEvents(events));
+
+        self.now = end;
+        for _ in 0..2 {
+            self.wait(2_000..6_000);
+            self.fail_leader(NemesisAction::KillLeader);
+        }
     }
 
     /// Schedules one random fault of the leader, of another master or of all masters, and waits

@@ -31,7 +31,7 @@ const STEP: Duration = Duration::from_millis(1);
 /// minutes with short steps.
 const STEP_MACHINES: usize = 16;
 
-/// The duration of one step in the plans with schedules or scripts, whose runs last minutes.
+/// The duration of one step in the plans whose runs last minutes.
 const LONG_STEP: Duration = Duration::from_millis(4);
 
 /// The duration of one step in a run that lasts an hour.
@@ -131,6 +131,9 @@ pub struct ClusterShape {
     pub applies_states: bool,
     /// Whether minions and an operator send events, to which rules react.
     pub reactor: bool,
+    /// Whether the minions send events only when the plan says so, and no job of a rule may expire
+    /// or be interrupted.
+    pub backlog: bool,
     /// The workload with schedules, beacons and a returner, if the run has one.
     pub automation: Option<Automation>,
     /// The work of the operators' scripts, if the run has any.
@@ -160,6 +163,7 @@ impl ClusterShape {
             pushes: false,
             applies_states: false,
             reactor: false,
+            backlog: false,
             automation: None,
             scripts: None,
         }
@@ -206,6 +210,14 @@ impl ClusterShape {
                 snapshot_entries: 40,
                 log_keep_entries: 5,
                 reactor: true,
+                ..small
+            },
+            Nemesis::Backlog => Self {
+                minions: 10,
+                operators: 1,
+                snapshot_entries: 500,
+                reactor: true,
+                backlog: true,
                 ..small
             },
             Nemesis::Schedules => {
@@ -298,6 +310,7 @@ impl ClusterShape {
             pushes: false,
             applies_states: false,
             reactor: false,
+            backlog: false,
             automation: None,
             scripts: None,
         }
@@ -353,12 +366,12 @@ impl ClusterShape {
     }
 
     /// Returns the simulated duration of one step, which is also the minimum latency of a message.
-    /// It is 1 ms for every 16 machines, rounded up, and longer in runs with schedules or scripts.
+    /// It is 1 ms for every 16 machines, rounded up, and longer in runs that last minutes.
     pub fn step(&self) -> Duration {
         match self.automation {
             Some(Automation::Schedules(_)) => LONG_STEP,
             Some(Automation::Outage { .. }) => OUTAGE_STEP,
-            None if self.scripts.is_some() => LONG_STEP,
+            None if self.scripts.is_some() || self.backlog => LONG_STEP,
             None => self.hosts().step_by(STEP_MACHINES).map(|_| STEP).sum(),
         }
     }
@@ -401,6 +414,7 @@ impl fmt::Display for ClusterShape {
             (self.pushes, "pushes"),
             (self.applies_states, "states"),
             (self.reactor, "reactor"),
+            (self.backlog, "backlog"),
             (self.automation.is_some(), "schedules"),
             (self.scripts == Some(ScriptKind::Orchestrations), "orchestrations"),
             (self.scripts == Some(ScriptKind::Rollouts), "rollouts"),

@@ -73,6 +73,7 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
             | NemesisAction::StallLeader(_)
             | NemesisAction::StallLeaderAt(_)
             | NemesisAction::RestartWithBacklog
+            | NemesisAction::SendEvents(_)
             | NemesisAction::VoteTrap
             | NemesisAction::CopyDisk(_)
             | NemesisAction::LoseFiles(_)
@@ -136,6 +137,7 @@ fn only_one_master_is_down_at_a_time_except_in_the_power_cut() {
             Nemesis::Rot,
             Nemesis::Rollback,
             Nemesis::Reactor,
+            Nemesis::Backlog,
             Nemesis::Schedules,
             Nemesis::Outage,
             Nemesis::Orchestration,

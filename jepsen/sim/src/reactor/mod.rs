@@ -9,7 +9,8 @@
 //! ```
 //!
 //! The minions and the server record each start in the history, which survives crashes.
-//! [`saltern_history::reactions`] compares those records with the events that were sent.
+//! [`saltern_history::reactions`] compares those records with the events that were sent, and
+//! `crate::check::reaction_order` checks their order.
 
 pub mod rules;
 
@@ -27,6 +28,9 @@ use tokio::sync::broadcast::error::RecvError;
 
 /// The pause between two events of one sender, in milliseconds.
 pub const SEND_PAUSE_MS: Range<u64> = 100..1_200;
+
+/// The duration of a reaction's job. It is long enough for jobs to overlap unless they are ordered.
+pub const JOB_DURATION: Duration = Duration::from_millis(30);
 
 /// The duration of an outside call. It is long enough for faults to hit calls in progress.
 const OUTSIDE_CALL: Duration = Duration::from_millis(50);

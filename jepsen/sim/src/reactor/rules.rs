@@ -145,6 +145,20 @@ pub fn cut_short(tables: &Tables) -> Result<Vec<Op>, StoreError> {
     Ok(ops)
 }
 
+/// Returns a history entry for each rule that opens jobs, with its events in the order of the log.
+///
+/// Fails if the tables cannot be read.
+pub fn event_orders(tables: &Tables) -> Result<Vec<Op>, StoreError> {
+    let mut ops = Vec::new();
+    for rule in JOB_RULES {
+        let mut records = tables.reactions_of(&AutomationId(rule.into()), None, REACTIONS_MAX)?;
+        records.sort_by_key(|record| record.event);
+        let names = records.iter().filter_map(|record| record.tag.split('/').nth(2));
+        ops.push(Op::ReadEvents { rule: rule.into(), events: names.map(str::to_owned).collect() });
+    }
+    Ok(ops)
+}
+
 /// Returns the state of an outside call that failed with `message`, if that message means that the
 /// call may never have started.
 pub fn call_excuse(message: &str) -> Option<&'static str> {

@@ -77,6 +77,7 @@ pub async fn publish(session: Session, minions: Vec<String>) -> anyhow::Result<(
     // The cluster has to come to rest.
     publisher.lift_freezes().await?;
     publisher.set_paused(SCHEDULE, true).await;
+    publisher.set_paused(RULE, false).await;
     Ok(())
 }
 

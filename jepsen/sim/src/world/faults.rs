@@ -68,6 +68,7 @@ impl Simulation {
             NemesisAction::StallLeader(ms) => self.isolate_leader(ms, NemesisAction::Stall),
             NemesisAction::StallLeaderAt(moment) => self.stall_leader_at(moment)?,
             NemesisAction::RestartWithBacklog => self.restart_with_backlog()?,
+            NemesisAction::SendEvents(count) => self.send_events(count)?,
             // Begin a sequence of faults that cuts a master's power right after its vote.
             NemesisAction::VoteTrap => self.start_vote_trap(),
             // Rot corrupts stored data, and a wipe erases the disk.

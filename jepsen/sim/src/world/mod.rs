@@ -19,6 +19,7 @@ mod reactor;
 mod revisions;
 mod schedules;
 mod scripts;
+mod stalls;
 mod state_runs;
 pub(crate) mod vote_trap;
 
@@ -214,6 +215,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     simulation.settle_reactions()?;
     simulation.settle_schedules()?;
     simulation.run_until(LIVENESS_MAX, Simulation::all_jobs_done)?;
+    simulation.check_unfinished_work()?;
     simulation.settle_files()?;
     simulation.run_until(AGREEMENT_MAX, Simulation::masters_agree)?;
     simulation.require(
@@ -261,6 +263,8 @@ pub(super) struct Simulation {
     /// The client that obtains new ids for masters that lost their data or were removed.
     pub(super) rejoin_client: MembershipClient,
     invariants: InvariantChecker,
+    /// The work that has neither ended nor been reported as stalled at the end of the run.
+    silent_work: Vec<Violation>,
     /// The minion that no master may serve. It is set once the rejection of its key must be in
     /// effect.
     rejected: Option<Host>,
@@ -426,6 +430,7 @@ impl Simulation {
             admin_client: MembershipClient::new(stream(101)),
             rejoin_client: MembershipClient::new(stream(102)),
             invariants: InvariantChecker::default(),
+            silent_work: Vec::new(),
             rejected,
             submitting,
             link_faults: BTreeMap::new(),
@@ -454,6 +459,7 @@ impl Simulation {
         if has_final_reads {
             violations.extend(check(&history));
             violations.extend(self.check_state_runs());
+            violations.extend(self.silent_work.iter().cloned());
         }
         Run { violations: violations.into_iter().collect(), history, simulated: self.now() }
     }

@@ -17,9 +17,19 @@ impl Simulation {
         })
     }
 
-    /// Waits until every reaction that is due has run, and then records those that were cut short.
-    /// After a timeout, the checker reports the missing ones. Does nothing in a simulation without
-    /// the reactor.
+    /// Makes each minion send `count` events, and waits until all of them are in the outboxes.
+    ///
+    /// Fails if the minions do not store them in time.
+    pub(super) fn send_events(&mut self, count: usize) -> Result<(), RunError> {
+        self.minions.iter().for_each(|minion| minion.events_due.set(count));
+        self.require("the storing of the minions' events", |simulation| {
+            simulation.minions.iter().all(|minion| minion.events_due.get() == 0)
+        })
+    }
+
+    /// Waits until every reaction that is due has run, and then records those that were cut short
+    /// and the order of the events. After a timeout, the checker reports the missing reactions.
+    /// Does nothing in a simulation without the reactor.
     ///
     /// Fails if a machine's software fails, or if the first master's tables cannot be read.
     pub(super) fn settle_reactions(&mut self) -> Result<(), RunError> {
@@ -44,14 +54,23 @@ impl Simulation {
             complete_rounds = if is_complete { complete_rounds + 1 } else { 0 };
         }
 
-        for op in self.reactions_cut_short()? {
+        let orders = self.read_first_master(rules::event_orders)?.unwrap_or_default();
+        for op in self.reactions_cut_short()?.into_iter().chain(orders) {
             self.history.note(self.masters[0].host.name(), op, 0, self.now());
         }
         Ok(())
     }
 
-    /// Returns the reactions that the first master reports as interrupted, expired or unknown.
+    /// Returns the reactions that the first master reports as interrupted, expired or unknown. In a
+    /// run with a backlog, only outside calls have such an excuse.
     fn reactions_cut_short(&self) -> Result<Vec<Op>, RunError> {
-        Ok(self.read_first_master(rules::cut_short)?.unwrap_or_default())
+        let mut ops = self.read_first_master(rules::cut_short)?.unwrap_or_default();
+        if self.shape.backlog {
+            ops.retain(|op| {
+                matches!(op, Op::ReactionCutShort { reaction, .. }
+                    if reaction.host == rules::SERVER)
+            });
+        }
+        Ok(ops)
     }
 }

@@ -13,6 +13,13 @@ fn no_reaction_is_lost_or_doubled_in_a_thousand_faults() {
     assert!(kinds.iter().all(|count| *count >= 100), "{volume}");
 }
 
+/// Each of the ten minions stores a hundred events, and each event asks for three jobs.
+#[test]
+fn a_thousand_events_that_wait_for_an_outage_take_effect_once_and_in_order() {
+    let volume = run_seeds(Nemesis::Backlog, 1..=2, 100);
+    assert!(volume.reactions >= 2 * 1_000 * 3 && volume.leader_changes >= 4, "{volume}");
+}
+
 /// Runs the plan `schedules` on the date that `first_seed` selects, until the leader has changed
 /// 334 times. The three dates together make over 1,000 changes.
 fn fail_leaders_under_schedules(first_seed: u64) {

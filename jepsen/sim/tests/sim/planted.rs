@@ -1,4 +1,4 @@
-//! Checks that the simulation catches 32 of the planted bugs (mistakes that a test switches on)
+//! Checks that the simulation catches 33 of the planted bugs (mistakes that a test switches on)
 //! within a few runs. `saltern-sim planted` tries all of them.
 //!
 //! The seed that catches a bug is run again without the bug, and must then show no violation.
@@ -113,6 +113,11 @@ fn a_minion_event_that_is_accepted_twice_is_caught() {
 #[test]
 fn an_outside_call_before_its_claim_is_caught() {
     assert_caught_at_once(Planted::CallBeforeClaim, &["on server started"]);
+}
+
+#[test]
+fn a_job_that_ignores_the_earlier_jobs_of_its_rule_is_caught() {
+    assert_caught_at_once(Planted::EarlierJobsIgnored, &["was still running", "started after"]);
 }
 
 #[test]

@@ -21,6 +21,13 @@ fn no_reaction_is_lost_or_doubled() {
     assert!(volume.backlog_traps > 0, "the masters never restarted with a backlog: {volume}");
 }
 
+/// Each of the ten minions stores ten events, and each event asks for three jobs.
+#[test]
+fn events_that_wait_for_an_outage_take_effect_once_and_in_order() {
+    let volume = run_seeds(Nemesis::Backlog, 1..=2, 10);
+    assert!(volume.reactions >= 2 * 100 * 3, "{volume}");
+}
+
 #[test]
 fn the_same_seed_gives_the_same_reactions() {
     let options = Options { faults: 2, ..Options::new(Nemesis::Reactor, 1) };

@@ -41,6 +41,12 @@ const CHECKED_FUNCTIONS: [&str; 2] = ["test.echo", "cmd.run"];
 /// The large directories of a master's data.
 const MASTER_PARTS: &[&str] = &["log", "state", "snapshots", "statistics", "repositories"];
 
+/// The environment variable that sets the length of the healthy period, in seconds.
+const HEALTHY_VARIABLE: &str = "SALTERN_SOAK_HEALTHY_SECONDS";
+
+/// The pause between two checks of the alerts and of `saltern doctor`.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
+
 /// A running soak test. Dropping it stops its tasks, hosts and servers.
 pub(super) struct Soak {
     /// The tasks that end after the run has stopped.
@@ -58,6 +64,31 @@ pub(super) struct Soak {
 /// Fails if the script does.
 pub(super) async fn configure(layout: &Layout, dir: &Path) -> anyhow::Result<()> {
     script::call(dir, &["configure", &layout.masters.to_string()]).await.map(drop)
+}
+
+/// Watches the cluster under its load before the first fault, for a quarter of `run_time` or for
+/// the time in [`HEALTHY_VARIABLE`]. After a fault, alerts are right to fire for up to an hour.
+///
+/// Fails as soon as an alert has fired or stays pending, or `saltern doctor` reports an error.
+pub(super) async fn watch_health(
+    context: &ClientContext,
+    run_time: Duration,
+) -> anyhow::Result<()> {
+    let length = match std::env::var(HEALTHY_VARIABLE) {
+        Ok(text) => Duration::from_secs(text.parse::<u64>().context(HEALTHY_VARIABLE)?),
+        Err(_) => run_time / 4,
+    };
+
+    let begun = context.now();
+    let elapsed = || context.now().saturating_sub(begun);
+    while elapsed() < length {
+        tokio::time::sleep(HEALTH_INTERVAL).await;
+        let seconds = elapsed().as_secs();
+        let checked = script::call(&context.dir, &["health", &seconds.to_string()]).await;
+        checked.context("the cluster does not look healthy, although there was no fault")?;
+        tracing::info!(seconds, "no alert has fired, and doctor reports no error");
+    }
+    Ok(())
 }
 
 impl Soak {

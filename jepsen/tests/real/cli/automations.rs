@@ -118,7 +118,7 @@ impl Scenario {
         self.shell.retry("saltern returner list | grep '^pgjsonb .* waiting, .*failing'")?;
         let expected = ["waiting for the destination", "last failure", "port: 1"];
         self.check("saltern returner show pgjsonb", 0, &expected)?;
-        self.check("saltern cluster status", 0, &["the returner had a failure at"])?;
+        self.run("saltern cluster status 2>&1 | grep -E 'returner (had a failure|is stalled)'")?;
         self.has_metric("saltern_returner_failing{returner=\"pgjsonb\"} 1.0")?;
         self.has_metric("saltern_returner_written_total{returner=\"pgjsonb\"} 0")
     }
@@ -152,7 +152,11 @@ impl Scenario {
         self.run("saltern schedule run fails")?;
         self.has_metric("saltern_schedule_failed_minions{schedule=\"fails\"} 1.0")?;
         self.check("saltern schedule list", 0, &["disabled, job failed on 1 minion"])?;
-        self.doctor_says(&["the schedule's last job failed on 1 minion", "saltern job show"])?;
+        self.doctor_says(&[
+            "the schedule's job",
+            "did not succeed on a minion",
+            "saltern job why",
+        ])?;
 
         self.run("mkdir tree; echo \"$LAB/a: {file.managed: [contents: a]}\" > tree/a.sls")?;
         self.run("saltern files push tree && saltern run minion-1 state.apply a")?;

@@ -11,6 +11,7 @@ mod recorded;
 mod runners;
 mod salt_differences;
 mod salt_workflows;
+mod stalls;
 mod targets;
 mod unix_socket;
 mod web_actions;

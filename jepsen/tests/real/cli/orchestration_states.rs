@@ -6,7 +6,7 @@ use saltern_jepsen::real::RealCluster;
 use serde_json::Value;
 
 /// The files of the state tree.
-const FILES: [(&str, &str); 5] = [
+const FILES: [(&str, &str); 6] = [
     (
         "invalid.sls",
         "first:\n  salt.function: [{name: test.ping}, {tgt: '*'}]\n\
@@ -31,6 +31,11 @@ const FILES: [(&str, &str); 5] = [
          exists:\n  test.fail_without_changes: [{creates: {{ pillar.dir }}/a}]\n\
          declined:\n  salt.function: [{name: test.false}, {tgt: '*'}, {onlyif: exit 3}]\n\
          slot:\n  test.show_notification: [{text: '__slot__:salt:grains.get(id)'}]\n",
+    ),
+    (
+        "guarded.sls",
+        "guarded:\n  salt.function: [{name: test.ping}, {tgt: '*'}, \
+         {unless: [{fun: file.read, path: /missing}]}]\n",
     ),
     (
         "late.sls",
@@ -65,6 +70,12 @@ async fn states_are_checked_delegated_limited_in_time_and_returned_whole() -> an
 
     let delegated = r#"salt-run state.orchestrate delegated pillar="{dir: $LAB}" --out=json"#;
     shell.check_output(delegated, 1, &["saltern config set orchestration_minion ID"])?;
+    shell.check_output(
+        "! saltern config set orchestration_minion minion-9",
+        0,
+        &["no accepted"],
+    )?;
+    shell.check_output("! saltern config set renderer nonsense", 0, &["has no renderer"])?;
     shell.run("saltern config set orchestration_minion minion-2")?;
     let returned: Value = serde_json::from_str(&shell.run(delegated)?)?;
     let state = |id: &str| {
@@ -76,6 +87,10 @@ async fn states_are_checked_delegated_limited_in_time_and_returned_whole() -> an
     ensure!(state("react")["changes"]["stdout"] == "reacted", "{returned}");
     ensure!(state("declined")["comment"] == "onlyif condition is false", "{returned}");
     ensure!(state("slot")["comment"] == "minion-2", "{returned}");
+
+    // A condition that cannot be evaluated does not let its step run.
+    shell.check_output("salt-run state.orchestrate guarded", 1, &["minion has failed"])?;
+    ensure!(!shell.run("saltern job list")?.contains("test.ping"));
 
     // On a busy machine, the minion may not even have accepted the job at the deadline.
     let parts = ["`deadline`", "`timeout`"];

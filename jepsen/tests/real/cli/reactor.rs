@@ -21,6 +21,15 @@ note:
     - arg: ['echo {{ tag }} >> LAB/ran']
 ";
 
+/// A reaction file for all minions. Until `$LAB/fixed` exists, its job succeeds only on the minion
+/// that comes first. Each success adds a line to `$LAB/restarted`.
+const FAILING_REACTION: &str = "\
+restart:
+  local.cmd.run:
+    - tgt: '*'
+    - arg: ['(mkdir LAB/first || test -e LAB/fixed) && echo done >> LAB/restarted']
+";
+
 /// A cluster of one master and two minions. Its methods are the steps of one test, and build on
 /// each other.
 struct ReactorScenario {
@@ -40,6 +49,7 @@ async fn an_operator_can_define_try_explain_pause_and_retry_rules() -> anyhow::R
     scenario.events_wait_for_a_paused_rule()?;
     scenario.a_failure_is_reported_and_can_be_retried()?;
     scenario.a_template_that_kills_its_worker_fails_only_its_event()?;
+    scenario.a_failed_job_fails_its_rule_until_it_is_retried()?;
     scenario.tokens_need_permission(&event, &jid)?;
     scenario.the_web_ui_leads_from_a_job_to_its_rule(&jid)
 }
@@ -148,6 +158,27 @@ impl ReactorScenario {
         self.shell.retry("grep -x shop/absent/retried $LAB/ran")?;
 
         // Nothing is left to retry.
+        self.run(&format!("! {retry}")).map(drop)
+    }
+
+    fn a_failed_job_fails_its_rule_until_it_is_retried(&self) -> anyhow::Result<()> {
+        self.push_reaction(FAILING_REACTION)?;
+        self.send("other/failing")?;
+        self.shell.retry("saltern reactor history other | grep ', which failed on minion-'")?;
+        self.shell.retry("test -s $LAB/restarted")?;
+
+        self.run("saltern reactor list | grep -E '^other +rule +active, failing +none +1 +1 '")?;
+        self.has_metric("saltern_reactor_rule_failing{rule=\"other\"} 1")?;
+        let warning = ["the rule's job", "did not succeed on a minion", "saltern job why"];
+        self.check("saltern doctor --no-local || true", 0, &warning)?;
+        let event = self.run("saltern reactor history other | awk 'NR == 1 { print $1 }'")?;
+        self.check(&format!("saltern event why {event}"), 0, &["1 of 1 actions failed"])?;
+
+        let retry = format!("saltern reactor retry other {event}");
+        self.check(&format!("touch fixed; {retry}"), 0, &["and was retried"])?;
+        self.shell.retry("saltern reactor history other | grep ', which succeeded'")?;
+        self.run("test $(wc -l < restarted) = 2")?;
+        self.has_metric("saltern_reactor_rule_failing{rule=\"other\"} 0")?;
         self.run(&format!("! {retry}")).map(drop)
     }
 

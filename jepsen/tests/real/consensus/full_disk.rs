@@ -153,8 +153,22 @@ async fn a_master_below_its_disk_reserve_rejects_writes_while_the_others_continu
     std::fs::write(&config, text.replace("disk_reserve_mib: 32", "disk_reserve_mib: 1000000000"))?;
     fixture.test_cluster.start_master(1)?;
     fixture.wait_for_disk_full_error(1).await?;
-    let doctor = describe_output(&fixture.test_cluster.saltern(&[0], &["doctor", "--no-local"])?);
-    ensure!(doctor.contains("master-2: disk: only "), "{doctor}");
+
+    // Both that master and another one name the disk first, and count on no further failure.
+    for master in [0, 1] {
+        let check = async || -> anyhow::Result<()> {
+            let doctor = fixture.test_cluster.saltern(&[master], &["doctor", "--no-local"])?;
+            let is_first = doctor.stdout.starts_with(b"ERROR  master-2: disk: only ");
+            ensure!(is_first, "{}", describe_output(&doctor));
+
+            let status = fixture.test_cluster.saltern(&[master], &["cluster", "status"])?;
+            let status = describe_output(&status);
+            let expected = "failure tolerance: 0 (the disk of master-2 is full)";
+            ensure!(status.contains(expected), "{status}");
+            Ok(())
+        };
+        Wait::new("the full disk to be named").within(TIMEOUT).until_ok(check).await?;
+    }
     fixture.write(&[0, 2], 20).await?;
     for number in [0, 2] {
         fixture.wait_for_latest_value(number).await?;
@@ -229,7 +243,7 @@ impl Volume {
 
     /// Fills the file system with one file until only [`FULL_DISK_FREE_BYTES`] are free. Returns
     /// the path of that file.
-    fn fill(&self) -> anyhow::Result<PathBuf> {
+    pub fn fill(&self) -> anyhow::Result<PathBuf> {
         let ballast = self.mount_point.join("ballast.tmp~");
         let free = free_bytes(&self.mount_point)?;
         let file = std::fs::File::create(&ballast)?;

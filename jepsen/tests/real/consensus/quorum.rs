@@ -1,6 +1,7 @@
 //! Tests of the loss of masters. Without a majority no write is acknowledged, and clients get the
 //! reason.
 
+use crate::support::shell::Shell;
 use saltern_api_types::endpoints::{
     ChangeSetting, Endpoint, ListKeys, ListSettings, ShowClusterStatus,
 };
@@ -177,4 +178,27 @@ async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> any
     }
 
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_and_salt_call_name_the_cause_as_the_masters_die() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start(3, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let first_line = |expected: &str| {
+        format!("(saltern doctor --no-local || true) | sed -n 1p | grep '{expected}'")
+    };
+
+    test_cluster.kill_master(2)?;
+    shell.retry(&first_line("ERROR  master-3: members: the master is not responding"))?;
+    shell.check_output("saltern doctor --no-local", 1, &["also master-3: ports: unreachable"])?;
+
+    test_cluster.kill_master(1)?;
+    shell.retry(&first_line("quorum NO.*not responding: master-2, master-3"))?;
+    shell.retry(
+        "export SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml; \
+         (timeout 40 salt-call state.apply 2>&1 || true) | grep 'the cluster has no quorum'",
+    )?;
+
+    test_cluster.kill_master(0)?;
+    shell.check_output("saltern doctor --no-local", 69, &["no master is reachable"]).map(drop)
 }

@@ -6,11 +6,15 @@
 
 use super::fleet::{Fleet, MINIONS, STOCK};
 use super::hosts::{self, Run};
+use super::operator::END_TIMEOUT;
 use anyhow::Context;
 use saltern_api_types::JobView;
+use saltern_api_types::stall::STALL_CHECK;
 use saltern_history::occurrences::CLOCK_ERROR_MS;
 use saltern_jepsen::real::client_context::ClientContext;
 use saltern_jepsen::real::settle::{list_jobs, read_job};
+use saltern_jepsen::real::testbed::status_of;
+use saltern_wait::Wait;
 use saltern_wire::job::Progress;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +40,8 @@ pub struct Evidence {
     pub jids: BTreeSet<String>,
     /// The kills of native minions.
     pub crashes: Vec<Crash>,
+    /// The subject and the text of each stall in the cluster's status.
+    pub stalls: Vec<String>,
 }
 
 /// What the masters report about one job on one minion.
@@ -86,6 +92,7 @@ impl Evidence {
     pub async fn read(fleet: &Fleet, crashes: &[Crash]) -> anyhow::Result<Self> {
         let context = &fleet.testbed.context;
         let results = read_results(context).await?;
+        let stalls = read_stalls(context).await?;
         let postgres = fleet.postgres.lock().await;
 
         let mut rows = Vec::new();
@@ -101,7 +108,7 @@ impl Evidence {
 
         let jids = postgres.sql("SELECT jid FROM jids")?.lines().map(str::to_owned).collect();
         let runs = hosts::read_runs(&context.dir)?;
-        Ok(Self { runs, results, rows, events, jids, crashes: crashes.to_vec() })
+        Ok(Self { runs, results, rows, events, jids, crashes: crashes.to_vec(), stalls })
     }
 
     /// Returns one line with the amounts of evidence.
@@ -212,16 +219,22 @@ impl Evidence {
         is_lost.then(|| format!("{token} is lost on {minion}: {finished} of {times:?} runs ended"))
     }
 
-    /// Checks that every job has ended on each of its minions.
-    pub fn check_jobs_have_ended(&self) -> Vec<String> {
-        let is_open = |result: &&JobResult| {
-            matches!(result.state, Progress::Held | Progress::Waiting | Progress::Accepted)
-        };
-        self.results
-            .iter()
-            .filter(is_open)
-            .map(|result| format!("still open: {result:?}"))
-            .collect()
+    /// Checks that every job has ended on each of its minions, and that no work is stalled.
+    ///
+    /// The cluster only promises that work ends or is reported. However, all faults have healed, so
+    /// a stall has no cause left, and is a violation of its own.
+    pub fn check_work_has_ended(&self) -> Vec<String> {
+        let mut violations: Vec<String> =
+            self.stalls.iter().map(|stall| format!("stalled without a fault: {stall}")).collect();
+
+        for result in &self.results {
+            let is_open =
+                matches!(result.state, Progress::Held | Progress::Waiting | Progress::Accepted);
+            if is_open && !self.stalls.iter().any(|stall| stall.contains(&result.jid)) {
+                violations.push(format!("still open, and no stall names it: {result:?}"));
+            }
+        }
+        violations
     }
 
     /// Makes up evidence for the test of a check. Each entry of `log` is `start` or `end`, a
@@ -264,6 +277,16 @@ pub async fn read_results(context: &ClientContext) -> anyhow::Result<Vec<JobResu
         results.extend(results_of(view.with_context(|| format!("the job {jid} has vanished"))?));
     }
     Ok(results)
+}
+
+/// Reads the stalls of all kinds of work from the first master.
+async fn read_stalls(context: &ClientContext) -> anyhow::Result<Vec<String>> {
+    let status = Wait::here()
+        .within(END_TIMEOUT)
+        .until_ok(async || status_of(context, 0).await.context("the first master has no status"))
+        .await?;
+    let stalls = status.warnings.iter().filter(|warning| warning.check == STALL_CHECK);
+    Ok(stalls.map(|stall| format!("{}: {}", stall.subject, stall.text)).collect())
 }
 
 fn results_of(view: JobView) -> Vec<JobResult> {
@@ -331,9 +354,15 @@ fn the_death_of_only_the_agent_excuses_no_failed_command() {
 }
 
 #[test]
-fn a_job_that_stays_open_is_a_violation() {
-    let results = vec![JobResult::made_up(STOCK, "cmd.run", Progress::Accepted)];
-    let evidence = Evidence { results, ..Evidence::default() };
+fn a_job_that_stays_open_and_a_stall_that_outlasts_the_faults_are_violations() {
+    let check = |state: Progress, stalls: &[&str]| {
+        let results = vec![JobResult::made_up(STOCK, "cmd.run", state)];
+        let stalls = stalls.iter().map(ToString::to_string).collect();
+        Evidence { results, stalls, ..Evidence::default() }.check_work_has_ended()
+    };
 
-    assert_violation(&evidence.check_jobs_have_ended(), "still open");
+    assert!(check(Progress::Returned, &[]).is_empty());
+    assert_violation(&check(Progress::Accepted, &[]), "still open");
+    assert_violation(&check(Progress::Accepted, &["job 1"]), "stalled without a fault");
+    assert_violation(&check(Progress::Returned, &["pgjsonb"]), "stalled without a fault");
 }

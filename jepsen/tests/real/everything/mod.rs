@@ -189,7 +189,7 @@ async fn judge(
     loop {
         settle::wait_until_settled(context).await;
         let evidence = Evidence::read(fleet, &faults.crashes).await?;
-        let mut violations = evidence.check_jobs_have_ended();
+        let mut violations = evidence.check_work_has_ended();
         for workload in workloads {
             let name = workload.name();
             let found = workload.check(&evidence).into_iter();

@@ -8,5 +8,6 @@ mod follow;
 mod offline_minions;
 mod python_returners;
 mod reactor;
+mod reactor_order;
 mod returners;
 mod step_crashes;

@@ -292,10 +292,14 @@ impl Scenario {
         self.run("salt '*' test.echo after --return db")?;
 
         let expected = "50|value too long for type character varying(50)\n\
-                        7|the data has a NUL character, which jsonb cannot store\n\
+                        7|\n\
                         9|";
         let query = "SELECT length(fun), return->>'_stub' FROM salt_returns ORDER BY jid";
-        self.await_rows(query, expected).await
+        self.await_rows(query, expected).await?;
+
+        // A NUL character costs only itself.
+        let query = "SELECT return FROM salt_returns WHERE fun = 'cmd.run'";
+        self.await_rows(query, "\"\u{fffd}a\"").await
     }
 
     async fn a_host_that_hangs_is_skipped(&self) -> anyhow::Result<()> {

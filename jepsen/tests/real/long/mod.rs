@@ -1,5 +1,6 @@
 //! Tests at full size, which plain `ops/test` leaves out.
 
+mod backlog;
 mod cloud_init;
 mod clouds;
 mod commits;

@@ -47,6 +47,12 @@ async fn a_mistake_is_refused_with_its_place_before_anything_is_created() -> any
     cloud.write("map", "old: [a]")?;
     cloud.check("saltern machine plan map", 0, &["ssh_username", "private_key", "1 to create"])?;
 
+    // A lookup in the pillar gives its default, but not in silence.
+    cloud.write("names.jinja", "\n{% set names = salt['pillar.get']('names', ['a']) %}")?;
+    cloud.write("map", "{% from 'names.jinja' import names %}\nbare: {{ names | json }}")?;
+    let parts = ["names.jinja:2: a local map has no pillar", "1 to create"];
+    cloud.check("saltern machine plan map", 0, &parts)?;
+
     assert!(cloud.instances()?.is_empty());
     cloud.check("saltern machine list --cached", 0, &["No machines found."])?;
     Ok(())

@@ -29,10 +29,13 @@ const METRIC_LIST_HEADER: &str = "\
 # Generated from a running master by jepsen/tests/real/members/monitoring.rs. Do not edit.
 ";
 
-/// The allowed metric labels. Each has a bounded set of values, so none is a jid or a path. Only
-/// `account` names minions and users, and at most ten of them.
-const LABELS: [&str; 21] = [
+/// The allowed metric labels. Each has a bounded set of values, so none is a path. Only
+/// `account`, `subject` and `waits_for` name jobs, minions or users, and only a few of them.
+const LABELS: [&str; 24] = [
     "account",
+    "kind",
+    "subject",
+    "waits_for",
     "scope",
     "transport",
     "phase",

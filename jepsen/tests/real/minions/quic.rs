@@ -188,3 +188,22 @@ async fn blocked_udp_leads_to_tcp_and_is_reported() -> anyhow::Result<()> {
     ensure!(log.contains(&format!("using TCP instead of QUIC: {reason}")), "{log}");
     wait_for_reports(&testbed, TransportKind::Zeromq, 1, reason).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn udp_that_is_dropped_after_the_handshake_leads_to_tcp() -> anyhow::Result<()> {
+    if !namespace::is_inside() {
+        return run_inside("udp_that_is_dropped_after_the_handshake_leads_to_tcp");
+    }
+
+    let testbed = quic_testbed(1, NEAR).await?;
+
+    // The first bit after the UDP header is set only in the packets of a handshake.
+    let rules = "add table ip firewall; \
+                 add chain ip firewall arriving { type filter hook input priority 0; }; \
+                 add rule ip firewall arriving meta l4proto udp @th,64,1 0 drop";
+    on_host("master-1", &["nft", rules])?;
+
+    let reason = "10.77.0.1:4506 stops answering over UDP right after the handshake";
+    wait_for_reports(&testbed, TransportKind::Zeromq, 1, reason).await?;
+    testbed.ping().await.map(drop)
+}

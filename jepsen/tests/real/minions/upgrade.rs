@@ -244,6 +244,10 @@ async fn with_a_real_binary_the_upgrade_keeps_jobs_and_survives_a_restart() -> a
     lab.shell.retry(&format!("salt -G saltern_sha256:{id} test.ping"))?;
     lab.wait_for_starts(2).await?;
 
+    // The cache of the masters' files has no second copy of the binary.
+    let cache = lab.cluster.cluster.fleet.minions[0].data().join("objects");
+    assert_eq!(lab.shell.run(&format!("find {} -type f -size +1M", cache.display()))?, "");
+
     // The job of the old agent ends normally, and leaves no zombie.
     lab.shell.run("touch $LAB/go")?;
     lab.wait_for_result(&jid, "FINISHED")?;

@@ -117,9 +117,9 @@ async fn an_attached_host_is_an_ordinary_minion_that_fails_over() -> anyhow::Res
     assert_eq!(fs::read_to_string(lab.host.path("/etc/motd"))?, "hello web1\n");
     lab.shell.check_output("saltern enrolment list", 0, &["There are no enrolment tokens"])?;
 
-    // The host gets its program with each login, so the masters cannot replace it.
+    // The host gets its program with each login, so an upgrade skips it and goes on.
     let upgrade = "saltern minion upgrade web1 --binary /bin/true";
-    lab.shell.check_output(upgrade, 1, &["cannot replace its program"])?;
+    lab.shell.check_output(upgrade, 0, &["skipped", "gets its program with each login"])?;
 
     // The agent changes its master within the same login.
     let master = lab.cluster.master_of(0, "web1").await?;

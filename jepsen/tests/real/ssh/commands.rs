@@ -53,6 +53,14 @@ fn a_raw_command_returns_its_output_and_leaves_no_program() -> anyhow::Result<()
         3,
         &["the result of 1 of 1 host is unknown", "check before you run the command again"],
     )?;
+
+    // The same holds over a shared connection, which the first of these commands opens.
+    let shared = "salt-ssh --ssh-option ControlMaster=auto --ssh-option ControlPersist=20 \
+                  --ssh-option 'ControlPath=~/shared' web1 -r";
+    let shared = shared.replace('~', &caller.dir().display().to_string());
+    caller.check_output(&format!("{shared} 'echo first'"), 0, &["first"])?;
+    assert!(caller.path("shared").exists());
+    caller.check_output(&format!("{shared} 'ssh -p 1 127.0.0.1'"), 3, &["host is unknown"])?;
     Ok(())
 }
 

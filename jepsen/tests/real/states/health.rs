@@ -36,7 +36,8 @@ async fn hosts_are_listed_by_condition_until_they_are_fixed() -> anyhow::Result<
     scenario.hosts_are_filtered_paged_and_exported()?;
     scenario.a_token_counts_only_its_own_hosts()?;
     scenario.jobs_are_listed_by_outcome()?;
-    scenario.a_highstate_fixes_the_failure_and_the_drift()
+    scenario.a_highstate_fixes_the_failure_and_the_drift()?;
+    scenario.a_disabled_highstate_is_no_success()
 }
 
 impl HealthScenario {
@@ -48,6 +49,12 @@ impl HealthScenario {
         std::fs::write(lab.join("salt/app.sls"), APP.replace("LAB", &lab.to_string_lossy()))?;
 
         self.shell.retry("saltern files push $LAB/salt")?;
+
+        // A mistyped name is no failure of the hosts, and no run that would make them healthy.
+        self.shell.run("saltern run '*' -t 120 state.apply nosuch; test $? = 1")?;
+        let counts = parse_page(&self.get(&format!("{}?limit=0", ListHosts::PATH))?)?.counts;
+        assert_eq!((counts.failed, counts.healthy, counts.no_recent_run), (0, 0, 3));
+
         for line in [
             "saltern minion label minion-2 role=db",
             "touch $LAB/minion-1.broken",
@@ -140,12 +147,21 @@ impl HealthScenario {
         Ok(())
     }
 
+    fn a_disabled_highstate_is_no_success(&self) -> anyhow::Result<()> {
+        self.shell.run("salt minion-1 state.disable highstate")?;
+
+        let step = "salt-run state.orchestrate_single salt.state x tgt=minion-1 highstate=True";
+        self.shell.check_output(step, 1, &["its highstate is disabled"])?;
+        self.shell.run("! salt -b 1 --failhard minion-1 state.apply").map(drop)
+    }
+
     fn a_highstate_fixes_the_failure_and_the_drift(&self) -> anyhow::Result<()> {
         self.shell.run("rm $LAB/minion-1.broken")?;
         self.shell.run("saltern run 'minion-[12]' -t 120 state.apply")?;
 
         let counts = parse_page(&self.get(&format!("{}?limit=0", ListHosts::PATH))?)?.counts;
         assert_eq!((counts.all, counts.failed, counts.drifted), (3, 0, 0));
+        assert_eq!(counts.no_recent_run, 0);
         ensure!(!self.get(ListDrift::PATH)?.contains("minion-2.conf"));
         Ok(())
     }

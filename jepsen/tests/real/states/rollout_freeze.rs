@@ -127,6 +127,7 @@ impl FreezeScenario {
             self.wait_until_left_out(&jid)?;
         }
         self.check("saltern schedule history apply", 0, &["2 minions frozen"])?;
+        self.run("saltern schedule list | grep '^apply ' | grep -v fail")?;
 
         self.run("saltern run minion-1 -t 120 schedule.add own function=state.apply hours=1")?;
         let own = "saltern job list --scheduled -o table | grep -om1 '[0-9]\\{20\\}'";
@@ -185,6 +186,10 @@ impl FreezeScenario {
         self.run(&format!("saltern rollout kill {rollout} --yes"))?;
         self.run("saltern freeze '*' --reason repair && saltern unfreeze minion-2")?;
         self.check("saltern --consistent freezes", 0, &["minion-1", "minion-2"])?;
+
+        // A freeze of all runs makes the run fail on minion-1, but not its schedule.
+        self.wait_until_left_out(&self.run_schedule("apply")?)?;
+        self.run("saltern --consistent schedule list | grep '^apply ' | grep -v fail")?;
 
         self.shell.retry(&format!("saltern unfreeze --rollout {rollout} --yes"))?;
         let left = self.check("saltern --consistent freezes", 0, &["minion-1 is frozen by"])?;

@@ -34,7 +34,7 @@ async fn stats_shows_hosts_groups_and_rankings_within_the_scope_of_a_token() -> 
         .await?;
 
     // A host has graphs, on which a failed state run is marked.
-    run("run minion-1 state.apply absent")?;
+    run("run minion-1 state.single test.fail_without_changes broken")?;
     Wait::here()
         .until_ok(async || {
             let host: HostStatistics = parse(&run("stats minion-1 --last 15m -o json")?)?;

@@ -14,6 +14,52 @@ pub fn start_prometheus(
     shell: &Shell,
     address: &str,
 ) -> anyhow::Result<Process> {
+    start(test_cluster, shell, address, str::to_owned)
+}
+
+/// Starts Prometheus like [`start_prometheus`], but with alerts that fire and end within seconds.
+pub fn start_impatient_prometheus(
+    test_cluster: &RealCluster,
+    shell: &Shell,
+    address: &str,
+) -> anyhow::Result<Process> {
+    start(test_cluster, shell, address, shorten_durations)
+}
+
+/// Returns `rules` with each group evaluated every second, each `for` at 3 s, and each range at
+/// 20 s.
+fn shorten_durations(rules: &str) -> String {
+    let mut shortened = String::new();
+    for line in rules.lines() {
+        let line = match line.split_once(": ") {
+            Some((key, _)) if key.trim() == "for" => format!("{key}: 3s"),
+            Some((key, _)) if key.trim() == "interval" => continue,
+            Some(("  - name", _)) => format!("{line}\n    interval: 1s"),
+            Some(_) | None => line.to_owned(),
+        };
+
+        // The rules use square brackets only for ranges.
+        let mut rest = line.as_str();
+        while let Some((before, inside)) = rest.split_once('[')
+            && let Some((range, after)) = inside.split_once(']')
+        {
+            shortened += before;
+            shortened += if range.contains(':') { "[20s:1s]" } else { "[20s]" };
+            rest = after;
+        }
+        shortened += rest;
+        shortened.push('\n');
+    }
+    shortened
+}
+
+/// Starts Prometheus with the shipped rules, which `edit` may change.
+fn start(
+    test_cluster: &RealCluster,
+    shell: &Shell,
+    address: &str,
+    edit: fn(&str) -> String,
+) -> anyhow::Result<Process> {
     let lab = test_cluster.dir.path();
     let fleet = &test_cluster.cluster.fleet;
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/deploy/prometheus");
@@ -31,7 +77,7 @@ pub fn start_prometheus(
 
     fs::write(lab.join("scrape.yaml"), config)?;
     for rules in ["recording.yaml", "alerts.yaml"] {
-        fs::copy(shipped.join(rules), lab.join(rules))?;
+        fs::write(lab.join(rules), edit(&fs::read_to_string(shipped.join(rules))?))?;
     }
 
     fs::copy(fleet.masters[0].data().join("ca.pem"), lab.join("saltern-ca.pem"))?;

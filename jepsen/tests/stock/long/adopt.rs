@@ -179,6 +179,8 @@ async fn a_host_is_compared_adopted_and_given_back() -> anyhow::Result<()> {
         host.adopt("", 0, &["shop-1: unchanged"])?;
 
         host.adopt("--undo", 0, &["shop-1: undone"])?;
+        let shadow = saltern_wire::adoption::SHADOW_FILE;
+        machine.run(&format!("test -e {shadow} && ! systemctl is-active saltern-minion")).await?;
         host.check_managers(&[STOCK, NATIVE, STOCK]).await?;
         host.adopt("--compare-only", 0, &["shop-1: same", "agree on 1 state"])?;
         host.check_managers(&[STOCK, NATIVE, STOCK]).await

@@ -4,4 +4,5 @@ mod adopt;
 mod drill;
 mod mixed_fleet;
 mod releases;
+mod slow;
 mod takeover;

@@ -3,7 +3,7 @@
 
 use crate::failover::{check_every_fault, check_long_outage};
 use crate::fleet::Masters;
-use crate::{jobs, keys, promises, reports, states};
+use crate::{jobs, keys, promises, reports, silence, states};
 
 /// Defines the module `$name` with a test for each release, which calls `$check` with the release.
 macro_rules! for_releases {
@@ -36,6 +36,7 @@ macro_rules! for_all_releases {
 for_older_releases!(keys_are_obeyed, keys::check_keys);
 for_older_releases!(jobs_run, jobs::check_jobs);
 for_older_releases!(killed_jobs_are_interrupted, jobs::check_interruptions);
+for_older_releases!(queued_jobs_are_found, silence::check_silent_jobs);
 for_older_releases!(states_are_applied, states::check);
 
 for_all_releases!(reports_arrive, reports::check);

@@ -201,7 +201,10 @@ impl Network {
     /// containers.
     ///
     /// Stopped containers are disconnected too, because they could not start with a network that no
-    /// longer exists. Fails for Docker's built-in networks.
+    /// longer exists.
+    ///
+    /// Fails for Docker's built-in networks. Also fails if the daemon refuses a step, and then
+    /// connects the containers again.
     fn remove(&self, host: &HostMut, inspected: &Value) -> Result<Vec<Value>, FunctionError> {
         if matches!(self.name.as_str(), "bridge" | "host" | "none") {
             return Err(FunctionError::Failed(format!(
@@ -220,7 +223,33 @@ impl Network {
             }
         }
 
-        members.iter().try_for_each(|member| disconnect(host, &self.daemon, &self.name, member))?;
-        self.daemon.delete(host, &format!("/networks/{}", id(inspected))).map(|()| members)
+        let mut disconnected = Vec::new();
+        for member in members {
+            if let Err(error) = disconnect(host, &self.daemon, &self.name, &member) {
+                return Err(self.reconnect_after(host, error, &disconnected));
+            }
+            disconnected.push(member);
+        }
+
+        match self.daemon.delete(host, &format!("/networks/{}", id(inspected))) {
+            Ok(()) => Ok(disconnected),
+            Err(error) => Err(self.reconnect_after(host, error, &disconnected)),
+        }
+    }
+
+    /// Connects the `disconnected` containers again after `error` has stopped the removal of this
+    /// network. Returns the error to report, which also says if that has failed.
+    fn reconnect_after(
+        &self,
+        host: &HostMut,
+        error: FunctionError,
+        disconnected: &[Value],
+    ) -> FunctionError {
+        let Err(cause) = self.connect(host, disconnected) else { return error };
+        FunctionError::Failed(format!(
+            "{error}. Some containers of the network '{}' could not be connected again: {cause}; \
+             connect them with `docker network connect`",
+            self.name
+        ))
     }
 }

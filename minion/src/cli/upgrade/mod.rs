@@ -125,7 +125,7 @@ impl Upgrades {
             } else {
                 handle_request(request, &programs, &begin)
             };
-            std::future::ready(Some(Response::Agent(result.map(|()| Value::Null)))).boxed()
+            std::future::ready(Some(Response::Agent(result.map(|()| Value::Bool(true))))).boxed()
         })
     }
 

@@ -121,6 +121,15 @@ impl ObjectCache {
         File::create(cache.grown_marker()).map(drop)
     }
 
+    /// Removes the object at `path`, unless another call is using the cache. This gives up the
+    /// shared lock, so the caller must not read any object afterwards.
+    pub(super) fn remove_if_unused(&self, path: &Path) {
+        if self.locked_dir.get().is_some_and(|dir| dir.try_lock().is_ok()) {
+            // An object that stays only takes space until it is evicted.
+            let _ = fs::remove_file(path);
+        }
+    }
+
     /// Returns the path of the marker file that records that objects were added since the last
     /// trim.
     ///

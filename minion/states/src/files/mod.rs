@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use saltern_modules::TreeEntry;
 use saltern_sls::BASE;
 use saltern_wire::binary::{self, BinaryId};
-use saltern_wire::fetch::{FileRequest, FileResponse, Revisions};
+use saltern_wire::fetch::{EnvironmentStop, FileRequest, FileResponse, Revisions};
 use saltern_wire::files::TreeKind;
 use saltern_wire::master_options::top_file_path;
 use saltern_wire::stale::Staleness;
@@ -86,18 +86,33 @@ impl RemoteFiles {
     ///
     /// Fails if that request fails. Later calls then return the same error.
     pub fn revisions(&self) -> io::Result<&Revisions> {
-        let current = || match transfer::wait_for_file_response(transfer::send(
-            &*self.masters,
-            FileRequest::Revisions,
-        ))? {
+        let current = || self.fetch_current().map_err(|error| error.to_string());
+        let revisions = self.revisions.get_or_init(current);
+        revisions.as_ref().map_err(|reason| io::Error::other(reason.clone()))
+    }
+
+    /// Asks a master for the environments that have been rolled back or frozen since the revisions
+    /// of this call were chosen. There are none for a call that is itself a rollback.
+    ///
+    /// Fails if the request fails.
+    pub(crate) fn later_stops(&self) -> io::Result<Vec<EnvironmentStop>> {
+        let own = self.revisions()?.ages.as_deref().filter(|ages| ages.undoes.is_none());
+        let Some(own) = own else { return Ok(Vec::new()) };
+
+        let mut stops = self.fetch_current()?.ages.map(|ages| ages.stops).unwrap_or_default();
+        stops.retain(|stop| Some(stop.age) > own.newest());
+        Ok(stops)
+    }
+
+    /// Requests the current revisions from a master.
+    fn fetch_current(&self) -> io::Result<Revisions> {
+        let pending = transfer::send(&*self.masters, FileRequest::Revisions);
+        match transfer::wait_for_file_response(pending)? {
             FileResponse::Revisions(revisions) => Ok(revisions),
             FileResponse::Parts(_) | FileResponse::Received { .. } => {
                 Err(transfer::unexpected_response())
             }
-        };
-        let revisions =
-            self.revisions.get_or_init(|| current().map_err(|error: io::Error| error.to_string()));
-        revisions.as_ref().map_err(|reason| io::Error::other(reason.clone()))
+        }
     }
 
     /// Returns the files of the Salt environment `environment` at the git commit that this call
@@ -172,6 +187,12 @@ impl RemoteFiles {
         };
         RemoteRevision::new(*commit, self.masters.clone(), self.cache.clone())
             .file(binary::FILE_NAME)
+    }
+
+    /// Ends this view, and removes the fetched file `cached` from the cache because the caller has
+    /// made its own copy. If another call is using the cache, the file stays until it is evicted.
+    pub(crate) fn discard(self, cached: &Path) {
+        self.cache.remove_if_unused(cached);
     }
 
     /// Lists all files and directories under `dir`, recursively. Returns `None` if there is no such

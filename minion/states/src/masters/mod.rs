@@ -53,6 +53,12 @@ pub enum MasterCallError {
          is accepted"
     )]
     TimedOut,
+    /// The masters that the minion reaches report that they have no quorum.
+    #[error(
+        "the cluster has no quorum: the minion's master cannot reach a majority of the masters; \
+         run `saltern doctor` on a master, and see runbook/quorum-lost.md in the documentation"
+    )]
+    NoQuorum,
     /// A master or the agent has refused the request for this reason.
     #[error("{0}")]
     Refused(String),
@@ -128,6 +134,9 @@ pub enum Request {
     Record(Box<FinishedCall>),
     /// A step of `agent.upgrade`. The response is [`Response::Agent`].
     Upgrade(UpgradeRequest),
+    /// A call like [`Self::Master`] for which an operator waits. It fails early if the cluster has
+    /// no quorum. The response is [`Response::Master`].
+    Interactive(Call),
 }
 
 /// A call of `salt-call --return`, with its outcome.
@@ -146,7 +155,7 @@ impl Request {
     /// as sending it once.
     fn is_repeatable(&self) -> bool {
         let call = match self {
-            Self::Master(_) | Self::Definitions(_) => return true,
+            Self::Master(_) | Self::Interactive(_) | Self::Definitions(_) => return true,
             Self::Event(_) | Self::Record(_) => return false,
             Self::Upgrade(request) => return matches!(request, UpgradeRequest::Check),
             Self::Agent(call) => call,
@@ -232,12 +241,13 @@ pub trait Masters: Send + Sync {
         }
     }
 
-    /// Passes a step of `agent.upgrade` to the agent, and waits for its response.
+    /// Passes a step of `agent.upgrade` to the agent, and waits for its response. Returns `false`
+    /// if upgrades do not apply to the agent, because it gets its program with each SSH login.
     ///
     /// Fails if the agent refuses the step or cannot be reached.
-    fn upgrade(&self, request: UpgradeRequest) -> Result<(), RequestError> {
+    fn upgrade(&self, request: UpgradeRequest) -> Result<bool, RequestError> {
         match self.request(Request::Upgrade(request))()? {
-            Response::Agent(result) => result.map(drop).map_err(RequestError::Failed),
+            Response::Agent(result) => Ok(result.map_err(RequestError::Failed)? != false),
             Response::Master(_) | Response::Event(_) | Response::Definitions(_) => {
                 Err(RequestError::UnexpectedResponse)
             }

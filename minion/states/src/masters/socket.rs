@@ -8,7 +8,9 @@
 
 use super::{MASTER_CALL_TIMEOUT, Masters, Pending, Relay, Request, RequestError, Response};
 use futures::StreamExt;
+use saltern_wire::fetch::FileRequest;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
+use saltern_wire::session::Call;
 use saltern_wire::{decode, encode};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -51,6 +53,8 @@ pub struct SocketMasters {
     retry_timeout: Duration,
     /// Whether the next slow request is reported to the operator.
     reports_delay: AtomicBool,
+    /// Whether an operator waits for the responses.
+    is_interactive: bool,
 }
 
 impl SocketMasters {
@@ -61,6 +65,7 @@ impl SocketMasters {
             data_dir: data_dir.into(),
             retry_timeout: MASTER_CALL_TIMEOUT,
             reports_delay: false.into(),
+            is_interactive: false,
         }
     }
 
@@ -72,6 +77,7 @@ impl SocketMasters {
             data_dir: data_dir.into(),
             retry_timeout: if is_running { MASTER_CALL_TIMEOUT } else { Duration::ZERO },
             reports_delay: true.into(),
+            is_interactive: true,
         }
     }
 
@@ -118,7 +124,14 @@ impl Masters for SocketMasters {
         // A run in progress must not wait for a stopped agent for a call that it can do without.
         let is_optional = matches!(&request, Request::Master(call) if super::is_optional(call));
         let retry_timeout = if is_optional { Duration::ZERO } else { self.retry_timeout };
-        let request = encode(&request);
+        let request = if let Request::Master(call) = &request
+            && self.is_interactive
+            && begins_run(call)
+        {
+            encode(&Request::Interactive(call.clone()))
+        } else {
+            encode(&request)
+        };
         let mut sent = self.write(&request);
         Box::new(move || {
             // Retry until the agent responds. A request that may have reached the agent is retried
@@ -146,6 +159,13 @@ impl Masters for SocketMasters {
             }
         })
     }
+}
+
+/// Returns whether `call` is one with which a run begins, so that giving up on it leaves no work
+/// half done.
+fn begins_run(call: &Call) -> bool {
+    matches!(call, Call::Files(FileRequest::Revisions) | Call::Freeze { at_start: true })
+        || matches!(call, Call::Pillar(request) if !request.reboot_key_only)
 }
 
 /// Calls `open` with a short address for the agent's socket in `data_dir`.

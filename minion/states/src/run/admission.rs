@@ -6,7 +6,7 @@
 use super::controls::RunControls;
 use super::engine::Engine;
 use super::freeze::FreezeWatch;
-use super::lock::RunLock;
+use super::lock::{RunLock, is_state_run_in_progress};
 use super::options::RunOptions;
 use super::phases::{RETCODE_COMPILE, StateRunError, pillar_error, refuse};
 use super::start_rules::{Decision, Obstacle, StartFacts, decide};
@@ -14,6 +14,8 @@ use super::time_limit::{Ending, TimeLimit};
 use saltern_modules::ArgumentError;
 use saltern_sls::pillar::blackout_in;
 use saltern_wire::Value;
+use saltern_wire::fetch::EnvironmentStop;
+use saltern_wire::files::TreeKind;
 use saltern_wire::freeze::RunSource;
 use saltern_wire::plan::{AT_KEYWORD, STAGED_KEYWORD};
 use saltern_wire::state_run::HIGHSTATE_DISABLED;
@@ -94,7 +96,18 @@ impl Engine {
         let queues_by_default = matches!(verb, "plan" | "apply_plan" | "deploy")
             || runs_after.is_some()
             || run_context.option("state_queue") == true;
-        let queue = options.queue.unwrap_or(queues_by_default);
+
+        // So does an automatic job, unless a freeze leaves it out anyway.
+        let queues_as_automatic =
+            options.queue.is_none() && !queues_by_default && self.may_wait_as_automatic_job();
+        if queues_as_automatic
+            && is_state_run_in_progress(&self.data_dir)
+            && let Some(note) = self.left_out_while_busy(options)
+        {
+            return Ok(Admission::Skipped(note.into()));
+        }
+
+        let queue = options.queue.unwrap_or(queues_by_default || queues_as_automatic);
         if queue {
             let earlier = runs_after.unwrap_or_default();
             RunLock::wait_for_jobs(&self.data_dir, &self.host, earlier).map_err(refuse)?;
@@ -114,8 +127,8 @@ impl Engine {
         }
 
         // Load the pillar, which may put the minion into blackout or test mode.
-        let has_queued =
-            (queue && runs_after.is_some()) || lock.as_ref().is_some_and(|lock| lock.has_waited);
+        let has_waited = lock.as_ref().is_some_and(|lock| lock.has_waited);
+        let has_queued = (queue && runs_after.is_some()) || has_waited;
         run_context.unrestricted_at.take();
         let RunControls { controls, was_current_requested } =
             run_context.controls_of_run(verb, has_queued).map_err(pillar_error)?.map_err(refuse)?;
@@ -154,8 +167,19 @@ impl Engine {
         };
 
         let mode = Mode::of(self, options);
+        if has_waited && facts.may_change_host && mode.is_real() {
+            self.refuse_if_stopped()?;
+        }
+
         let freeze = FreezeWatch::since(self.host.context.clock.monotonic(), passed);
         Ok(Admission::Admitted(AdmittedRun { engine: self, options, ending, mode, lock, freeze }))
+    }
+
+    /// Returns whether the run is that of an automatic job, and can wait for the run lock. A run
+    /// that another run has started, directly or through `salt-call`, would wait for ever.
+    fn may_wait_as_automatic_job(&self) -> bool {
+        self.run_context.location.source == RunSource::Automatic
+            && self.host.context.job.is_some_and(|jid| !RunLock::is_held_by(&self.data_dir, jid))
     }
 
     /// Returns the facts about a call of `function` that are known without its pillar.
@@ -186,6 +210,36 @@ impl Engine {
 
         let Decision::LeaveOut(note) = decide(&facts) else { return None };
         Some(note)
+    }
+
+    /// Checks an automatic run that has waited for the run lock. The masters count such a run as
+    /// started, so a rollback or a freeze of its environment has not ended it.
+    ///
+    /// Fails if one of those has overtaken the run, or if no master can tell.
+    fn refuse_if_stopped(&self) -> Result<(), StateRunError> {
+        let is_automatic = self.run_context.location.source == RunSource::Automatic;
+        let remote = self.run_context.remote.as_ref().filter(|_| is_automatic);
+        let Some(remote) = remote else { return Ok(()) };
+
+        let stops = remote.later_stops().map_err(|cause| {
+            refuse(format!(
+                "Refused: no state was applied, because this run has waited for another, and the \
+                 minion cannot check whether its revisions have been rolled back: {cause}; run \
+                 the states again once it can reach a master that has a quorum"
+            ))
+        })?;
+
+        // A run that names no environment may read any of them.
+        let stop = stops.into_iter().find(|stop| {
+            let option = if stop.tree == TreeKind::Pillar { "pillarenv" } else { "saltenv" };
+            let named = self.run_context.option(option);
+            named.as_str().is_none_or(|name| name == stop.environment.as_str())
+        });
+        let Some(EnvironmentStop { tree, environment, .. }) = stop else { return Ok(()) };
+        Err(refuse(format!(
+            "Refused: no state was applied, because {tree}/{environment} was rolled back or frozen \
+             while this run waited; run the states again if they are still needed"
+        )))
     }
 
     /// Checks whether the grain `state_runs_disabled` forbids the call of `state.<verb>`. Returns

@@ -33,6 +33,7 @@ impl Masters for StubAgent {
             Request::Agent(_)
             | Request::Record(_)
             | Request::Upgrade(_)
+            | Request::Interactive(_)
             | Request::Master(_)
             | Request::Event(_)
             | Request::Definitions(_) => {

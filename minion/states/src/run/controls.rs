@@ -163,8 +163,8 @@ pub(super) async fn command_globs(
 
 impl RunContext {
     /// Implements `saltutil.refresh_pillar`, which updates the stored blackout and the pillar's
-    /// schedules and beacons. If some of those do not run, it returns the reasons with a return
-    /// code of 1.
+    /// schedules and beacons. If the pillar does not render, or some of those do not run, it
+    /// returns the reasons with a return code of 1.
     ///
     /// Fails if no master responds.
     pub(super) fn refresh_pillar(&self) -> FunctionResult {
@@ -172,10 +172,11 @@ impl RunContext {
         if let Some(controls) = &controls {
             problems.extend(self.validate_python_beacons(&controls.definitions.beacons));
         } else {
-            tracing::warn!(
-                "the pillar does not render, so its previous blackout setting, schedules and \
-                 beacons stay in effect; call pillar.ls to see the error"
-            );
+            let message = "the pillar was not refreshed, because it does not render; its previous \
+                           blackout setting, schedules and beacons stay in effect; call pillar.ls \
+                           to see the error";
+            tracing::warn!("{message}");
+            problems.push(message.to_owned());
         }
         self.refresh_python_beacons()?;
         if !problems.is_empty() {

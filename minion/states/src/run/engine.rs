@@ -4,6 +4,7 @@
 use super::bridge::BridgeState;
 use super::limits;
 use super::notes::RunNotes;
+use super::owed::KnownStamps;
 use super::plan::RecordingTree;
 use super::prefetch::TrialRendering;
 use super::push;
@@ -102,6 +103,7 @@ pub struct Engine {
     /// read.
     pub(super) tree: Rc<RecordingTree>,
     pub(super) data_dir: PathBuf,
+    pub(super) known_stamps: KnownStamps,
 }
 
 /// The state tree, pillar, options and template renderer of one call.
@@ -203,7 +205,7 @@ impl Engine {
         let host = Rc::new(HostMut::new(context, root, tree.clone()));
         run_context.host.get_or_init(|| Rc::downgrade(&host));
         CURRENT.set(Rc::downgrade(&run_context));
-        Self { host, run_context, tree, data_dir }
+        Self { host, run_context, tree, data_dir, known_stamps: KnownStamps::default() }
     }
 
     /// Returns the renderer of the state tree. The first call loads the pillar.

@@ -157,6 +157,12 @@ impl RunLock {
         ))
     }
 
+    /// Returns whether a run of the job `jid` holds the lock.
+    pub(super) fn is_held_by(data_dir: &Path, jid: JobId) -> bool {
+        let holder = Self::holder(data_dir).ok().flatten();
+        holder.is_some_and(|holder| holder.contains(&format!(" with jid {jid}, at ")))
+    }
+
     /// Writes the run's `progress` to the first line of the lock file. Write errors are ignored.
     pub(super) fn set_progress(&self, progress: &str) {
         let _ =

@@ -13,6 +13,9 @@
 //! only after it has succeeded. A crash can therefore repeat a reaction, but cannot lose one. A
 //! built-in state that needs no change writes nothing. The file has no arguments of states, and its
 //! IDs and names are masked.
+//!
+//! Concurrent runs share the record. A change gets a new random stamp before and after it is made,
+//! and a run clears only the stamps that it has written, or has read when it started.
 
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
@@ -21,18 +24,20 @@ use saltern_modules::{Args, FunctionError, FunctionResult, find_state};
 use saltern_sls::compile::{ReactionKind, State};
 use saltern_sls::data::{fnmatch, python_str};
 use saltern_sls::run::{FinishedState, OwedReaction, Run};
+use saltern_system::clock::SystemEntropy;
 use saltern_system::disk::SystemDisk;
-use saltern_wire::io::Disk;
+use saltern_wire::io::{Disk, draw};
 use saltern_wire::{Decoder, StateResult, Value, fault_point};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The name of the record's file in the data directory.
 const FILE: &str = "states.owed";
@@ -74,7 +79,14 @@ struct Change {
     /// The [`StateLabel::key`] of the state that made the change.
     source: Digest,
     source_id: String,
+    /// The number that tells the latest occurrence of this change from the earlier ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stamp: Option<u64>,
 }
+
+/// The stamps of the changes that a run knows of, and so may clear. Its parallel states share them.
+#[derive(Clone, Default)]
+pub(super) struct KnownStamps(Arc<Mutex<BTreeSet<u64>>>);
 
 /// The description by which later runs and operators recognise a state.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -129,6 +141,7 @@ impl Engine {
         for entry in entries {
             let Some(reactor) = entry.find_reactor(run, &labels) else { continue };
             let current = entry.adapted(&labels[reactor], &run.sources_of(reactor));
+            self.known_stamps.lock().extend(entry.changes.iter().filter_map(|change| change.stamp));
             owed.extend(current.changes.iter().map(|change| OwedReaction {
                 reactor,
                 kind: change.kind,
@@ -136,7 +149,7 @@ impl Engine {
                 source_id: change.source_id.clone(),
             }));
             if current != entry {
-                edited.push((entry.reactor.key, current));
+                edited.push((entry.reactor.key, reactor));
             }
         }
         run.remember_reactions(owed);
@@ -144,9 +157,12 @@ impl Engine {
         // File each entry under its state as the tree now declares it, so that it can be cleared.
         if !test && !edited.is_empty() {
             self.update_or_warn(|entries| {
-                for (old_key, current) in &edited {
-                    entries.retain(|entry| entry.reactor.key != *old_key);
-                    add(entries, current);
+                for (old_key, reactor) in edited {
+                    // A concurrent run may have added to the entry since it was read.
+                    let old = entries.extract_if(.., |entry| entry.reactor.key == old_key).next();
+                    if let Some(old) = old {
+                        add(entries, &old.adapted(&labels[reactor], &run.sources_of(reactor)));
+                    }
                 }
             });
         }
@@ -158,6 +174,7 @@ impl Engine {
         source: &State,
         reactors: &[(Arc<State>, ReactionKind)],
     ) -> Rc<Promise> {
+        let stamp = (!reactors.is_empty()).then(|| self.known_stamps.create());
         let mut entries = Vec::new();
         for (reactor, kind) in reactors {
             // A state without a `mod_watch` could never pay such a debt.
@@ -170,7 +187,12 @@ impl Engine {
                     reactor: self.label(reactor),
                     since: self.wall_time(),
                     interruptions: 0,
-                    changes: vec![Change { kind: *kind, source: source.key, source_id: source.id }],
+                    changes: vec![Change {
+                        kind: *kind,
+                        source: source.key,
+                        source_id: source.id,
+                        stamp,
+                    }],
                 });
             }
         }
@@ -201,26 +223,41 @@ impl Engine {
 
     /// Withdraws the reactions of `promise` that the source's `report` does not call for. A state
     /// that was stopped may have changed more than it reports, so its reactions stay.
+    ///
+    /// Records the other reactions again, because a concurrent run may have reacted while the
+    /// change was still being made.
     pub(super) fn review_promise(&self, promise: &Promise, report: &StateResult) {
-        if self.host.is_stopped() && report.is_failure() {
+        if !promise.outcome.get().is_some_and(Result::is_ok) {
             return;
         }
+        let was_stopped = self.host.is_stopped() && report.is_failure();
 
         // As in Salt, only `listen` reacts to a failed command or to a change with `skip_req`.
         let is_hidden = report.skip_req || (promise.is_command && report.is_failure());
         let is_needless = |change: &Change| {
-            !report.has_changes() || (is_hidden && change.kind != ReactionKind::Listen)
+            !was_stopped
+                && (!report.has_changes() || (is_hidden && change.kind != ReactionKind::Listen))
         };
         let mut needless = promise.added.take();
         needless.retain(|entry| entry.changes.iter().all(is_needless));
-        if needless.is_empty() {
+        let mut due = promise.entries.clone();
+        due.retain(|entry| !entry.changes.iter().all(is_needless));
+        if needless.is_empty() && due.is_empty() {
             return;
+        }
+
+        let stamp = Some(self.known_stamps.create());
+        for change in due.iter_mut().flat_map(|entry| &mut entry.changes) {
+            change.stamp = stamp;
         }
 
         self.update_or_warn(|entries| {
             for withdrawn in &needless {
                 let key = withdrawn.reactor.key;
                 remove(entries, key, |change| withdrawn.changes.contains(change));
+            }
+            for entry in &due {
+                add(entries, entry);
             }
         });
     }
@@ -273,7 +310,9 @@ impl Engine {
             fault_point!("state.clear.before");
             let key = self.label(&finished.state).key;
             self.update_or_warn(|entries| {
-                remove(entries, key, |change| finished.settled.contains(&change.kind));
+                remove(entries, key, |change| {
+                    finished.settled.contains(&change.kind) && self.known_stamps.covers(change)
+                });
             });
             fault_point!("state.clear.after");
         }
@@ -358,12 +397,30 @@ impl Engine {
         jiff::Timestamp::from_second(seconds).unwrap_or_default().to_string()
     }
 
-    /// Applies `edit` to the record. An error is only logged, because it can at most repeat a
-    /// reaction.
+    /// Applies `edit` to the record. An error is only logged, because the reactions to a
+    /// change were already recorded before it was made.
     fn update_or_warn(&self, edit: impl FnOnce(&mut Vec<Entry>)) {
         if let Err(error) = update(&self.data_dir, edit) {
             tracing::warn!("{}", record_error(&self.data_dir, &error));
         }
+    }
+}
+
+impl KnownStamps {
+    /// Returns a new stamp, which the run knows from now on.
+    fn create(&self) -> u64 {
+        let stamp = u64::from_be_bytes(draw(&SystemEntropy));
+        self.lock().insert(stamp);
+        stamp
+    }
+
+    /// Returns whether the run knows of the latest occurrence of `change`.
+    fn covers(&self, change: &Change) -> bool {
+        change.stamp.is_none_or(|stamp| self.lock().contains(&stamp))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -463,7 +520,8 @@ impl Entry {
     }
 }
 
-/// Adds the changes of `new` to `entries`. Returns whether one of them was not there before.
+/// Adds the changes of `new` to `entries`. Returns whether one of them was not there before. A
+/// change that was there gets the new stamp.
 fn add(entries: &mut Vec<Entry>, new: &Entry) -> bool {
     let Some(entry) = entries.iter_mut().find(|entry| entry.reactor.key == new.reactor.key) else {
         if entries.len() >= REACTORS_MAX {
@@ -480,7 +538,14 @@ fn add(entries: &mut Vec<Entry>, new: &Entry) -> bool {
     let count_before = entry.changes.len();
     for change in &new.changes {
         let count = entry.changes.iter().filter(|other| other.kind == change.kind).count();
-        if count < CHANGES_MAX && !entry.changes.contains(change) {
+
+        // In a full list, another change carries the stamp.
+        let carrier = entry.changes.iter_mut().find(|other| {
+            other.kind == change.kind && (other.source == change.source || count >= CHANGES_MAX)
+        });
+        if let Some(carrier) = carrier {
+            carrier.stamp = change.stamp;
+        } else {
             entry.changes.push(change.clone());
         }
     }
@@ -558,7 +623,12 @@ mod tests {
             },
             since: text(),
             interruptions: 0,
-            changes: vec![Change { kind: ReactionKind::Watch, source, source_id: text() }],
+            changes: vec![Change {
+                kind: ReactionKind::Watch,
+                source,
+                source_id: text(),
+                stamp: None,
+            }],
         }
     }
 

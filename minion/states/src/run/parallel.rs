@@ -180,9 +180,11 @@ impl Engine {
         let secrets = run_context.secrets.hidden();
         let variables = self.host.run_env();
         let recording = run_context.answers.recording.get().cloned();
+        let known_stamps = self.known_stamps.clone();
 
         Ok(move || {
-            let engine = Self::at(context, settings, location);
+            let mut engine = Self::at(context, settings, location);
+            engine.known_stamps = known_stamps;
             for (name, value) in variables {
                 engine.host.set_variable(name, value);
             }

@@ -22,6 +22,8 @@ use saltern_sls::compile::{Low, State};
 use saltern_sls::data::python_str;
 use saltern_sls::{BASE, Error, Minion, Renderer, SourceLocation};
 use saltern_wire::catalog::{self, Flag, Runner};
+use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::stale::Staleness;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
@@ -246,6 +248,16 @@ impl Engine {
         if remote.revisions()?.files.keys().any(|name| any_will_do || name.as_str() == environment)
         {
             return Ok(());
+        }
+
+        let is_missing = |tree: TreeKind, name: &Environment| {
+            tree == TreeKind::Files && name.as_str() == environment
+        };
+        if let Some(problem) = Staleness::of_used(&remote.revisions()?.stale, is_missing).first() {
+            return Err(io::Error::other(format!(
+                "The masters cannot publish the environment '{environment}': {}",
+                problem.reason
+            )));
         }
 
         Err(io::Error::other(remote.masters.explain_missing_environment(&environment)))

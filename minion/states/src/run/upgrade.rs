@@ -48,7 +48,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl Engine {
     /// Runs `agent.upgrade`, and returns the version and SHA-256 of the old and the new program.
     ///
-    /// Fails if the call is not a job, or if the minion keeps its old program for any reason.
+    /// A host that is attached over SSH changes nothing and says why. It does not fail, because
+    /// that would stop every upgrade of the whole fleet.
+    ///
+    /// Fails if the call is not a job, or if any other minion keeps its old program.
     pub(super) fn upgrade(&self, args: &Args) -> FunctionResult {
         let binary = args.required_text("sha256")?.parse::<BinaryId>().map_err(failed)?;
         let timeout_seconds = parse_timeout(args)?;
@@ -65,15 +68,21 @@ impl Engine {
         };
 
         // Download nothing if the agent cannot upgrade, or already runs this binary.
-        agent.upgrade(UpgradeRequest::Check).map_err(failed).map_err(refused)?;
-        let programs = Programs::at(&self.data_dir);
-        let lock = programs.lock().map_err(failed).map_err(refused)?;
+        let can_upgrade = agent.upgrade(UpgradeRequest::Check).map_err(failed).map_err(refused)?;
         let old_sha256 = sha256_of(Path::new(OWN_PROGRAM)).map_err(failed).map_err(refused)?;
         let old = json!({ "version": OLD_VERSION, "sha256": old_sha256 });
         if old_sha256 == binary.as_str() {
             return Ok(json!({ "changed": false, "old": old, "new": old }).into());
         }
+        if !can_upgrade {
+            let skipped = "this host is attached over SSH, and gets its program with each login; \
+                           upgrade the machine that runs `saltern ssh attach`";
+            let result = json!({ "changed": false, "old": old, "new": old, "skipped": skipped });
+            return Ok(result.into());
+        }
 
+        let programs = Programs::at(&self.data_dir);
+        let lock = programs.lock().map_err(failed).map_err(refused)?;
         let begun = self.store_binary(agent, &binary, &lock).and_then(|path| {
             let version = self.version_of(&path)?;
             let installed = programs.installed().map_err(failed)?;
@@ -128,7 +137,10 @@ impl Engine {
         }
 
         let stored = lock.add(&cached, binary.as_str());
-        stored.map_err(|error| failed(format!("cannot store it: {error}")))
+        let stored = stored.map_err(|error| failed(format!("cannot store it: {error}")))?;
+
+        files.discard(&cached);
+        Ok(stored)
     }
 
     /// Returns the version that the program at `path` reports. This shows that the program can run
@@ -188,7 +200,7 @@ fn begin(agent: &dyn Masters, programs: &Programs, trial: Trial) -> Result<(), F
     // The agent may stop before it responds, but it writes the record first.
     match phase_of(programs, jid) {
         Some(_) => Ok(()),
-        None => response.map_err(failed),
+        None => response.map(drop).map_err(failed),
     }
 }
 

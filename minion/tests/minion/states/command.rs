@@ -69,7 +69,7 @@ impl StateSandbox {
 
     /// Starts applying `gated.sls`, and waits until the run has created the file `waits`.
     #[expect(clippy::disallowed_methods, reason = "the test polls a real process in real time")]
-    fn start_gated(&self) -> Child {
+    pub(super) fn start_gated(&self) -> Child {
         let child = self.start("state.apply gated");
         let waits = (0..6000).any(|_| {
             std::thread::sleep(Duration::from_millis(10));

@@ -26,6 +26,10 @@ const CONF: &str = "conf: {file.managed: [{name: /conf}, {source: 'salt://conf'}
 /// The state that runs the service, without its closing brackets.
 const APP: &str = "app: {service.running: [{name: app}";
 
+/// A command that blocks the first run that reaches it, until the file `gate` exists.
+const BLOCK_ONCE: &str = "if [ ! -e TMP/waits ]; then touch TMP/waits; \
+                          while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done; fi";
+
 /// Installs `script` as the program `name` of the sandbox's host.
 fn install(sandbox: &StateSandbox, name: &str, script: &str) {
     let path = format!("root/usr/bin/{name}");
@@ -186,6 +190,43 @@ fn a_reaction_that_never_started_is_performed_by_the_next_run() {
 
         assert_eq!(sandbox.read("loaded"), "new", "{line}");
     }
+}
+
+#[test]
+fn a_reaction_does_not_clear_the_later_change_of_a_concurrent_run() {
+    let sls = format!(
+        "conf: {{file.managed: [{{name: TMP/conf}}, {{source: 'salt://conf'}}]}}
+use: {{cmd.run: [{{name: 'test ! -e TMP/broken && {BLOCK_ONCE}'}}, {{onchanges: [conf]}}]}}"
+    );
+    let sandbox = StateSandbox::new(&[("salt/gated.sls", sls.as_str()), ("salt/conf", "old")]);
+    let first = sandbox.start_gated();
+
+    sandbox.write("salt/conf", "new");
+    sandbox.write("broken", "");
+    sandbox.assert_fails("state.apply gated concurrent=True", 2, &[]);
+    sandbox.write("gate", "");
+    assert_eq!(first.wait_with_output().expect("ended").status.code(), Some(0));
+    assert_eq!(owed(&sandbox), json!(["use"]));
+
+    std::fs::remove_file(sandbox.path("broken")).expect("removed");
+    sandbox.call("state.apply gated");
+    assert_eq!(owed(&sandbox), json!([]));
+}
+
+#[test]
+fn a_change_that_ends_after_the_reaction_of_a_concurrent_run_stays_owed() {
+    let sls = format!(
+        "slow: {{cmd.run: [{{name: '{BLOCK_ONCE}'}}]}}
+use: {{cmd.run: [{{name: 'test ! -e TMP/gate'}}, {{onchanges: [slow]}}]}}"
+    );
+    let sandbox = StateSandbox::new(&[("salt/gated.sls", sls.as_str())]);
+    let first = sandbox.start_gated();
+
+    sandbox.call("state.apply gated concurrent=True");
+    sandbox.write("gate", "");
+
+    assert_eq!(first.wait_with_output().expect("ended").status.code(), Some(2));
+    assert_eq!(owed(&sandbox), json!(["use"]));
 }
 
 #[test]

@@ -30,6 +30,8 @@ pub(crate) fn progress_line(batch: &BatchView) -> String {
     let suffix = match (batch.status.end_reason, batch.status.paused) {
         (Some(EndReason::Failhard), _) => ", stopped because a minion failed",
         (Some(EndReason::Killed), _) => ", killed by an operator",
+        (Some(EndReason::Frozen), _) => ", stopped because its environment was frozen",
+        (Some(EndReason::Unordered), _) => ", stopped because its rule is no longer ordered",
         (None, true) => ", paused",
         (None, false) => "",
     };
@@ -96,6 +98,7 @@ mod tests {
             wait_ms: 0,
             failhard: true,
             slot_timeout_ms: 60_000,
+            ordered: false,
         };
 
         let mut batch = BatchView {

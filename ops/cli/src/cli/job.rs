@@ -1,4 +1,5 @@
-//! The commands `saltern job list`, `active`, `show`, `why`, `pause`, `resume` and `kill`.
+//! The commands `saltern job list`, `active`, `show`, `why`, `pause`, `resume`, `kill` and
+//! `give-up`.
 
 use super::lookup::{self, JobFilter};
 use super::{CliError, Session, batch};
@@ -7,12 +8,14 @@ use crate::output::style::{self, KEY};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_api_types::endpoints::{
-    Endpoint, KillJob, ListJobs, PauseJob, ResumeJob, ShowClusterStatus,
+    Endpoint, GiveUpMinions, KillJob, ListJobs, PauseJob, ResumeJob, ShowClusterStatus,
 };
 use saltern_api_types::query::JobListQuery;
 use saltern_api_types::{
-    JobOutcome, JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion, ReturnView,
+    GiveUpRequest, GiveUpResult, JobOutcome, JobPage, JobState, JobSummary, JobView, KillResult,
+    MissingMinion, ReturnView,
 };
+use saltern_model::freeze::name_some;
 use saltern_wire::job::Progress;
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, Map, MinionId, Value, cast, failure};
@@ -91,6 +94,23 @@ pub enum JobCommand {
         /// The job id, as shown by `saltern job list`
         jid: JobId,
     },
+    /// Stop waiting for minions that do not return
+    ///
+    /// The command stops nothing, so the job may still be running on these minions. Their slots in
+    /// a batch go to the next minions, and they count as failed for --failhard, an orchestration or
+    /// a rollout. A return that arrives later is still stored. A run on a stock minion continues
+    /// with the current files and pillar instead of the job's. To stop a run, use `job kill`.
+    #[command(after_help = "Example:\n  saltern job give-up 20261123000630290107 web-3")]
+    GiveUp {
+        /// The job id, as shown by `saltern job list`
+        jid: JobId,
+        /// The ids of the minions
+        #[arg(required = true, value_name = "MINION")]
+        minions: Vec<MinionId>,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
 }
 
 /// Runs a `saltern job` subcommand and returns the exit code.
@@ -121,6 +141,7 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
             session.screen.show(&KillResultPage(killed))?;
             Ok(0)
         }
+        JobCommand::GiveUp { jid, minions, yes } => give_up(jid, minions, yes, session).await,
         JobCommand::Pause { jid } => {
             batch::pause_or_resume(jid, PauseJob { jid }.into(), session).await
         }
@@ -128,6 +149,29 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
             batch::pause_or_resume(jid, ResumeJob { jid }.into(), session).await
         }
     }
+}
+
+/// Ends the wait of job `jid` for `minions`. Asks the operator first, unless `is_confirmed`.
+async fn give_up(
+    jid: JobId,
+    minions: Vec<MinionId>,
+    is_confirmed: bool,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    if !is_confirmed {
+        session.confirm(&format!(
+            "Job {jid} may still be running on {}. The next minions and steps will start \
+             nevertheless. A run on a stock minion will continue with the current files and \
+             pillar.",
+            name_some(&minions)
+        ))?;
+    }
+
+    let request = GiveUpRequest { minions };
+    let answer = session.client.send(GiveUpMinions { jid }.body(&request)).await?;
+    let result: GiveUpResult = session.unwrap_response(answer)?;
+    session.screen.show(&GiveUpPage(result))?;
+    Ok(0)
 }
 
 /// Prints a page of jobs, with a hint on how to get the next page if there is one.
@@ -267,6 +311,7 @@ pub(super) fn progress_word(progress: Progress) -> &'static str {
         Progress::Skipped => "skipped",
         Progress::LeftOut => "left out",
         Progress::Killed => "killed",
+        Progress::GivenUp => "given up",
     }
 }
 
@@ -472,11 +517,12 @@ impl Printable for KillResultPage {
             "not_started": self.0.not_started,
             "jid": self.0.jid,
             "targeted": self.0.targeted,
+            "offline": self.0.offline,
         })
     }
 
     fn nested(&self) -> String {
-        let KillResult { killed, not_started: not_started_count, jid, targeted } = &self.0;
+        let KillResult { killed, not_started: not_started_count, jid, targeted, offline } = &self.0;
         let minions = |count: usize| plural(count, "minion");
         let shown = style::paint(KEY, &killed.to_string());
         let mut text = String::new();
@@ -497,12 +543,22 @@ impl Printable for KillResultPage {
             None => text.push_str("No minion is running the job.\n"),
         }
 
+        if !offline.is_empty() {
+            let names: Vec<&str> = offline.iter().map(MinionId::as_str).collect();
+            text.push_str(&format!(
+                "The job stays open for {}. To stop waiting, run: saltern job give-up {killed} \
+                 {}\n",
+                plural(offline.len(), "offline minion"),
+                names.join(" ")
+            ));
+        }
+
         text
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["KILLED", "SPARED", "JID", "TARGETED"]);
-        let KillResult { killed, not_started: not_started_count, jid, targeted } = &self.0;
+        let KillResult { killed, not_started: not_started_count, jid, targeted, .. } = &self.0;
         let jid = jid.map(|jid| jid.to_string()).unwrap_or_default();
         table.row([
             killed.to_string(),
@@ -510,6 +566,33 @@ impl Printable for KillResultPage {
             jid,
             targeted.len().to_string(),
         ]);
+        table
+    }
+}
+
+/// The result of giving up on minions, for printing.
+struct GiveUpPage(GiveUpResult);
+
+impl Printable for GiveUpPage {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn nested(&self) -> String {
+        let GiveUpResult { jid, minions, is_open } = &self.0;
+        let state = if *is_open { "still waits for other minions" } else { "has ended" };
+        format!(
+            "Gave up on {}, where the job may still be running. Job {} {state}.\n",
+            name_some(minions),
+            style::paint(KEY, &jid.to_string())
+        )
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["JID", "GIVEN UP"]);
+        for minion in &self.0.minions {
+            table.row([self.0.jid.to_string(), minion.to_string()]);
+        }
         table
     }
 }

@@ -393,6 +393,9 @@ fn status_notes(summary: &OrchestrationSummary) -> Vec<String> {
     } else if let Some(user) = &summary.paused_by {
         notes.push(format!("Paused by {user}."));
         notes.push(format!("To continue, run: saltern orchestration resume {}", summary.jid));
+    } else if summary.status == OrchestrationStatus::Paused {
+        notes.push("The batch of a step is paused. Find the reason with `saltern job why`.".into());
+        notes.push(format!("To continue, run: saltern orchestration resume {}", summary.jid));
     }
     notes
 }

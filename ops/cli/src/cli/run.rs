@@ -423,6 +423,7 @@ fn may_return(missing: &MissingMinion) -> bool {
         | Progress::Expired
         | Progress::Unreachable
         | Progress::Cancelled
+        | Progress::GivenUp
         | Progress::Skipped
         | Progress::Superseded
         | Progress::LeftOut

@@ -82,6 +82,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("import", list::<saltern_salt_config::ImportReport>()),
         ("import-keys", single::<super::import_keys::KeyReport>()),
         ("job-active", with_lines::<JobPage, JobSummary>()),
+        ("job-give-up", single::<saltern_api_types::GiveUpResult>()),
         ("job-list", with_lines::<JobPage, JobSummary>()),
         ("job-show", single::<JobView>()),
         ("job-why", list::<job::Problem>()),

@@ -39,6 +39,7 @@ fn valid_command_lines_parse() {
         "job show 20261123000630290107",
         "job why 20261123000630290107 web-a",
         "job kill 20261123000630290107",
+        "job give-up 20261123000630290107 web-1 web-2 --yes",
         "job pause 20261123000630290107",
         "job resume 20261123000630290107",
         "run * -b 10% --batch-wait 5 --failhard test.ping",

@@ -24,6 +24,13 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The default of `--timeout`, which is Salt's.
+const TIMEOUT_SECONDS_DEFAULT: u64 = 5;
+
+/// The `--timeout` from which a batch keeps the cluster's time to live, whose default this is. A
+/// long timeout is meant for slow functions, and must not prolong the wait for offline minions.
+const LONG_TIMEOUT_SECONDS: u64 = 60;
+
 /// The flags of `salt` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag {
@@ -93,15 +100,15 @@ pub struct Arguments {
     #[command(flatten)]
     target: TargetOptions,
     /// Stop waiting after this many seconds without a return, unless a minion is still running the
-    /// job
+    /// job. With --batch, a value below 60 is also the time that a minion has to take its slot
+    /// [default: 5]
     #[arg(
         short,
         long,
         value_name = "TIMEOUT",
-        default_value_t = 5,
         value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX)
     )]
-    timeout: u64,
+    timeout: Option<u64>,
     /// Print all returns together at the end
     #[arg(short, long = "static")]
     at_end: bool,
@@ -189,6 +196,8 @@ impl Arguments {
         })?;
         let wait_ms = cast::millis(wait);
         let safe_limit = self.safe_limit();
+        let slot_seconds =
+            self.timeout.filter(|seconds| self.batch.is_some() && *seconds < LONG_TIMEOUT_SECONDS);
 
         Ok(SubmitJobRequest {
             target: self.target.target(self.expression.as_deref().unwrap_or("*").to_owned())?,
@@ -196,7 +205,7 @@ impl Arguments {
             arguments: Vec::new(),
             keywords: Map::new(),
             raw_arguments: self.arguments.clone(),
-            ttl_ms: None,
+            ttl_ms: slot_seconds.map(|seconds| seconds * 1000),
             batch: self.batch.or(safe_limit.map(|_| self.batch_safe_size)).map(|size| Batch {
                 size,
                 wait_ms,
@@ -236,7 +245,7 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
     let submit = arguments.to_request()?;
     let options = WaitOptions {
         no_wait: arguments.no_wait,
-        timeout: Duration::from_secs(arguments.timeout),
+        timeout: Duration::from_secs(arguments.timeout.unwrap_or(TIMEOUT_SECONDS_DEFAULT)),
         verbose: arguments.verbose,
         show_jid: arguments.show_jid,
         show_progress: false,

@@ -176,6 +176,7 @@ fn batch_event(held: u32, running: u32) -> Value {
         wait_ms: 0,
         failhard: false,
         slot_timeout_ms: 60_000,
+        ordered: false,
     };
 
     let view = BatchView {

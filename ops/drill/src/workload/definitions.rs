@@ -172,11 +172,23 @@ impl Workload {
             ListReactions { id: self.name.to_string() }.query(&WHOLE_HISTORY).consistent();
         self.poll(history.clone(), |records: &Vec<ReactionRecord>| is_done(records)).await?;
 
+        // The pause of a rule would hold the jobs that still await their turn.
         let mut client = self.context.clients.any();
+        let earlier: Result<Vec<ReactionRecord>, String> =
+            value_of(client.send(history.clone())).await;
+        self.wait_for_jobs(&earlier.unwrap_or_default()).await;
+
         value_of(client.send(PauseAutomation { id: self.name.to_string() })).await?;
         let records: Vec<ReactionRecord> = value_of(client.send(history)).await?;
 
         // The minion's log will show whether a job that is still open has run.
+        self.wait_for_jobs(&records).await;
+        Ok(records)
+    }
+
+    /// Waits until the jobs in `records` have ended, but for no longer than [`GRACE_PERIOD`].
+    async fn wait_for_jobs(&self, records: &[ReactionRecord]) {
+        let mut client = self.context.clients.any();
         let jids: Vec<JobId> = records.iter().flat_map(jobs_of).collect();
         let all_done = async {
             for jid in jids {
@@ -184,7 +196,6 @@ impl Workload {
             }
         };
         let _ = tokio::time::timeout(GRACE_PERIOD, all_done).await;
-        Ok(records)
     }
 }
 

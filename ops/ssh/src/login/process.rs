@@ -92,6 +92,18 @@ impl Exit {
     }
 }
 
+/// Returns whether a `ControlMaster` is logged in to `host`, so that `ssh` runs commands over its
+/// connection. This does not contact the host.
+pub(super) async fn has_shared_connection(host: &Host) -> bool {
+    let Ok(arguments) = options::arguments(host, "true") else { return false };
+    let mut ssh = Command::new("ssh");
+    ssh.args(["-O", "check"]).args(arguments).kill_on_drop(true);
+    ssh.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+
+    let checked = tokio::time::timeout(EXIT_TIMEOUT, ssh.status()).await;
+    matches!(checked, Ok(Ok(status)) if status.success())
+}
+
 /// Starts `ssh`, which runs `command` on `host` and sends its prompts to `askpass`.
 ///
 /// Fails if an option is refused, or if `ssh` cannot be started or is too old for a password.

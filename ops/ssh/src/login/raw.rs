@@ -14,7 +14,8 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// The line that `ssh` prints when it has logged in, before the command's output.
 ///
 /// A command can fail with the exit code and the messages of `ssh`, for example by running `ssh`.
-/// Only this line tells that from a failed login. A shared connection does not print it.
+/// Only this line tells that from a failed login. A shared connection does not print it, so
+/// [`process::has_shared_connection`] decides in that case.
 const LOGGED_IN: &str = "saltern-logged-in\n";
 
 /// The result of a shell command. Its text comes from the host and is not sanitized.
@@ -68,6 +69,7 @@ pub async fn raw(host: &Host, programs: &Programs, command: &str) -> Result<RawO
     if code == Some(SSH_FAILED)
         && stdout.is_empty()
         && let Some(error) = ssh_failure(&host, &exit, askpass.unanswered())
+        && !process::has_shared_connection(&host).await
     {
         return Err(error);
     }

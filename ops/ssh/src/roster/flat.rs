@@ -24,7 +24,7 @@ impl Roster {
     ) -> Result<Self, RosterError> {
         let source = read_text(path)
             .map_err(|cause| RosterError::Unreadable { path: path.into(), cause })?;
-        let host = TemplateHost { noun: "roster", clock, entropy };
+        let host = TemplateHost { noun: "roster", clock, entropy, inspect: |_, _| {} };
         let document = render(path, &source, file_roots, host)?;
 
         let Value::Object(hosts) = to_json(&document.data) else {

@@ -726,6 +726,7 @@ impl Renderer {
 /// Creates the error, in Salt's wording, for an SLS that is requested at `location` and does not
 /// exist.
 pub(crate) fn missing_sls(environment: &str, sls: &str, location: &SourceLocation) -> Error {
-    let message = format!("No matching sls found for '{sls}' in env '{environment}'");
+    let prefix = saltern_wire::state_run::MISSING_SLS_PREFIX;
+    let message = format!("{prefix}'{sls}' in env '{environment}'");
     Error::new(ErrorKind::MissingSls, message).at(location)
 }

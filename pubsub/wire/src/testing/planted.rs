@@ -81,6 +81,8 @@ pub enum Planted {
     EventNumberNotChecked,
     /// The leader starts an outside call before its claim on that call is applied.
     CallBeforeClaim,
+    /// A minion is offered an ordered job although it has not left the earlier ones of the rule.
+    EarlierJobsIgnored,
     /// A new leader computes a schedule's next due time from the current time, instead of from the
     /// schedule's cursor.
     NewLeaderRestartsSchedule,
@@ -167,7 +169,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 43] = [
+    pub const ALL: [(Planted, &str); 44] = [
         (Planted::PoisonousEvent, "poisonous-event"),
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
@@ -191,6 +193,7 @@ mod chosen {
         (Planted::EventsFromMemory, "events-from-memory"),
         (Planted::EventNumberNotChecked, "event-number-not-checked"),
         (Planted::CallBeforeClaim, "call-before-claim"),
+        (Planted::EarlierJobsIgnored, "earlier-jobs-ignored"),
         (Planted::NewLeaderRestartsSchedule, "new-leader-restarts-schedule"),
         (Planted::ScheduleByLeaderClock, "schedule-by-leader-clock"),
         (Planted::DueTimeNotJournalled, "due-time-not-journalled"),

@@ -240,6 +240,7 @@ fn write_rule(id: &AutomationId, rule: &Rule, grant: &Grant) -> Value {
         max_age: rule.max_age_ms.map(Millis),
         recursive: rule.recursive,
         trust_data: rule.trust_data,
+        ordered: rule.unordered.then_some(false),
         window: rule.window.clone(),
         allow: Allow::of(grant),
     };
@@ -278,6 +279,7 @@ fn parse_phased_rule(name: &str, value: &Value) -> Result<Definition, Definition
         values: values.collect(),
         phases,
         trust_data: entry.trust_data,
+        unordered: entry.ordered == Some(false),
         window: entry.window,
     };
     Ok(Definition {
@@ -307,6 +309,7 @@ fn write_phased_rule(rule: &PhasedRule, grant: &Grant) -> Value {
         values: values.collect(),
         phases: phases.collect(),
         trust_data: rule.trust_data,
+        ordered: rule.unordered.then_some(false),
         window: rule.window.clone(),
         allow: Allow::of(grant),
     })
@@ -363,6 +366,8 @@ struct RuleEntry {
     recursive: bool,
     #[serde(skip_serializing_if = "is_default")]
     trust_data: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    ordered: Option<bool>,
     #[serde(deserialize_with = "window_name", skip_serializing_if = "is_default")]
     window: Option<AutomationId>,
     #[serde(skip_serializing_if = "is_default")]
@@ -384,6 +389,7 @@ impl RuleEntry {
             max_age_ms: self.max_age.map(|millis| millis.0),
             recursive: self.recursive,
             trust_data: self.trust_data,
+            unordered: self.ordered == Some(false),
             window: self.window,
         };
         Definition {
@@ -404,6 +410,8 @@ struct PhasedEntry {
     phases: Map,
     #[serde(default, skip_serializing_if = "is_default")]
     trust_data: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    ordered: Option<bool>,
     #[serde(default, deserialize_with = "window_name", skip_serializing_if = "is_default")]
     window: Option<AutomationId>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -647,6 +655,7 @@ mod tests {
                 { "a": {
                     "name": "first", "files": ["a.sls"], "from": "web-* and G@labels:role:web",
                     "once_within": "5m", "max_age": "1500ms", "recursive": true, "trust_data": true,
+                    "ordered": false,
                     "allow": { "functions": [], "events": [], "keys": ["web-*"] },
                 }},
                 { "a": { "files": ["b.sls"], "from": ["web-1", "web-2"], "allow": {

@@ -72,6 +72,21 @@ impl Definition {
         }
     }
 
+    /// Returns whether each minion runs the automation's jobs one at a time, in their order.
+    pub fn orders_jobs(&self) -> bool {
+        match &self.kind {
+            DefinitionKind::Rule(rule) => !rule.unordered,
+            DefinitionKind::Phases(rule) => !rule.unordered,
+            DefinitionKind::Schedule(_)
+            | DefinitionKind::Window(_)
+            | DefinitionKind::Presence
+            | DefinitionKind::Peers(_)
+            | DefinitionKind::Returner(_)
+            | DefinitionKind::Runner(_)
+            | DefinitionKind::Workflow(_) => false,
+        }
+    }
+
     /// Returns the orchestration or rollout that the automation drives, if it drives one.
     pub fn workflow(&self) -> Option<&Workflow> {
         if let DefinitionKind::Workflow(workflow) = &self.kind { Some(workflow) } else { None }
@@ -149,6 +164,9 @@ pub struct Rule {
     /// Whether the events count as the author's own text, so that they can add YAML and commands.
     #[serde(default)]
     pub trust_data: bool,
+    /// Whether a minion may run several of the rule's jobs at once, in any order.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unordered: bool,
     /// The maintenance window outside of which the rule's events wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<AutomationId>,
@@ -164,6 +182,9 @@ pub struct PhasedRule {
     /// Whether the events count as the author's own text, so that they can add YAML and commands.
     #[serde(default)]
     pub trust_data: bool,
+    /// Whether a minion may run several of the rule's jobs at once, in any order.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unordered: bool,
     /// The maintenance window outside of which the rule's events wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<AutomationId>,

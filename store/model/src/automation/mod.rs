@@ -36,11 +36,16 @@ pub use step::Step;
 
 use crate::message::Message;
 use reaction::SkipReason;
-use saltern_wire::LogicalTime;
 use saltern_wire::event::Cursor;
+use saltern_wire::{JobId, LogicalTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The time for which an automation counts as failing after its last failure, unless that has been
+/// resolved. It is long enough for an alert to fire and for an operator to look.
+pub const FAILING_PERIOD: Duration = Duration::from_secs(15 * 60);
 
 /// The user name of the jobs and runner calls that rules cause, as in Salt.
 pub const REACTOR_USER: &str = "Reactor";
@@ -105,7 +110,8 @@ pub enum PauseReason {
 pub struct Counts {
     /// The number of actions that were carried out.
     pub acted: u64,
-    /// The number of actions and reaction files that failed.
+    /// The number of actions and reaction files that failed. It includes each job that did not
+    /// succeed on one of its minions, which also counts as an action that was carried out.
     pub failed: u64,
     /// The number of matching events that were skipped, by reason.
     pub skipped: BTreeMap<SkipReason, u64>,
@@ -120,4 +126,22 @@ pub struct LastError {
     pub event: Cursor,
     /// The error message.
     pub message: Message,
+    /// The job, if the failure is that of a job on one of its minions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobId>,
+    /// Whether the automation's jobs have since succeeded where they had failed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_resolved: bool,
+}
+
+impl LastError {
+    /// Creates the record of a failure that is not that of a job on a minion.
+    pub fn new(time: LogicalTime, event: Cursor, message: Message) -> Self {
+        Self { time, event, message, job: None, is_resolved: false }
+    }
+
+    /// Returns whether the failure makes its automation count as failing at the time `now`.
+    pub fn is_current(&self, now: LogicalTime) -> bool {
+        !self.is_resolved && now.since(self.time) < FAILING_PERIOD
+    }
 }

@@ -4,10 +4,12 @@ use super::AutomationId;
 use super::schedule::Occurrences;
 use crate::message::Message;
 use saltern_wire::event::Cursor;
+use saltern_wire::job::Progress;
 use saltern_wire::opaque::Opaque;
-use saltern_wire::{JobId, LogicalTime};
+use saltern_wire::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// The place in a reaction file that an action comes from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -20,6 +22,14 @@ pub struct ActionSource {
     /// The function, such as `local.state.apply`, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub function: Option<String>,
+}
+
+impl ActionSource {
+    /// Returns whether `other` is the same call of the same file. Its function may have been
+    /// corrected in between.
+    pub fn is_same_call(&self, other: &Self) -> bool {
+        self.file == other.file && self.id == other.id
+    }
 }
 
 /// The reason why a rule skipped an event whose tag it matches, or a schedule an occurrence.
@@ -81,6 +91,58 @@ pub struct ActionRecord {
     pub source: ActionSource,
     /// The outcome of the action.
     pub outcome: ActionOutcome,
+    /// What has come of the job that the action opened. Absent if it opened none, or if the job is
+    /// no longer kept. It is looked up when the record is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobEffect>,
+}
+
+impl ActionRecord {
+    /// Returns whether the action has failed, or its job has failed and has not been retried.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.outcome, ActionOutcome::Failed(_))
+            || matches!(self.job, Some(JobEffect::Failed(_)))
+    }
+}
+
+/// What has come of a job of a rule or a schedule on its minions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobEffect {
+    /// The job has not failed so far, and still waits for some minions.
+    Running,
+    /// The job has succeeded on all its minions.
+    Succeeded,
+    /// The job was killed before it had succeeded on all its minions.
+    Withdrawn,
+    /// The job has not failed, but was cancelled or superseded on some minions, or is that of a
+    /// schedule and has met a freeze.
+    Incomplete,
+    /// The job did not succeed on this minion, which was the first. Others may still be running it.
+    Failed(JobFailure),
+    /// The job did not succeed on this minion, and an operator has retried it wherever it failed.
+    Retried(JobFailure),
+}
+
+/// A minion on which a job did not succeed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobFailure {
+    /// The minion.
+    pub minion: MinionId,
+    /// The minion's progress in the job at the time.
+    pub progress: Progress,
+}
+
+impl fmt::Display for JobFailure {
+    /// Writes the words that continue "the job", as in `expired for web-1`.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words = if self.progress == Progress::Cancelled {
+            "was cancelled by a restore or recovery, but may have run on"
+        } else {
+            self.progress.effect().failure().unwrap_or("did not succeed on")
+        };
+        write!(out, "{words} {}", self.minion)
+    }
 }
 
 /// The outcome of an action.

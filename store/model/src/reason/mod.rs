@@ -17,6 +17,7 @@ pub use cloud::CloudReason;
 pub use workflow::Interruption;
 
 use crate::automation::orchestration::describe_step;
+use crate::automation::reaction::JobFailure;
 use crate::refusal::CommandError;
 use saltern_wire::JobId;
 use serde::{Deserialize, Serialize};
@@ -87,6 +88,8 @@ pub enum Reason {
          when they are available"
     )]
     TooManyUnavailable,
+    #[error("job {jid} {failure}; see `saltern job why {jid}`")]
+    JobFailed { jid: JobId, failure: JobFailure },
 }
 
 impl<T: Into<CommandError>> From<T> for Reason {

@@ -79,6 +79,11 @@ pub enum AutomationRefusal {
     #[error("no schedule is named {name:?}; see `saltern schedule list`")]
     ScheduleNotFound { name: String },
     #[error(
+        "schedule {name} was not run, because its earlier runs have reached maxrunning; wait for \
+         them to finish, see `saltern schedule history {name}`"
+    )]
+    ScheduleBusy { name: String },
+    #[error(
         "rule {automation} has no recorded reaction to event {event}; see `saltern reactor history`"
     )]
     ReactionNotFound { automation: AutomationId, event: Cursor },
@@ -145,6 +150,7 @@ impl AutomationRefusal {
             Self::WindowInUse { .. }
             | Self::WindowAwaited { .. }
             | Self::DefinitionsChanged { .. }
+            | Self::ScheduleBusy { .. }
             | Self::NotFailed { .. }
             | Self::StepOutdated { .. }
             | Self::WindowClosed { .. }

@@ -1,6 +1,7 @@
 //! The refusals of commands on jobs or saved commands.
 
 use super::RefusalKind;
+use crate::batch::GIVEN_UP_MINIONS_MAX;
 use crate::saved_command::{SAVED_COMMANDS_MAX, SaveCommandError};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use saltern_wire::peer::OPEN_JOBS_MAX;
@@ -117,6 +118,13 @@ pub enum JobRefusal {
     NoRoomForScheduledRun,
     #[error("the files have changed since a scheduled run was reported; the minion retries")]
     ScheduledRunOutdated,
+    #[error("cannot give up on {count} minions at once; name 1 to {GIVEN_UP_MINIONS_MAX}")]
+    GiveUpCount { count: usize },
+    #[error(
+        "cannot give up on {minion}, because job {jid} does not wait for it; see `saltern job why \
+         {jid}`"
+    )]
+    NotAwaited { jid: JobId, minion: MinionId },
 }
 
 impl JobRefusal {
@@ -129,6 +137,7 @@ impl JobRefusal {
             | Self::InvalidSlotTimeout { .. }
             | Self::ContradictoryBatch { .. }
             | Self::BatchedDeployment
+            | Self::GiveUpCount { .. }
             | Self::OtherCluster { .. }
             | Self::InvalidFunctionName { .. }
             | Self::ScheduledRunForOthers => RefusalKind::Invalid,
@@ -138,6 +147,7 @@ impl JobRefusal {
             Self::NotBatched { .. }
             | Self::Stopped { .. }
             | Self::Finished { .. }
+            | Self::NotAwaited { .. }
             | Self::Exists { .. }
             | Self::SignedBeforeConfirmation { .. }
             | Self::SavedCommandExists { .. }

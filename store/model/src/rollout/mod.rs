@@ -24,11 +24,13 @@ pub use view::{
 use crate::http_request::is_http_url;
 use saltern_wire::JobId;
 use saltern_wire::batch::BatchSize;
+use saltern_wire::duration::{self, DurationError};
 use saltern_wire::id::AutomationId;
 use saltern_wire::plan::PlanId;
 use saltern_wire::time::human_millis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// The maximum number of steps of one rollback. Each is a job, and they run one after the other.
 pub const ROLLBACK_STEPS_MAX: usize = 64;
@@ -40,7 +42,11 @@ pub const WAVES_MAX: usize = 32;
 /// of a minion.
 pub const TIMEOUT_MS_DEFAULT: u64 = 120_000;
 
-/// The maximum of a rollout's soak time, health period and timeout, in milliseconds (one day).
+/// The default of [`RolloutRequest::time_limit_ms`] (one hour). It outlasts a large upgrade of
+/// packages with a reboot.
+pub const TIME_LIMIT_MS_DEFAULT: u64 = 3_600_000;
+
+/// The maximum of each of a rollout's durations, in milliseconds (one day).
 const DURATION_MS_MAX: u64 = 24 * 3600 * 1000;
 
 /// The maximum length of the URL of a check, in bytes.
@@ -75,6 +81,10 @@ pub struct RolloutRequest {
     /// default is two minutes.
     #[serde(default = "default_timeout_ms")]
     pub timeout_ms: u64,
+    /// The time after which a minion that is still applying states counts as failed, in
+    /// milliseconds. Its run is not stopped. The default is one hour, and 0 means no limit.
+    #[serde(default = "default_time_limit_ms", skip_serializing_if = "is_default_time_limit")]
+    pub time_limit_ms: u64,
     /// A URL that the leader requests after each wave. The rollout stops unless the status is 2xx.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check_url: Option<String>,
@@ -204,12 +214,20 @@ impl RolloutRequest {
             healthy_for_ms: 0,
             soak_ms: 0,
             timeout_ms: TIMEOUT_MS_DEFAULT,
+            time_limit_ms: TIME_LIMIT_MS_DEFAULT,
             check_url: None,
             approve: false,
             window: None,
             back_to: None,
             no_rollback: false,
         }
+    }
+
+    /// Returns the time for which the rollout waits for a minion that has started to apply states,
+    /// including the period of its health checks. Returns `None` if there is no limit.
+    pub fn run_time_max(&self) -> Option<Duration> {
+        let millis = self.time_limit_ms.saturating_add(self.healthy_for_ms);
+        (self.time_limit_ms > 0).then(|| Duration::from_millis(millis))
     }
 
     /// Checks the options that do not depend on the cluster.
@@ -238,6 +256,7 @@ impl RolloutRequest {
             ("--healthy-for", self.healthy_for_ms, 0),
             ("--soak", self.soak_ms, 0),
             ("--timeout", self.timeout_ms, 1000),
+            ("--time-limit", self.time_limit_ms, 0),
         ] {
             if !(least..=DURATION_MS_MAX).contains(&millis) {
                 return Err(RolloutOptionError::Duration { option, millis, least });
@@ -278,6 +297,13 @@ impl RolloutRequest {
     }
 }
 
+/// Parses a rollout's time limit, which is a duration or `none`. The latter gives zero.
+///
+/// Fails if `text` is neither.
+pub fn parse_time_limit(text: &str) -> Result<Duration, DurationError> {
+    if text == "none" { Ok(Duration::ZERO) } else { duration::parse(text) }
+}
+
 fn default_waves() -> Vec<BatchSize> {
     vec![BatchSize::Minions(1), BatchSize::Percentage(1000), BatchSize::Percentage(10_000)]
 }
@@ -288,6 +314,14 @@ fn default_budget() -> BatchSize {
 
 fn default_timeout_ms() -> u64 {
     TIMEOUT_MS_DEFAULT
+}
+
+fn default_time_limit_ms() -> u64 {
+    TIME_LIMIT_MS_DEFAULT
+}
+
+fn is_default_time_limit(millis: &u64) -> bool {
+    *millis == TIME_LIMIT_MS_DEFAULT
 }
 
 #[cfg(test)]

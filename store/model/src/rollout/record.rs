@@ -203,6 +203,12 @@ pub struct RolloutJob {
     /// The minions that have returned a failure, or were lost while the job was the newest one.
     #[serde(with = "bitmap")]
     pub failed: RoaringBitmap,
+    /// The failed minions that were still running the job at the time limit.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
+    pub overdue: RoaringBitmap,
+    /// The failed minions on which an operator has given up.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty", with = "bitmap")]
+    pub given_up: RoaringBitmap,
 }
 
 /// The stage of a rollout.
@@ -284,6 +290,8 @@ pub enum RolloutAction {
     UrlChecked(Result<(), String>),
     /// Ends the rollout, which cannot continue for this reason.
     Fail(String),
+    /// Counts these minions as failed, because they have run the current job beyond the time limit.
+    TimeOut(#[serde(with = "bitmap")] RoaringBitmap),
 }
 
 fn is_zero(number: &usize) -> bool {
@@ -383,7 +391,7 @@ impl RolloutSpec {
             JobPurpose::Check => return None,
         };
         let slot_timeout_ms = self.request.timeout_ms.saturating_add(OFFER_CUTOFF_MS);
-        Some(BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms })
+        Some(BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms, ordered: false })
     }
 
     /// Returns the purposes of the jobs that the starter must be allowed to run. A rollback counts
@@ -454,6 +462,8 @@ impl RolloutJob {
             started: RoaringBitmap::new(),
             passed: RoaringBitmap::new(),
             failed: RoaringBitmap::new(),
+            overdue: RoaringBitmap::new(),
+            given_up: RoaringBitmap::new(),
         }
     }
 }
@@ -640,6 +650,12 @@ impl Rollout {
         counting.fold(RoaringBitmap::new(), |all, job| all | &job.failed)
     }
 
+    /// Returns the minions that may still be running a job in which the rollout stopped waiting for
+    /// them, at the time limit or at an operator's request.
+    pub fn abandoned(&self) -> RoaringBitmap {
+        self.jobs.iter().fold(RoaringBitmap::new(), |all, job| all | &job.overdue | &job.given_up)
+    }
+
     /// Returns whether minions of `wave` have started to apply the plan, and none of them is
     /// healthy, as far as they have been absorbed. An unfinished minion is not healthy yet.
     pub fn is_unhealthy(&self, wave: &Wave) -> bool {
@@ -686,7 +702,7 @@ impl Rollout {
                 Progress::Failed | Progress::Interrupted | Progress::LeftOut => {
                     job.started.insert(minion) | job.failed.insert(minion)
                 }
-                Progress::Expired | Progress::Unreachable => {
+                Progress::Expired | Progress::Unreachable | Progress::GivenUp => {
                     job.purpose != JobPurpose::Check
                         && !job.started.contains(minion)
                         && self.absent.insert(minion)

@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
+/// The [`RolloutMinion::detail`] of a minion that has exceeded the rollout's time limit.
+pub const OVERDUE: &str = "was still applying states at the time limit";
+
 /// A rollout as it appears in a list.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RolloutSummary {
@@ -68,6 +71,10 @@ pub struct RolloutView {
     pub soak_ms: u64,
     /// The time after which a changed minion that is offline counts as failed, in milliseconds.
     pub timeout_ms: u64,
+    /// The time after which a minion that is still applying states counts as failed, in
+    /// milliseconds. It is 0 if there is no limit.
+    #[serde(default)]
+    pub time_limit_ms: u64,
     /// The scheme, host and port of the URL that is checked after each wave. The rest is hidden,
     /// because it may contain a password.
     pub check_site: Option<String>,
@@ -315,7 +322,8 @@ pub enum MinionState {
     Healthy,
     /// A state or a health check has failed on the minion.
     Failed,
-    /// The minion stopped answering after it had started. It counts as failed.
+    /// The minion has started, and then stopped answering, exceeded the time limit or was given up.
+    /// It counts as failed.
     Lost,
     /// The minion was skipped, because it was offline at its turn.
     Absent,

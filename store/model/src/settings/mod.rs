@@ -332,6 +332,8 @@ pub struct Settings {
     pub env_order: Vec<String>,
 
     /// The renderers for a state or pillar file that names none in its first line.
+    /// `saltern config set` accepts only Salt's own renderers. Name one of your tree's
+    /// `_renderers` in `master.yaml`.
     ///
     /// A change applies to jobs that are submitted afterwards.
     pub renderer: String,
@@ -391,7 +393,7 @@ pub struct Settings {
 
     /// The id of the minion that runs those states of an orchestration that Salt would run on its
     /// master, such as `cmd.run`. The templates of orchestrations also see its grains. The empty
-    /// string means that such states are refused.
+    /// string means that such states are refused. The minion's key must be accepted first.
     ///
     /// A change applies to the states that begin afterwards.
     pub orchestration_minion: String,

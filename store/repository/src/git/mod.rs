@@ -259,10 +259,13 @@ impl GitRepository {
         let mut git = Git::new(&self.path, &["index-pack", "--stdin", "--fix-thin"], limits);
         git.command.args(options).arg(&pack);
         run(git, feed, &mut stdout, |reason| {
-            RepositoryError::Refused(format!(
-                "git rejected the received objects: {reason}; run `git fsck` in the repository \
-                 that they came from"
-            ))
+            let remedy = if reason.contains("did not receive expected object") {
+                "a clean-up on the master may have removed that object meanwhile, so push again"
+            } else {
+                "run `git fsck` in the repository that they came from"
+            };
+            let message = format!("git rejected the received objects: {reason}; {remedy}");
+            RepositoryError::Refused(message)
         })?;
         let name: ObjectId = String::from_utf8_lossy(&stdout)
             .split_whitespace()

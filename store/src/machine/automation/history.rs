@@ -133,7 +133,7 @@ pub(super) fn count(
         }
         ActionOutcome::Failed(message) => {
             automation.counts.failed += 1;
-            automation.last_error = Some(LastError { time, event, message: message.clone() });
+            automation.last_error = Some(LastError::new(time, event, message.clone()));
         }
     }
 }

@@ -7,6 +7,7 @@
 //!   schedule       the records of a schedule's runs, and an operator's extra run and reset
 //!   shares         the limits on open jobs and on runner calls in progress
 //!   history        the records of reactions, and the results of runner calls
+//!   effect         what the jobs of rules and schedules have achieved on their minions
 //!   window         the maintenance windows outside of which no work begins
 //!   workflow       the rules that orchestrations and rollouts share
 //!   orchestration  the start, the progress and the end of an orchestration
@@ -25,6 +26,7 @@
 //!   restore nor the end of its freeze changes a pause.
 
 pub(crate) mod cloud;
+pub(crate) mod effect;
 mod history;
 mod orchestration;
 pub(crate) mod rollout;
@@ -45,6 +47,7 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::names;
 use crate::table::automation::{self, AutomationRow};
+use roaring::RoaringBitmap;
 use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::AuditTarget;
 use saltern_model::automation::reaction::{ReactionRecord, SkipReason};
@@ -58,9 +61,12 @@ use saltern_wire::event::Cursor;
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
+pub(crate) use orchestration::paused_batches;
 pub(super) use orchestration::postpone_waits as postpone_orchestrations;
+pub(crate) use schedule::{has_unfinished_batches, minions_at_limit, runner_calls_of};
 pub(super) use schedule::{
-    reset_all as reset_schedules, supersede_suspended_runs, waits_for_earlier_batches,
+    reset_all as reset_schedules, slots_of_other_runs, supersede_suspended_runs,
+    waits_for_earlier_batches,
 };
 
 /// Applies a command on automations, on behalf of `actor`.
@@ -84,10 +90,13 @@ pub(super) fn apply(
 
     let mut reply = Reply::Done;
     match command {
-        AutomationCommand::Push { definitions, based_on } => push(tx, definitions, *based_on)?,
+        AutomationCommand::Push { definitions, based_on } => {
+            push(tx, definitions, *based_on, &actor.name)?
+        }
         AutomationCommand::SetPaused { id, paused } => set_paused(tx, id, *paused, &actor.name)?,
         AutomationCommand::Step(step) => step::apply(tx, step)?,
         AutomationCommand::MoveCursors(moves) => move_cursors(tx, moves),
+        AutomationCommand::ExpireOffline(turns) => super::order::expire_turns(tx, turns)?,
         AutomationCommand::Retry { id, cause, actions } => step::retry(tx, id, cause, actions)?,
         AutomationCommand::RunSchedule(decision) => schedule::run(tx, decision, &actor.name)?,
         AutomationCommand::ResetSchedule(id) => schedule::reset(tx, id)?,
@@ -124,6 +133,7 @@ pub(super) fn authorize(
         | AutomationCommand::SetPaused { .. }
         | AutomationCommand::Step(_)
         | AutomationCommand::MoveCursors(_)
+        | AutomationCommand::ExpireOffline(_)
         | AutomationCommand::RunSchedule(_)
         | AutomationCommand::ResetSchedule(_)
         | AutomationCommand::Retry { .. } => granted.require(actor_name, Role::Admin),
@@ -149,6 +159,9 @@ pub(super) fn describe(command: &AutomationCommand) -> (&'static str, AuditTarge
         AutomationCommand::Step(step) => ("automation.step", AuditTarget::name(&step.id)),
         AutomationCommand::MoveCursors(moves) => {
             ("automation.step", AuditTarget::Rules { count: moves.len() })
+        }
+        AutomationCommand::ExpireOffline(turns) => {
+            ("automation.step", AuditTarget::Rules { count: turns.len() })
         }
         AutomationCommand::Retry { id, cause, .. } => {
             ("reactor.retry", AuditTarget::Retry { rule: id.clone(), event: cause.event })
@@ -230,12 +243,15 @@ pub(crate) fn is_frozen(index: &Index, definition: &Definition) -> bool {
 
 /// Replaces all definitions. An automation whose name and kind stay the same keeps its cursor and
 /// its memory. Any other one begins with the events after this log entry. A push ends no pause.
+/// On behalf of the operator `by`, the backlog of a deleted rule is killed, and that of a rule that
+/// is no longer ordered is skipped.
 ///
 /// Fails if a definition is invalid, or if the definitions are no longer at the version `based_on`.
 fn push(
     tx: &mut Transaction<'_>,
     definitions: &[Definition],
     based_on: Option<u64>,
+    by: &str,
 ) -> Result<(), ApplyError> {
     check_definitions(definitions).map_err(|_| AutomationRefusal::InvalidDefinitions)?;
     let current = tx.index.automations.head.definitions_version;
@@ -253,6 +269,7 @@ fn push(
         .collect();
     let mut has_changed = !removed.is_empty();
     for id in &removed {
+        super::order::kill_backlog(tx, id, by);
         delete(tx, id)?;
     }
 
@@ -261,11 +278,17 @@ fn push(
         let row = match tx.index.automations.rows.get(&definition.id).cloned() {
             Some(row) if row.automation.definition == *definition => continue,
             Some(mut row) if discriminant(&row.automation.definition.kind) == kind => {
+                if row.automation.definition.orders_jobs() && !definition.orders_jobs() {
+                    super::order::skip_backlog(tx, &definition.id, by);
+                }
                 row.automation.definition = definition.clone();
                 row.window = None;
                 row
             }
             earlier => {
+                if earlier.is_some() && !definition.orders_jobs() {
+                    super::order::kill_backlog(tx, &definition.id, by);
+                }
                 automation::delete(&mut tx.overlay, &mut tx.index.automations, &definition.id)?;
                 let mut row = new_row(tx, definition.clone());
                 row.automation.paused = earlier.and_then(|earlier| earlier.automation.paused);
@@ -297,7 +320,10 @@ fn set_paused(
             let reason = PauseReason::Operator(by.to_owned());
             row.automation.paused = Some(Pause { since: tx.time, reason });
         }
-        (Some(_), false) => row.chained = 0,
+        (Some(_), false) => {
+            row.chained = 0;
+            super::order::release_held_jobs(tx, id);
+        }
     }
 
     row.window = None;
@@ -355,6 +381,7 @@ fn new_row(tx: &Transaction<'_>, definition: Definition) -> AutomationRow {
         chained: 0,
         last_run: None,
         window: None,
+        failing_minions: RoaringBitmap::new(),
     }
 }
 

@@ -15,8 +15,10 @@ use super::workflow::{self, CLUSTER_USER};
 use super::{history, runner};
 use crate::command::Effect;
 use crate::error::StoreError;
+use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, batch, files, names, open_work};
 use crate::table::orchestration as table;
+use crate::table::overlay::Read;
 use saltern_model::automation::orchestration::{
     DEPTH_MAX, Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest,
     OrchestrationStart, OrchestrationStatus, OrchestrationSummary, SealedPart, StateEntry,
@@ -368,6 +370,49 @@ pub(super) fn set_paused(
     record.summary.paused_by = paused.then(|| by.to_owned());
     workflow::touch(tx, workflow);
     store(tx, &mut record)
+}
+
+/// Resumes an orchestration on behalf of the operator `by`. If no operator has paused it, this
+/// resumes the batches that hold it up instead.
+pub(super) fn resume(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    by: &str,
+) -> Result<(), StoreError> {
+    if load(tx, workflow.jid)?.summary.paused_by.is_some() {
+        return set_paused(tx, workflow, false, by);
+    }
+
+    for jid in paused_batches(&tx.overlay, tx.index, workflow)? {
+        if let Err(ApplyError::Store(error)) = batch::set_paused(tx, jid, false, by) {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the paused batches of an orchestration and of its children. The children that an
+/// operator has paused are left out.
+///
+/// Fails if the record of a child cannot be read.
+pub(crate) fn paused_batches(
+    read: &impl Read,
+    index: &Index,
+    workflow: &Workflow,
+) -> Result<Vec<JobId>, StoreError> {
+    let mut paused = workflow::open_jobs(index, workflow);
+    paused.retain(|jid| {
+        let status = index.open.get(jid).map(|open| open.status);
+        status.is_some_and(|status| status.paused && status.end_reason.is_none())
+    });
+
+    for child in workflow::all(index).filter(|each| each.parent == Some(workflow.jid)) {
+        let record = table::record(read, child.jid)?;
+        if record.is_some_and(|record| record.summary.paused_by.is_none()) {
+            paused.extend(paused_batches(read, index, child)?);
+        }
+    }
+    Ok(paused)
 }
 
 /// Ends an orchestration before its run is over, together with its children. No further minion

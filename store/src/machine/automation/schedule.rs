@@ -3,19 +3,21 @@
 //! The leader keeps a schedule's next due time in its memory, and moves it with the fenced step
 //! that opens the run. The state machine knows no calendar and no time zone.
 
-use super::{history, step};
+use super::{history, step, workflow};
 use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, job};
 use crate::table::automation::AutomationRow;
+use roaring::RoaringBitmap;
 use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::automation::schedule::Occurrences;
-use saltern_model::automation::step::Decision;
+use saltern_model::automation::step::{Action, Decision};
 use saltern_model::automation::{AutomationId, DefinitionKind};
 use saltern_model::refusal::AutomationRefusal;
 use saltern_wire::JobId;
 use saltern_wire::event::{Cause, Cursor};
+use std::collections::BTreeMap;
 
 /// Carries out and records a decision about `occurrences` of the schedule in `row`. `position` is
 /// the number of earlier decisions in the same log entry.
@@ -58,8 +60,8 @@ pub(super) fn decide(
 
 /// Carries out an extra run on behalf of the operator `by`, also if the schedule is paused.
 ///
-/// Fails with `NotFound` if there is no such schedule, and with `Limit` if the run may succeed
-/// later.
+/// Fails with `NotFound` if there is no such schedule, with `Conflict` if its earlier runs have
+/// reached `maxrunning`, and with `Limit` if the run may succeed later.
 pub(super) fn run(
     tx: &mut Transaction<'_>,
     decision: &Decision,
@@ -67,6 +69,11 @@ pub(super) fn run(
 ) -> Result<(), ApplyError> {
     let id = &decision.cause.rule;
     let mut row = schedule_row(tx, id)?;
+
+    // The proposing master has not seen a run that was committed while it planned this one.
+    if decision.actions.iter().any(|(_, action)| exceeds_max_running(tx.index, id, action)) {
+        return Err(AutomationRefusal::ScheduleBusy { name: id.0.clone() }.into());
+    }
     step::check_resources(tx, id, &[decision.actions.as_slice()])?;
 
     let occurrences = decision.occurrences.clone().unwrap_or_default();
@@ -76,6 +83,100 @@ pub(super) fn run(
     // A step that is on its way has not counted this run against `maxrunning`.
     super::store_new_version(tx, row);
     Ok(())
+}
+
+/// Returns whether `action` would give the schedule `id` more runs than its `maxrunning`.
+fn exceeds_max_running(index: &Index, id: &AutomationId, action: &Action) -> bool {
+    let Some(runs_max) = max_running(index, id) else { return false };
+    match action {
+        Action::OpenJob { job, .. } => {
+            let busy = minions_at_limit(index, id, runs_max);
+            has_unfinished_batches(index, id, runs_max)
+                || job.decode_unverified().is_ok_and(|job| !job.targets.is_disjoint(&busy))
+        }
+        Action::Runner(_) => runner_calls_of(index, id) >= u64::from(runs_max),
+        Action::FinishRunner(_) | Action::SendEvent { .. } | Action::Fail(_) => false,
+    }
+}
+
+/// Returns the `maxrunning` of the automation `id`, or `None` unless it is a schedule.
+fn max_running(index: &Index, id: &AutomationId) -> Option<u32> {
+    let kind = &index.automations.rows.get(id)?.automation.definition.kind;
+    let DefinitionKind::Schedule(schedule) = kind else { return None };
+    Some(schedule.max_running)
+}
+
+/// Returns the number of runner calls in progress that the automation `id` has started. They
+/// include its orchestrations.
+pub(crate) fn runner_calls_of(index: &Index, id: &AutomationId) -> u64 {
+    let own = index.automations.rows.values().filter(|row| {
+        matches!(&row.automation.definition.kind, DefinitionKind::Runner(started)
+            if started.cause.as_ref().is_some_and(|cause| cause.rule == *id))
+    });
+    let orchestrations = workflow::all(index).filter(|each| {
+        each.parent.is_none() && each.starter.cause().is_some_and(|cause| cause.rule == *id)
+    });
+    (own.count() + orchestrations.count()) as u64
+}
+
+/// Returns the minions that have at least `jobs_max` unfinished jobs of the automation `id`.
+pub(crate) fn minions_at_limit(index: &Index, id: &AutomationId, jobs_max: u32) -> RoaringBitmap {
+    let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
+    for job in index.open.values().filter(|job| job.rule.as_ref() == Some(id)) {
+        // No further minion starts a suspended job, so the job must not hold up its schedule.
+        let mut unfinished = job.accepted.clone();
+        if !index.is_suspended(job) {
+            unfinished |= &job.waiting | &job.queued;
+        }
+        for minion in unfinished {
+            *counts.entry(minion).or_default() += 1;
+        }
+    }
+
+    let at_limit = counts.into_iter().filter(|(_, count)| *count >= jobs_max);
+    at_limit.map(|(minion, _)| minion).collect()
+}
+
+/// Returns whether at least `jobs_max` batches of the automation `id` have minions that wait for
+/// their turn.
+pub(crate) fn has_unfinished_batches(index: &Index, id: &AutomationId, jobs_max: u32) -> bool {
+    let batches = index.open.values().filter(|job| {
+        job.rule.as_ref() == Some(id)
+            && job.batch.is_some()
+            && !job.queued.is_empty()
+            && !index.is_suspended(job)
+    });
+    batches.count() as u64 >= u64::from(jobs_max)
+}
+
+/// Returns the number of slots that the job `jid` cannot use, because the other batches of its
+/// schedule have taken them. It is 0 for a job that is no batch of a schedule.
+pub(in crate::machine) fn slots_of_other_runs(index: &Index, jid: JobId) -> u64 {
+    let Some(job) = index.open.get(&jid).filter(|job| !job.queued.is_empty()) else { return 0 };
+    let (Some(own), Some(id)) = (&job.batch, &job.rule) else { return 0 };
+    if max_running(index, id).is_none() || index.open_jobs_by_rule.held_by(id) <= 1 {
+        return 0;
+    }
+
+    let mut taken: u64 = 0;
+    let mut targets = job.expected.clone();
+    for (other_jid, other) in &index.open {
+        let is_other_run = *other_jid != jid && other.rule.as_ref() == Some(id);
+        let Some(batch) = other.batch.as_ref().filter(|_| is_other_run) else { continue };
+
+        // No minion can claim its slot in a suspended batch.
+        targets |= &other.accepted;
+        taken += if index.is_suspended(other) {
+            other.accepted.len()
+        } else {
+            targets |= &other.waiting;
+            other.running() + batch.cooldowns.len() as u64
+        };
+    }
+
+    // A run leaves busy minions out, so a percentage gives it fewer slots than the schedule has.
+    let shared = own.policy.size.slot_count(targets.len());
+    taken.saturating_sub(shared.saturating_sub(own.size))
 }
 
 /// Makes a schedule continue from the current time, whatever its next due time was.
@@ -125,11 +226,9 @@ pub(in crate::machine) fn supersede_suspended_runs(
 pub(in crate::machine) fn waits_for_earlier_batches(index: &Index, jid: JobId) -> bool {
     let Some(job) = index.open.get(&jid) else { return false };
     let Some(id) = &job.rule else { return false };
-    let kind = index.automations.rows.get(id).map(|row| &row.automation.definition.kind);
-    let Some(DefinitionKind::Schedule(schedule)) = kind else { return false };
+    let Some(batches_max) = max_running(index, id).map(u64::from) else { return false };
 
     // This spares nearly every run a pass over all open jobs.
-    let batches_max = u64::from(schedule.max_running);
     if u64::from(index.open_jobs_by_rule.held_by(id)) <= batches_max {
         return false;
     }

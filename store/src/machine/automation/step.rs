@@ -8,7 +8,7 @@
 //! - A problem that stays, such as a missing permission, is recorded as the action's outcome. The
 //!   other actions run and the cursor moves, so that one bad event cannot block a rule.
 
-use super::{cloud, history, runner, schedule, shares, window, workflow};
+use super::{cloud, effect, history, runner, schedule, shares, window, workflow};
 use crate::command::{CommandError, Effect};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -109,7 +109,8 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyEr
 }
 
 /// Runs `actions` in the place of failed actions of the rule `id`, in its reaction to the event in
-/// `cause`. A failure is replaced by the new outcome, so of two equal retries only one acts.
+/// `cause`. A failure is replaced by the new outcome, so of two equal retries only one acts. A
+/// job that has failed stays in the record, and remembers the minions on which it was retried.
 ///
 /// Fails with `Conflict` if one of the actions has not failed, and with `Limit` if the retry may
 /// succeed later.
@@ -133,8 +134,16 @@ pub(super) fn retry(
             && earlier.source.file == source.file
             && (earlier.source.id.is_none() || earlier.source.id == source.id)
     };
-    for (source, _) in actions {
-        if !record.actions.iter().any(|earlier| is_retried_by(earlier, source)) {
+    for (source, action) in actions {
+        let has_failed = if let Action::OpenJob { job, .. } = action
+            && let Some(failed) = effect::retry_targets(&tx.overlay, &record, source)?
+        {
+            job.decode_unverified()
+                .is_ok_and(|job| !job.targets.is_empty() && job.targets.is_subset(&failed))
+        } else {
+            record.actions.iter().any(|earlier| is_retried_by(earlier, source))
+        };
+        if !has_failed {
             return Err(AutomationRefusal::NotFailed {
                 action: source.id.as_ref().unwrap_or(&source.file).clone(),
                 event: cause.event,
@@ -147,7 +156,13 @@ pub(super) fn retry(
     let cause = Cause { rule: id.clone(), ..cause.clone() };
     (record.actions)
         .retain(|earlier| !actions.iter().any(|(source, _)| is_retried_by(earlier, source)));
-    record.actions.extend(perform_all(tx, &mut row, &cause, actions)?);
+    let performed = perform_all(tx, &mut row, &cause, actions)?;
+    for action in &performed {
+        if let ActionOutcome::Opened(jid) = &action.outcome {
+            effect::record_retry(tx, &record, &action.source, *jid)?;
+        }
+    }
+    record.actions.extend(performed);
     history::put_record(tx, &record)?;
 
     // The cursor and the memory are unchanged, so a step that is on its way stays valid.
@@ -352,7 +367,7 @@ fn decide(
                 let is_returner = matches!(kind, DefinitionKind::Returner(_));
                 let message =
                     Message::from(if is_returner { Reason::ReturnerGap } else { Reason::RuleGap });
-                let error = LastError { time: tx.time, event: Cursor::default(), message };
+                let error = LastError::new(tx.time, Cursor::default(), message);
                 row.automation.last_error = Some(error);
             }
             Vec::new()
@@ -406,7 +421,7 @@ pub(super) fn perform_all(
         if !is_report {
             history::count(&mut row.automation, tx.time, cause.triggering_event(), &outcome);
         }
-        records.push(ActionRecord { source: source.clone(), outcome });
+        records.push(ActionRecord { source: source.clone(), outcome, job: None });
     }
     Ok(records)
 }

@@ -153,6 +153,7 @@ pub(in crate::machine) fn set_paused(
 ) -> Result<Reply, ApplyError> {
     let workflow = require_open(tx.index, jid)?;
     match workflow.kind {
+        WorkflowKind::Orchestration if !paused => orchestration::resume(tx, &workflow, by)?,
         WorkflowKind::Orchestration => orchestration::set_paused(tx, &workflow, paused, by)?,
         WorkflowKind::Rollout => {
             let control = if paused { RolloutControl::Pause } else { RolloutControl::Resume };

@@ -115,9 +115,13 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
     group.paused();
     group.gauge(
         "failing",
-        "Whether a run of a schedule has failed to start, or its runner has failed, in the last \
-         15 minutes (1) or not (0). A job that fails on a minion does not count",
-        |row, _| Some(f64::from(u8::from(is_failing(row, now)))),
+        "Whether a schedule is failing (1) or not (0): its last job has failed on a minion, or a \
+         run has failed in the last 15 minutes and its jobs have not succeeded again",
+        |row, status| {
+            let schedule = status.and_then(|status| status.schedule.as_ref());
+            let has_failed_job = schedule.is_some_and(|schedule| schedule.failed_minions > 0);
+            Some(f64::from(u8::from(has_failed_job || is_failing(row, now))))
+        },
     );
     group.gauge(
         "failed_minions",
@@ -156,7 +160,7 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
     );
     group.counter(
         "failures",
-        "The number of runs of a schedule that have failed to start, or whose runner has failed",
+        "The number of runs of a schedule that have failed to start, or whose job or runner failed",
         |row, _| Some(row.counts.failed),
     );
 

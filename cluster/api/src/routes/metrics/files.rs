@@ -19,7 +19,8 @@ struct TreeLabel {
 /// resets of corrupt repositories.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let environments = api.consensus.tables().environments();
-    let [usable, missing, stale, staged]: [Family<TreeLabel, Gauge>; 4] = Default::default();
+    let [usable, missing, stale, staged, problems]: [Family<TreeLabel, Gauge>; 5] =
+        Default::default();
     let [fetched, resets, scans]: [Family<TreeLabel, Counter>; 3] = Default::default();
     for tree in TreeKind::ALL {
         let label = TreeLabel { tree: tree.as_str() };
@@ -29,6 +30,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         fetched.get_or_create(&label).inc_by(stats.fetched_bytes);
         resets.get_or_create(&label).inc_by(stats.resets);
         scans.get_or_create(&label).inc_by(api.files.requested_scans(tree));
+        problems.get_or_create(&label).set((api.files.problem_count(tree) as u64).cast_signed());
 
         let of_tree = environments.iter().filter(|record| record.tree == tree);
         let stale_count = of_tree.clone().filter(|record| !record.stale.is_empty()).count();
@@ -55,6 +57,12 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         "The number of environments with a directory or git remote whose changes are not being \
          published. The label `tree` is `files`, `pillar`, `reactor` or `binaries`",
         stale,
+    );
+    registry.register(
+        "files_source_problems",
+        "The number of problems that this master has with its directories and git remotes. The \
+         label `tree` is `files`, `pillar`, `reactor` or `binaries`",
+        problems,
     );
     registry.register(
         "files_environments_staged",

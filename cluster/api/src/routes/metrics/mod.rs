@@ -30,12 +30,14 @@ mod reactor;
 mod regions;
 mod remote_write;
 mod rollouts;
+mod stalls;
 mod statistics_store;
 mod traffic;
 mod transports;
 
 pub(super) use health::count_hosts;
 pub(super) use reactor::automation_statuses;
+pub(super) use stalls::find_stalled_work;
 
 use crate::routes::Api;
 use axum::http::StatusCode;
@@ -128,8 +130,8 @@ impl Metrics {
     }
 
     /// Collects all metrics of the master and returns them in the OpenMetrics text format.
-    /// `statuses` has the progress of the automations, and `hosts` the counts by condition. Both
-    /// take too long to read here. Only the minions in `scope` are named.
+    /// `statuses` has the progress of the automations, `hosts` the counts by condition, and
+    /// `stalled` the stalls. All take too long to read here. Only the minions in `scope` are named.
     ///
     /// Fails only if a metric cannot be encoded.
     pub fn render(
@@ -138,6 +140,7 @@ impl Metrics {
         scope: &ReadScope,
         statuses: &BTreeMap<AutomationId, AutomationStatus>,
         hosts: Option<saltern_api_types::host::HostCounts>,
+        stalled: Option<&stalls::StalledWork>,
     ) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("saltern");
         registry.register(
@@ -194,6 +197,9 @@ impl Metrics {
         automations::register_minion_problems(&mut registry, api);
         automations::register_windows(&mut registry, api);
         orchestrations::register(&mut registry, api);
+        if let Some(stalled) = stalled {
+            stalls::register(&mut registry, &rows, stalled, api.consensus.now());
+        }
         self.drift.register(&mut registry);
 
         register_counter(
@@ -327,13 +333,14 @@ fn register_raft(registry: &mut Registry, api: &Api) {
         (status.members.len() - voters) as u64,
     );
 
+    let short_of_space = api.consensus.voters_short_of_space();
     let help = "The number of additional voters that can fail without stopping writes, as seen by \
                 this master";
     register_gauge(
         registry,
         "failure_tolerance",
         help,
-        u64::from(crate::routes::cluster::failure_tolerance(&status)),
+        u64::from(crate::routes::cluster::failure_tolerance(&status, &short_of_space)),
     );
 
     // One series for each other master.
@@ -437,6 +444,12 @@ fn register_disk_space(registry: &mut Registry, api: &Api) {
         "The free space on the disk that holds the data directory, in bytes",
         bytes.clone(),
         gauge(disk.free_bytes),
+    );
+    registry.register_with_unit(
+        "disk_size",
+        "The size of the disk that holds the data directory, in bytes",
+        bytes.clone(),
+        gauge(disk.size_bytes),
     );
 
     registry.register_with_unit(

@@ -139,7 +139,8 @@ fn register_states(registry: &mut Registry, rules: &[&Automation], now: LogicalT
 
     registry.register(
         "reactor_rule_failing",
-        "Whether a reactor rule has had a failure in the last 15 minutes (1) or not (0)",
+        "Whether a reactor rule has had a failure in the last 15 minutes, after which its jobs \
+         have not succeeded again (1), or not (0)",
         failing,
     );
     registry.register(

@@ -7,13 +7,15 @@ use super::results::{Absence, MinionResult, Returned};
 use super::size::{CHANGES_BYTES_MAX, changes_or_note};
 use super::{Finished, OTHER_WORK, Surroundings, declared_function};
 use saltern_api_types::SubmitJobRequest;
+use saltern_model::access::Grant;
 use saltern_sls::compile::is_requisite;
 use saltern_sls::run::{Call, StateCall};
 use saltern_wire::args::ArgumentError;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::failure::reasons;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{JobId, Map, StateResult, Value};
+use saltern_wire::{JobId, Map, MinionId, StateResult, Value};
 use serde_json::json;
 
 /// The arguments of a state that the orchestration itself handles, besides the requisites.
@@ -31,6 +33,9 @@ const HANDLED_HERE: [&str; 12] = [
     "fire_event",
     "aggregate",
 ];
+
+/// The number of leading parameters that `cmd.run_all` shares with `cmd.run` and its relatives.
+const SHARED_PARAMETERS: usize = 5;
 
 /// The ID of the state whose pretended change makes the minion run a reaction to `watch`.
 const TRIGGER_ID: &str = "the watched states of the orchestration";
@@ -64,6 +69,55 @@ pub(super) fn command(line: &str, options: &Map) -> Invocation {
     keywords.insert("python_shell".into(), true.into());
     keywords.insert("ignore_retcode".into(), true.into());
     Invocation { function: "cmd.retcode".into(), arguments: vec![line.into()], keywords }
+}
+
+/// Returns the field of `cmd.run_all` that `function` returns as text, also if its command has
+/// failed. Returns `None` for any other function.
+fn output_field(function: &str) -> Option<&'static str> {
+    match function {
+        "cmd.exec_code" | "cmd.run" | "cmd.run_stdout" | "cmd.shell" => Some("stdout"),
+        "cmd.run_stderr" => Some("stderr"),
+        _ => None,
+    }
+}
+
+/// Returns the call to send instead of a condition that returns a command's output as text. It
+/// runs the same command but returns a mapping, so that text is always an error.
+///
+/// Returns `None` for any other call, if the arguments have no equivalent, or unless `grant` allows
+/// both calls on the orchestration minion `minion`.
+pub(crate) fn with_full_result(
+    call: &Call,
+    grant: &Grant,
+    minion: Option<&MinionId>,
+) -> Option<Call> {
+    let Call::Condition(condition) = call else { return None };
+    let function = condition.function.as_str();
+    if output_field(function).is_none()
+        || condition.arguments.len() > SHARED_PARAMETERS
+        || condition.keywords.contains_key("raise_err")
+    {
+        return None;
+    }
+
+    let original = condition.clone().into_indirect();
+    let mut full = original.clone();
+    full.function =
+        if function == "cmd.exec_code" { "cmd.exec_code_all" } else { "cmd.run_all" }.into();
+
+    // Keep the defaults in which the two functions differ.
+    if matches!(function, "cmd.run" | "cmd.shell") {
+        for name in ["python_shell", "redirect_stderr"] {
+            if full.keywords.get(name).is_none_or(Value::is_null) {
+                full.keywords.insert(name.into(), true.into());
+            }
+        }
+    }
+
+    let is_allowed = |call: &Invocation| {
+        grant.may_run("", &DescribedCall::look_up(call), std::iter::once(minion)).is_ok()
+    };
+    (is_allowed(&original) && is_allowed(&full)).then_some(Call::Condition(full))
 }
 
 /// Returns the call that checks whether `path` exists, for `creates`.
@@ -163,19 +217,28 @@ pub(super) fn value_of(
         _ if !returned.has_finished => None,
         Call::Command { .. } => value.as_i64().map(|code| Value::Bool(code == 0)),
         Call::Exists(_) => value.as_bool().map(Value::Bool),
-        Call::Function(_) | Call::Condition(_) if returned.succeeded || value == false => {
-            Some(value.clone())
+        Call::Function(_) if returned.succeeded || value == false => Some(value.clone()),
+        Call::Condition(call) if returned.succeeded || value == false => {
+            let output = output_field(&call.function).and_then(|field| value.get(field));
+            Some(output.unwrap_or(&value).clone())
         }
         Call::Condition(call) => {
-            let unavailable = format!("'{}' is not available", call.function);
-            let is_error = value
-                .as_str()
-                .is_some_and(|text| text.starts_with(&unavailable) || text.contains(". Usage: "));
-            (!is_error).then_some(Value::Null)
+            (!is_error(&call.function, returned.retcode, &value)).then_some(Value::Null)
         }
         Call::Function(_) | Call::State(_) | Call::Sleep { .. } => None,
     };
     answer.ok_or_else(|| failure(jid, &value))
+}
+
+/// Returns whether `value`, which a failed call of `function` has returned with `retcode`, may be
+/// an error message. Otherwise the function has answered with an exit code other than 0.
+fn is_error(function: &str, retcode: i32, value: &Value) -> bool {
+    let Some(text) = value.as_str() else { return false };
+
+    // The condition may have been sent unchanged. An error always has a message, and the exit code
+    // 1, or that of a missing function or a killed job.
+    let is_output = text.is_empty() || (2..=127).contains(&retcode);
+    output_field(function).is_none() || !is_output
 }
 
 /// Returns the id of the orchestration minion's job, with the minion's return and its value.

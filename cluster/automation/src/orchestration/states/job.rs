@@ -187,6 +187,18 @@ pub(super) fn plain_request(target: Target, call: Invocation) -> SubmitJobReques
 }
 
 impl JobStep {
+    /// Makes the state run of `salt.state` wait for any other run on its host, unless `args` set
+    /// `queue` or ask for `concurrent`.
+    pub(super) fn queue_by_default(&mut self, args: &Args) {
+        let keywords = &mut self.request.keywords;
+        if self.runs_states
+            && args.get("queue").is_none()
+            && keywords.get("concurrent") != Some(&Value::Bool(true))
+        {
+            keywords.insert("queue".into(), Value::Bool(true));
+        }
+    }
+
     /// Parses the arguments that both functions have, with the defaults of `salt.function`.
     fn new(args: &Args, call: Invocation, warnings: Vec<String>) -> Result<Self, ArgumentError> {
         salt_states::refuse_unsupported(args)?;

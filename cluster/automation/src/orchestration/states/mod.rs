@@ -23,6 +23,7 @@ mod size;
 mod tests;
 mod wait;
 
+pub(crate) use delegated::with_full_result;
 pub(crate) use results::JobResults;
 pub(crate) use size::RESULT_BYTES_MAX;
 pub(crate) use wait::EventWait;
@@ -54,6 +55,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) pillarenv: Option<&'a str>,
     /// A random number, for `test.configurable_test_state`.
     pub(crate) random: u64,
+    /// Whether a rule or a schedule has started the orchestration.
+    pub(crate) is_automatic: bool,
 }
 
 /// The work that the engine must perform for one call of a run.
@@ -330,7 +333,16 @@ fn parse(call: &StateCall, surroundings: &Surroundings<'_>) -> Result<Task, Argu
     match call.state.module.as_str() {
         "salt" => {
             let function = salt_function(&call.state.function)?;
-            (function.parse)(&bind_salt(call, function.parameters)?, call)
+            let args = bind_salt(call, function.parameters)?;
+            let mut task = (function.parse)(&args, call)?;
+
+            // No operator would repeat an automatic step that has found its host busy.
+            if let Task::Job(step) = &mut task
+                && surroundings.is_automatic
+            {
+                step.queue_by_default(&args);
+            }
+            Ok(task)
         }
         "test" => evaluate_test_state(call, surroundings).map(Task::Done),
         _ => delegated::request(delegated::state(call, surroundings), surroundings)

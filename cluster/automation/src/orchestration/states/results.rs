@@ -3,9 +3,10 @@
 use super::size::CHANGES_BYTES_MAX;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress};
+use saltern_wire::state_run::{StateRunVerdict, is_disabled_highstate};
 use saltern_wire::text::truncate_bytes;
 use saltern_wire::value::{check_depth, repr};
-use saltern_wire::{JobId, LEFT_OUT, Value, catalog, has_changed_state, has_no_failed_state};
+use saltern_wire::{JobId, Value, has_changed_state};
 use std::collections::BTreeMap;
 
 /// The maximum length of the description of one minion's failure, in bytes.
@@ -36,6 +37,8 @@ pub(super) struct Returned {
     pub(super) has_finished: bool,
     /// Whether the function succeeded, with the exit code 0 and a value other than `False`.
     pub(super) succeeded: bool,
+    /// The function's exit code.
+    pub(super) retcode: i32,
     /// Whether the value is the return of a state run in which no state failed.
     pub(super) states_succeeded: bool,
     /// Whether the value is the return of a state run in which a state has changes.
@@ -65,6 +68,8 @@ pub(super) enum Absence {
     Skipped,
     /// The job was killed or cancelled before the minion returned.
     Stopped,
+    /// An operator has ended the wait for the minion.
+    GivenUp,
 }
 
 impl JobResults {
@@ -75,9 +80,9 @@ impl JobResults {
         let mut results = Self::new(jid);
         let Some(record) = tables.job(&jid)? else { return Ok(results) };
 
+        // Only a freeze is tolerated. As in Salt, a disabled highstate fails its minion.
         let is_held = |outcome: &Outcome| {
-            catalog::is_in_state_module(&record.job.function)
-                && outcome.value.as_str().is_some_and(|note| note.starts_with(LEFT_OUT))
+            outcome.is_left_out(&record.job.function) && !is_disabled_highstate(&outcome.value)
         };
         for (ordinal, minion, progress) in tables.progress(&jid)? {
             match tables.return_of(&jid, ordinal)? {
@@ -105,10 +110,10 @@ impl JobResults {
     /// Adds the return of `minion`. The value of the job's first minion is kept at any size,
     /// because a job for the orchestration minion needs it.
     pub(super) fn add_return(&mut self, minion: &str, outcome: Outcome) {
+        let states_succeeded = outcome.judge_state_run() == StateRunVerdict::Succeeded;
         let Outcome { kind, success, retcode, value, .. } = outcome;
         let has_finished = kind == OutcomeKind::Finished;
         let succeeded = has_finished && success && retcode == 0 && value != false;
-        let states_succeeded = succeeded && has_no_failed_state(&value);
         let has_changes = has_changed_state(&value);
         let detail = detail_of(&value);
 
@@ -121,8 +126,15 @@ impl JobResults {
 
         let is_kept = (fits || self.minions.is_empty()) && check_depth([&value]).is_ok();
         let value = is_kept.then_some(value);
-        let returned =
-            Returned { has_finished, succeeded, states_succeeded, has_changes, detail, value };
+        let returned = Returned {
+            has_finished,
+            succeeded,
+            retcode,
+            states_succeeded,
+            has_changes,
+            detail,
+            value,
+        };
         self.minions.insert(minion.into(), MinionResult::Returned(returned));
     }
 }
@@ -138,6 +150,7 @@ impl Absence {
             Progress::Held => Self::Queued,
             Progress::LeftOut => Self::Frozen,
             Progress::Skipped => Self::Skipped,
+            Progress::GivenUp => Self::GivenUp,
             Progress::Cancelled | Progress::Killed | Progress::Superseded => Self::Stopped,
         }
     }
@@ -172,6 +185,10 @@ impl Absence {
                 "the job {jid} did not run on {minions}, because another minion failed and \
                  `failhard` is set"
             ),
+            Self::GivenUp => format!(
+                "an operator gave up on {minions} in the job {jid}, which may still be running \
+                 there"
+            ),
             Self::Stopped => format!("the job {jid} was stopped before it ran on {minions}"),
         }
     }
@@ -181,6 +198,10 @@ impl Absence {
 fn detail_of(value: &Value) -> Option<String> {
     let text = |item: &Value| item.as_str().map_or_else(|| repr(item), str::to_owned);
     let detail = match value {
+        Value::Object(_) if is_disabled_highstate(value) => {
+            "applied no state, because its highstate is disabled; run state.enable highstate."
+                .into()
+        }
         Value::Object(_) => return None,
         Value::Array(errors) if errors.is_empty() => "returned an empty error list.".into(),
         Value::Array(errors) => {

@@ -30,7 +30,7 @@ fn declare(function: &str, arguments: &Value) -> Value {
 }
 
 fn surroundings<'a>(minion: Option<&'a str>, pillar: &'a Map) -> Surroundings<'a> {
-    Surroundings { minion, pillar, pillarenv: None, random: 0 }
+    Surroundings { minion, pillar, pillarenv: None, random: 0, is_automatic: false }
 }
 
 /// Runs `high` with the orchestration minion `helper`, and returns the results of its states.
@@ -172,6 +172,25 @@ fn invalid_states_are_named_before_any_state_runs() {
 }
 
 #[test]
+fn only_an_automatic_state_run_waits_for_a_busy_host_by_default() {
+    let pillar = Map::new();
+    for (is_automatic, arguments, expected) in [
+        (true, json!({"tgt": "*", "sls": "a"}), true),
+        (true, json!({"tgt": "*", "sls": "a", "queue": false}), false),
+        (true, json!({"tgt": "*", "sls": "a", "concurrent": true}), false),
+        (false, json!({"tgt": "*", "sls": "a"}), false),
+    ] {
+        let low = compile(declare("salt.state", &arguments));
+        let mut run = Run::new(low, StateRunOptions::default());
+        let call = run.next(Duration::ZERO).expect("a call");
+        let facts = Surroundings { is_automatic, ..surroundings(None, &pillar) };
+
+        let request = request_of(prepare(&call, run.current().expect("a state"), &facts));
+        assert_eq!(request.keywords["queue"], expected, "{arguments}");
+    }
+}
+
+#[test]
 fn the_arguments_of_a_state_run_reach_its_job() {
     let arguments = json!({
         "tgt": ["web-1", 2], "tgt_type": "list", "sls": ["a", "b"], "saltenv": "prod",
@@ -252,6 +271,7 @@ fn only_offline_and_frozen_minions_are_tolerated_and_every_absence_is_explained(
         (Absence::Queued, false, "had not reached web-2 at the deadline"),
         (Absence::Skipped, false, "because another minion failed"),
         (Absence::Stopped, false, "was stopped before it ran on web-2"),
+        (Absence::GivenUp, false, "an operator gave up on web-2"),
     ] {
         let finished = ended(&[("web-1", 0, json!(true))], &[("web-2", absence)]);
         let arguments = json!({"name": "test.ping", "tgt": "*"});
@@ -283,6 +303,20 @@ fn a_held_minion_fails_the_state_without_counting_as_failed() {
 
     assert!(result.is_failure() && !result.has_changes());
     assert_eq!(result.comment, "Left out, because of a freeze: web-2");
+}
+
+#[test]
+fn a_mapping_without_states_fails_the_state_whatever_its_return_code() {
+    let disabled = json!({"name": saltern_wire::state_run::HIGHSTATE_DISABLED, "result": "False"});
+    for (value, expected) in [
+        (disabled, "Minion web-1 applied no state, because its highstate is disabled"),
+        (json!({"result": "False", "comment": "no"}), "Run failed on minions: web-1"),
+    ] {
+        let finished = ended(&[("web-1", 0, value)], &[]);
+        let (_, result) = run_one("salt.state", json!({"tgt": "*", "highstate": true}), finished);
+
+        assert!(result.is_failure() && result.comment.contains(expected), "{result:?}");
+    }
 }
 
 #[test]
@@ -434,6 +468,75 @@ fn a_condition_that_cannot_be_evaluated_fails_its_state() {
     ] {
         let (_, result) = run_one("test.nop", json!({"unless": "true"}), finished);
         assert!(result.is_failure() && result.comment.contains(reason), "{result:?}");
+    }
+}
+
+#[test]
+fn an_error_of_a_condition_fails_its_state_but_an_exit_code_is_an_answer() {
+    for (function, value, is_error) in [
+        ("file.read", json!("cannot read /missing"), true),
+        ("cmd.retcode", json!("the user app does not exist"), true),
+        ("cmd.run", json!("cmd is missing. Usage: cmd.run(cmd)"), true),
+        ("cmd.run", json!("Specified cwd '/missing' either not absolute or does not exist"), true),
+        ("cmd.run", json!({"retcode": 1, "stdout": "no match"}), false),
+        ("cmd.run", json!(""), false),
+        ("cmd.run_all", json!({"retcode": 1, "stdout": ""}), false),
+    ] {
+        let arguments = json!({"unless": [{"fun": function, "args": ["/missing"]}]});
+        let finished = ended(&[("helper", 1, value)], &[]);
+
+        let (_, result) = run_one("test.succeed_with_changes", arguments, finished);
+
+        assert_eq!(result.is_failure(), is_error, "{function}: {result:?}");
+        assert_eq!(result.changes == json!({}), is_error, "{function}: {result:?}");
+    }
+}
+
+#[test]
+fn a_condition_asks_for_the_full_result_of_its_command_if_that_is_allowed() {
+    let minion = saltern_wire::MinionId::new("helper").expect("an id");
+    let replace = |function: &str, grant: &Grant| {
+        let call = saltern_wire::function::Invocation {
+            function: function.into(),
+            arguments: vec!["true".into()],
+            keywords: Map::new(),
+        };
+        with_full_result(&Call::Condition(call), grant, Some(&minion))
+    };
+
+    for (function, has_shell) in [("cmd.run", false), ("cmd.shell", true)] {
+        let Some(Call::Condition(full)) = replace(function, &Grant::admin()) else {
+            panic!("{function} is not replaced");
+        };
+        assert_eq!(full.function, "cmd.run_all");
+        assert_eq!(full.keywords["python_shell"], has_shell);
+        assert_eq!(full.keywords["redirect_stderr"], true);
+    }
+    assert!(replace("file.read", &Grant::admin()).is_none());
+
+    let limited = Grant {
+        functions: vec!["cmd.run".into()],
+        targets: vec!["helper".into()],
+        ..Grant::from_role(saltern_model::access::Role::Operator)
+    };
+    assert!(replace("cmd.run", &limited).is_none());
+}
+
+#[test]
+fn a_condition_on_a_command_is_judged_by_its_output_and_exit_code() {
+    for (retcode, value, runs) in [
+        (0, json!({"retcode": 0, "stdout": "active"}), false),
+        (0, json!({"retcode": 0, "stdout": ""}), true),
+        (0, json!("active"), false),
+        (3, json!("inactive"), true),
+    ] {
+        let arguments = json!({"unless": [{"fun": "cmd.run", "cmd": "check"}]});
+        let finished = ended(&[("helper", retcode, value)], &[]);
+
+        let (_, result) = run_one("test.succeed_with_changes", arguments, finished);
+
+        assert!(!result.is_failure(), "{result:?}");
+        assert_eq!(result.changes != json!({}), runs, "{result:?}");
     }
 }
 

@@ -234,17 +234,11 @@ fn jsonb_objection(data: &Value) -> Option<String> {
     let mut unvisited = vec![data];
     let mut count = 1;
     while let Some(value) = unvisited.pop() {
-        let (has_nul, children) = match value {
-            Value::String(text) => (text.contains('\0'), 0),
-            Value::Array(items) => (false, items.len()),
-            Value::Object(fields) => (fields.keys().any(|key| key.contains('\0')), fields.len()),
-            Value::Null | Value::Bool(_) | Value::Number(_) => (false, 0),
+        count += match value {
+            Value::Array(items) => items.len(),
+            Value::Object(fields) => fields.len(),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 0,
         };
-        if has_nul {
-            return Some("the data has a NUL character, which jsonb cannot store".into());
-        }
-
-        count += children;
         if count > JSONB_VALUES_MAX {
             return Some(format!("the data has more than {JSONB_VALUES_MAX} JSON values"));
         }
@@ -291,16 +285,11 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn jsonb_gets_neither_a_nul_nor_millions_of_values() {
-        assert_eq!(jsonb_objection(&json!({ "a": [1, { "b": "\\u0000" }] })), None);
+    fn jsonb_does_not_get_millions_of_values() {
+        assert_eq!(jsonb_objection(&json!({ "a": [1, { "b": "\0" }] })), None);
 
-        for (data, expected) in [
-            (json!({ "a": [1, { "b": "\0" }] }), "a NUL character"),
-            (json!([{ "\0": 1 }]), "a NUL character"),
-            (vec![Value::Null; JSONB_VALUES_MAX].into(), "has more than 2000000 JSON values"),
-        ] {
-            let reason = jsonb_objection(&data).expect(expected);
-            assert!(reason.contains(expected), "{reason}");
-        }
+        let data = Value::from(vec![Value::Null; JSONB_VALUES_MAX]);
+        let reason = jsonb_objection(&data).expect("an objection");
+        assert!(reason.contains("has more than 2000000 JSON values"), "{reason}");
     }
 }

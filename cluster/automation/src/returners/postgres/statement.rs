@@ -13,6 +13,9 @@ use saltern_wire::Value;
 /// position (`$5`), the new position (`$6`) and the master's name (`$7`).
 const TEXT_PARAMETERS: usize = 7;
 
+/// The replacement for a NUL character, which PostgreSQL cannot store in `jsonb`.
+const REPLACEMENT: &str = "\u{fffd}";
+
 /// A statement that returns one row if it has written the batch, and none if the position differed.
 pub(super) struct Statement {
     pub(super) sql: String,
@@ -36,19 +39,19 @@ impl Statement {
             "jids (jid, load)",
             &format!("c0, c1::{json}"),
             "ON CONFLICT DO NOTHING",
-            batch.jobs().map(job_row),
+            batch.jobs().map(|event| job_row(event, columns)),
         );
         statement.insert(
             "salt_returns (fun, jid, return, id, success, full_ret, alter_time)",
             &format!("c0, c1, c2::{json}, c3, c4, c5::{json}, c6::timestamptz"),
             "",
-            batch.returns().map(return_row),
+            batch.returns().map(|event| return_row(event, columns)),
         );
         statement.insert(
             "salt_events (tag, data, alter_time, master_id)",
             &format!("c0, c1::{json}, c2::timestamptz, $7"),
             "",
-            batch.events().map(event_row),
+            batch.events().map(|event| event_row(event, columns)),
         );
 
         statement.sql.push_str(" SELECT 1 FROM moved");
@@ -87,28 +90,56 @@ impl Statement {
     }
 }
 
-fn job_row(event: &Event) -> [String; 2] {
-    [text(&event.data["jid"]), event.data.to_string()]
+fn job_row(event: &Event, columns: Columns) -> [String; 2] {
+    [text(&event.data["jid"]), json_text(&event.data, columns)]
 }
 
-fn return_row(event: &Event) -> [String; 7] {
+fn return_row(event: &Event, columns: Columns) -> [String; 7] {
     let data = &event.data;
     [
         text(&data["fun"]),
         text(&data["jid"]),
-        data["return"].to_string(),
+        json_text(&data["return"], columns),
         text(&data["id"]),
         (data["success"] == true).to_string(),
-        data.to_string(),
+        json_text(data, columns),
         event.time.salt_stamp(),
     ]
 }
 
-fn event_row(event: &Event) -> [String; 3] {
-    [event.tag.clone(), event.data.to_string(), event.time.salt_stamp()]
+fn event_row(event: &Event, columns: Columns) -> [String; 3] {
+    [event.tag.clone(), json_text(&event.data, columns), event.time.salt_stamp()]
 }
 
 /// Returns the text in `value`. It is empty for a field whose job has been deleted.
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
+}
+
+/// Returns `value` as JSON that `columns` can store.
+fn json_text(value: &Value, columns: Columns) -> String {
+    let json = value.to_string();
+    match columns {
+        Columns::Text => json,
+        Columns::Jsonb => {
+            // After an escaped backslash, `u0000` is ordinary text.
+            let pieces = json.split(r"\\").map(|piece| piece.replace(r"\u0000", REPLACEMENT));
+            pieces.collect::<Vec<_>>().join(r"\\")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_a_nul_is_replaced_and_only_for_jsonb() {
+        let value = json!({ "a\0": ["b\0c", "\\u0000", "\\\0"] });
+
+        let expected = json!({ "a\u{fffd}": ["b\u{fffd}c", "\\u0000", "\\\u{fffd}"] });
+        assert_eq!(json_text(&value, Columns::Jsonb), expected.to_string());
+        assert_eq!(json_text(&value, Columns::Text), value.to_string());
+    }
 }

@@ -2,6 +2,7 @@
 //!
 //! To add one, implement [`Workload`] and list it in [`all`].
 
+mod backlog;
 mod batches;
 mod jobs;
 mod orchestrations;
@@ -91,6 +92,7 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(pushes::Pushes::default()),
         Box::new(returner::Returner),
         Box::new(revisions::Revisions::default()),
+        Box::new(backlog::Backlog::default()),
     ]
 }
 
@@ -116,6 +118,13 @@ impl Definitions {
 
         let mark = hosts::mark(&fleet.testbed.dir);
         Ok(Self { mark, database, files: Vec::new(), automation: Map::new() })
+    }
+
+    /// Adds a rule for the events that match `tag`.
+    fn add_rule(&mut self, tag: &str, rule: Value) {
+        let rules = self.automation.entry("reactor".to_owned()).or_insert(json!([]));
+        let entry = Map::from_iter([(tag.to_owned(), rule)]);
+        rules.as_array_mut().expect("the rules are a list").push(entry.into());
     }
 
     /// Adds a schedule of the cluster.

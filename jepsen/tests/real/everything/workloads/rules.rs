@@ -72,7 +72,7 @@ impl Workload for Rules {
         definitions.files.push(("reaction.sls", reaction.replace("MARK", &definitions.mark)));
 
         let rule = json!({"name": "mark", "files": ["salt://reaction.sls"], "from": "*"});
-        definitions.automation.insert("reactor".into(), json!([{"everything/*": rule}]));
+        definitions.add_rule("everything/*", rule);
     }
 
     async fn operate(&mut self, operator: &mut Operator, round: usize) -> anyhow::Result<()> {

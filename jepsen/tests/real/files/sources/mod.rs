@@ -166,6 +166,14 @@ async fn directories_and_remotes_are_followed_and_their_failures_change_nothing(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_remote_that_was_never_published_is_named_by_a_run() -> anyhow::Result<()> {
+    let mut runner = TranscriptRunner::with_minions(1).await?;
+    runner.run_transcript("unpublished-configure.txt")?;
+    runner.restart().await?;
+    runner.run_transcript("unpublished.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollback_withstands_every_source_until_it_is_unfrozen() -> anyhow::Result<()> {
     let mut runner = TranscriptRunner::start().await?;
     runner.run_transcript("rollback-configure.txt")?;

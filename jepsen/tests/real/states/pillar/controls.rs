@@ -54,7 +54,7 @@ async fn a_blackout_in_the_pillar_stops_every_job_that_is_not_on_its_whitelist()
 
     // A broken pillar does not end the blackout, but a correct one does.
     lab.push("pillar", &[("all.sls", "a: {{ grains.absent }}")])?;
-    lab.run("salt minion-1 saltutil.refresh_pillar")?;
+    lab.check_output("salt minion-1 saltutil.refresh_pillar", 1, &["was not refreshed"])?;
     check_refused(&lab, command, in_blackout)?;
     lab.push("pillar", &[("all.sls", "a: 2")])?;
     lab.run("salt minion-1 state.run_request && ! test -e $LAB/ran")?;

@@ -3,6 +3,7 @@
 
 mod backwards;
 mod commands;
+mod ends_of_waits;
 pub mod failover;
 mod kept;
 mod last_good;

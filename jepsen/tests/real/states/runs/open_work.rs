@@ -98,6 +98,40 @@ async fn a_rollback_passes_over_revisions_only_for_one_with_more_hosts() -> anyh
     lab.shell.run("salt minion-1 state.apply app && grep -x 1 $LAB/app").map(drop)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_automatic_run_that_waits_on_its_host_is_refused_after_a_rollback_or_a_freeze()
+-> anyhow::Result<()> {
+    let lab = StateLab::up(1, 1).await?;
+    lab.write("salt/busy.sls", BAD)?;
+    push_version(&lab, 1)?;
+    lab.shell.run("salt minion-1 state.apply app")?;
+    push_version(&lab, 2)?;
+    lab.write("automation.yaml", SCHEDULE)?;
+    lab.shell.run("saltern automation push $LAB/automation.yaml --yes")?;
+
+    // Runs `command` while the schedule's run waits for the lock, until its result has `expected`.
+    let overtake = |command: &str, expected: &str| -> anyhow::Result<()> {
+        lab.shell.run("rm -f $LAB/hit $LAB/gate && saltern run --async '*' state.apply busy")?;
+        lab.shell.retry("test -s $LAB/hit")?;
+        lab.shell.run("saltern schedule run nightly")?;
+        let ticket = "find $LAB -path '*/states.queue/*' -printf '%f\\n' | grep -x '[0-9]*'";
+        lab.shell.retry(ticket)?;
+        let jid = lab.shell.run(ticket)?;
+
+        lab.shell.run(&format!("{command} && touch $LAB/gate"))?;
+        lab.shell.retry(&format!("saltern job show {jid} -o json | grep '{expected}'")).map(drop)
+    };
+    let refused = "rolled back or frozen while this run waited";
+
+    overtake("saltern files rollback --yes && saltern unfreeze --env base --yes", refused)?;
+    overtake("saltern freeze --env base --reason incident", refused)?;
+
+    // A freeze that is older than the job does not stop it.
+    lab.shell.run("grep -x 1 $LAB/app && rm $LAB/app")?;
+    overtake("true", "minion-1")?;
+    lab.shell.retry("grep -x 1 $LAB/app").map(drop)
+}
+
 /// Starts two minions, and pushes a good revision of `app` and then the bad one.
 async fn lab_with_bad_change() -> anyhow::Result<StateLab> {
     let lab = StateLab::up(1, 2).await?;

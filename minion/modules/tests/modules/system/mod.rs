@@ -4,6 +4,7 @@
 mod accounts;
 mod alternatives;
 mod beacons;
+mod docker;
 mod downloads;
 mod host_files;
 mod http;

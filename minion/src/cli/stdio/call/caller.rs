@@ -154,7 +154,7 @@ impl Caller {
 impl Masters for Caller {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let response = match request {
-            Request::Master(call) => {
+            Request::Master(call) | Request::Interactive(call) => {
                 let pending = self.send_to_caller(call);
                 return Box::new(|| {
                     Ok(Response::Master(pending().map_err(MasterCallError::Refused)))

@@ -146,13 +146,16 @@ impl Engine {
         }
 
         let returned = &response["returned"];
-        parse_state_result(returned).ok_or_else(|| {
+        let report = parse_state_result(returned).ok_or_else(|| {
             failed(format!(
                 "{} did not return a valid state result: {:.200}",
                 state.full_function(),
                 self.run_context.secrets.mask(&returned.to_string())
             ))
-        })
+        })?;
+
+        let still_reacts = was_already_running(&state.full_function(), &report);
+        Ok(StateResult { still_reacts, ..report })
     }
 
     /// Sends Salt the state results that it has not yet received. A new Salt process also gets the
@@ -176,6 +179,17 @@ impl Progress {
     }
 }
 
+/// Returns whether Salt's `report` for the state `function` is that of a running service of which
+/// only the setting for the boot has changed. Such a service still has to react to its `watch`.
+///
+/// Salt's changes are the same as for a service that it has started, so only the comment tells.
+fn was_already_running(function: &str, report: &StateResult) -> bool {
+    let endings = ["and is in the desired state", "set to be enabled", "set to be disabled"];
+    function == "service.running"
+        && report.has_changes()
+        && endings.iter().any(|ending| report.comment.ends_with(*ending))
+}
+
 /// Returns the module, ID and name that identify `state`. Unlike the state's tag, this key is the
 /// same for a state and for its reaction to `listen`.
 fn state_key(state: &State) -> [String; 3] {
@@ -185,4 +199,26 @@ fn state_key(state: &State) -> [String; 3] {
 /// Returns the low chunk of `state` (its arguments and metadata), encoded for stock Salt.
 fn encode_chunk(state: &State) -> Value {
     state.chunk.iter().map(|(name, value)| (name.clone(), to_lossless_json(value))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_that_salt_has_only_enabled_still_reacts() {
+        let enabled = "Service app has been enabled, and is in the desired state";
+
+        for (function, comment, expected) in [
+            ("service.running", enabled, true),
+            ("service.running", "Service app set to be disabled", true),
+            ("service.running", "Service app has been enabled, and is running", false),
+            ("service.running", "Started service app", false),
+            ("service.dead", enabled, false),
+        ] {
+            let report = StateResult::new(comment, json!({"app": true}));
+
+            assert_eq!(was_already_running(function, &report), expected, "{function}: {comment}");
+        }
+    }
 }

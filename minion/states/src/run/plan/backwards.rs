@@ -368,6 +368,7 @@ mod tests {
             files: BTreeMap::new(),
             pillar: pillar.into_iter().collect(),
             undoes: if let Rollback(undoes) = kind { Some(undoes) } else { None },
+            stops: Vec::new(),
         };
         recorded.complete(&own, &ages)
     }

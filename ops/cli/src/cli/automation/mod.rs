@@ -60,8 +60,8 @@ pub enum AutomationCommand {
     /// Stop an automation from acting
     ///
     /// Events wait for a paused rule or returner until they expire. A paused schedule does not run,
-    /// and while `peers` is paused, every peer call is refused. Open jobs continue, and `--all`
-    /// names the batches among them.
+    /// and while `peers` is paused, every peer call is refused. The jobs of a rule that still await
+    /// their turn wait too. Other open jobs continue, and `--all` names the batches among them.
     #[command(after_help = "Example:\n  saltern automation pause 'salt/minion/*/start'")]
     Pause(Selection),
     /// Let a paused automation act again
@@ -144,7 +144,8 @@ pub enum ReactorCommand {
     /// Repeat the actions of a reaction that failed
     ///
     /// The rule renders its current files for the event again. Actions that succeeded are not
-    /// repeated. An action that opened a job has succeeded, even if the job then failed.
+    /// repeated. A job that has failed runs again, but only on the minions on which it did not
+    /// succeed and is not still running.
     #[command(after_help = "Example:\n  saltern reactor retry 'salt/minion/*/start' 4711.0\n\n\
                             Exits with 1 if an action fails again.")]
     Retry {
@@ -403,7 +404,10 @@ async fn warn_of_open_batches(session: &mut Session) -> Result<(), CliError> {
 
         for job in &page.jobs {
             let Some((batch, cause)) = job.batch.zip(job.cause.as_ref()) else { continue };
-            let is_stopped = batch.status.paused || batch.status.end_reason.is_some();
+
+            // The pause of its rule holds an ordered job.
+            let is_stopped =
+                batch.policy.ordered || batch.status.paused || batch.status.end_reason.is_some();
             if is_stopped || batch.held == 0 || !cause.is_automatic() {
                 continue;
             }

@@ -8,10 +8,10 @@ use crate::output::{Printable, document, yaml};
 use anstyle::Style;
 use saltern_api_types::automation::{Trial, TrialAction};
 use saltern_api_types::reactor::{
-    AutomationChange, AutomationChanges, AutomationView, EventReport, failure_text, is_failing,
-    kind_word, outcome_text, skip_text, source_text,
+    AutomationChange, AutomationChanges, AutomationView, EventReport, action_text, failure_text,
+    is_failing, kind_word, skip_text, source_text,
 };
-use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_model::automation::reaction::ReactionRecord;
 use saltern_model::automation::to_config;
 use saltern_model::freeze::name_some;
 use saltern_wire::reaction::Request;
@@ -148,11 +148,10 @@ pub(super) fn state_text(view: &AutomationView, now: LogicalTime) -> String {
     if view.is_behind() {
         text += ", behind";
     }
-    if is_failing(&view.automation, now) {
-        text += ", failing";
-    }
     if let Some(failure) = view.job_failure_text() {
         text += &format!(", {failure}");
+    } else if is_failing(&view.automation, now) {
+        text += ", failing";
     }
     text
 }
@@ -283,9 +282,9 @@ fn without_actions(record: &ReactionRecord) -> String {
 fn action_lines(level: usize, record: &ReactionRecord) -> String {
     let mut out = String::new();
     for action in &record.actions {
-        let colour = if matches!(action.outcome, ActionOutcome::Failed(_)) { BAD } else { TEXT };
+        let colour = if action.has_failed() { BAD } else { TEXT };
         out += &line(level, PLAIN, &source_text(&action.source));
-        for part in outcome_text(&action.outcome).lines() {
+        for part in action_text(action).lines() {
             out += &line(level + 1, colour, part);
         }
     }
@@ -305,7 +304,7 @@ fn reactions_table(records: &[ReactionRecord]) -> Table {
             row(String::new(), without_actions(record));
         }
         for action in &record.actions {
-            row(source_text(&action.source), outcome_text(&action.outcome));
+            row(source_text(&action.source), action_text(action));
         }
     }
     table
@@ -432,8 +431,7 @@ impl Printable for EventReport {
         let mut table = Table::new(&["RULE", "REASON", "OUTCOMES"]);
         for rule in self.rules.iter().flatten() {
             let actions = rule.record.iter().flat_map(|record| &record.actions);
-            let outcomes: Vec<String> =
-                actions.map(|action| outcome_text(&action.outcome)).collect();
+            let outcomes: Vec<String> = actions.map(action_text).collect();
             table.row([rule.rule.to_string(), rule.reason.clone(), outcomes.join("; ")]);
         }
         table

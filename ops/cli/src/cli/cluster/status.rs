@@ -49,9 +49,14 @@ impl Status {
     fn headline(&self) -> String {
         let (quorum, color) = if self.status.quorum { ("yes", TEXT) } else { ("NO", BAD) };
         let tolerance = self.status.failure_tolerance;
-        let tolerance_color = if tolerance > 0 { TEXT } else { BAD };
+        let tolerance_color = if self.status.lacks_tolerance() { BAD } else { TEXT };
+
+        // A master whose own disk is full falls behind, and then has no quorum.
+        let disks = self.status.full_disks_text().map(|text| format!(" ({text})"));
+        let disks = style::sanitize(&disks.unwrap_or_default());
+        let quorum_note = if self.status.quorum { "" } else { disks.as_str() };
         format!(
-            "{}: {}\n{}: {}\n",
+            "{}: {}{quorum_note}\n{}: {}{disks}\n",
             style::paint(HEAD, "quorum"),
             style::paint(color, quorum),
             style::paint(HEAD, "failure tolerance"),
@@ -326,6 +331,7 @@ mod tests {
             version: reachable.then(|| "0.1.0".into()),
             level: reachable.then_some(2),
             congestion_refusal: None,
+            disk_full: false,
             gateway: None,
         }
     }

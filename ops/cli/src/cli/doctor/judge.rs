@@ -208,6 +208,13 @@ fn judge_quorum(status: &ClusterStatus) -> Finding {
     );
 
     if !status.quorum {
+        let silent = status.members.iter().filter(|member| !member.reachable);
+        let silent: Vec<&str> = silent.map(|member| member.name.as_str()).collect();
+        let text = if silent.is_empty() {
+            text
+        } else {
+            format!("{text}; not responding: {}", silent.join(", "))
+        };
         let remedy = "the cluster rejects writes until a majority of the voters is running; \
                       restart the failed masters, or run `saltern-master recover plan` if they \
                       are permanently lost; see runbook/quorum-lost.md in the documentation";
@@ -250,7 +257,8 @@ fn is_joining(member: &MemberStatus) -> bool {
     member.role == "joining"
 }
 
-fn is_voter(member: &MemberStatus) -> bool {
+/// Returns whether `member` has a vote.
+pub fn is_voter(member: &MemberStatus) -> bool {
     matches!(member.role.as_str(), "leader" | "follower")
 }
 
@@ -345,7 +353,8 @@ fn judge_revisions(member: &MemberStatus) -> Option<Finding> {
 /// pillar files, such as directories and Git remotes.
 fn judge_sources(member: &MemberStatus) -> impl Iterator<Item = Finding> {
     let remedy = "fix the source, then run `saltern files update`; until then, minions get the \
-                  previous revision";
+                  previous revision, if there is one; see runbook/stale-environment.md in the \
+                  documentation";
     let problems = member.files.iter().flat_map(|files| &files.problems);
     problems.map(move |problem| Finding::error("sources", &member.name, problem.clone(), remedy))
 }
@@ -742,7 +751,7 @@ fn judge_sync_latency(dir: &str, measured: &Result<(u64, u64), String>) -> Findi
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::super::Verdict;
     use super::*;
     use serde_json::json;
@@ -761,7 +770,7 @@ mod tests {
     }
 
     /// Returns the status of a healthy three-master cluster, after `change` has edited its JSON.
-    fn status(change: impl FnOnce(&mut serde_json::Value)) -> ClusterStatus {
+    pub fn status(change: impl FnOnce(&mut serde_json::Value)) -> ClusterStatus {
         let members = json!([
             member_of("m1", "leader"),
             member_of("m2", "follower"),

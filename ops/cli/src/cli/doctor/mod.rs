@@ -5,11 +5,12 @@
 //! synchronisation. Each check yields a finding: ok, or a warning or an error with a remedy. The
 //! exit code is 1 if there is any error, and otherwise 0.
 //!
-//! The module [`probe`] takes the measurements, and [`judge`] evaluates them without any I/O. The
-//! command changes nothing, apart from a temporary file in the data directory that it removes
-//! again.
+//! The module [`probe`] takes the measurements, and [`judge`] evaluates them without any I/O.
+//! [`causes`] then orders the findings, and folds each consequence into its cause. The command
+//! changes nothing, apart from a temporary file in the data directory that it removes again.
 
 mod ca_shares;
+mod causes;
 mod congestion;
 mod disks;
 mod freezes;
@@ -22,6 +23,7 @@ mod orchestrations;
 mod pillar;
 mod probe;
 mod reactor;
+mod rollouts;
 mod staging;
 mod transport;
 
@@ -33,7 +35,7 @@ use judge::{judge_cluster, judge_local, judge_probes};
 use saltern_api_types::endpoints::{
     Endpoint, ListAutomations, ListEnvironments, ListFreezes, ListJobs, ListMachines, ListMinions,
     ListOrchestrations, ListRuleWarnings, RankHosts, ShowClusterSecrets, ShowClusterStatus,
-    ShowPillarReport,
+    ShowPillarReport, ShowRollout,
 };
 use saltern_api_types::query::{JobListQuery, OrchestrationListQuery, TopQuery};
 use saltern_api_types::statistics::RankBy;
@@ -99,6 +101,13 @@ pub struct Finding {
     /// The recommended fix. Absent if the check passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
+    /// The other problems that follow from this one, each as `subject: check: text`. They have no
+    /// findings of their own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<String>,
+    /// The name of the rule or schedule that has started the subject, if that is an orchestration.
+    #[serde(skip)]
+    pub starter: Option<String>,
 }
 
 impl Finding {
@@ -110,6 +119,8 @@ impl Finding {
             verdict: Verdict::Ok,
             text: text.into(),
             remedy: None,
+            consequences: Vec::new(),
+            starter: None,
         }
     }
 
@@ -127,6 +138,8 @@ impl Finding {
             verdict: Verdict::Warning,
             text: text.into(),
             remedy,
+            consequences: Vec::new(),
+            starter: None,
         }
     }
 
@@ -144,6 +157,8 @@ impl Finding {
             verdict: Verdict::Error,
             text: text.into(),
             remedy,
+            consequences: Vec::new(),
+            starter: None,
         }
     }
 }
@@ -171,8 +186,7 @@ pub async fn run(
     Ok(u8::from(errors > 0))
 }
 
-/// Runs all checks and returns their findings, first those about the cluster and then those about
-/// this machine.
+/// Runs all checks and returns their findings: errors, then warnings, then the checks that passed.
 ///
 /// Fails if the cluster status or the minion list cannot be fetched.
 pub(super) async fn examine(
@@ -216,9 +230,12 @@ pub(super) async fn examine(
     // An error is ignored, because a token that is limited to some minions may not read the rules.
     let rules = client.send(ListAutomations);
     if let Ok(rules) = rules.await {
+        let now = rules.as_of;
         let views = rules.value.automations;
-        findings.extend(views.iter().filter_map(reactor::judge_lag));
-        findings.extend(views.iter().filter_map(reactor::judge_last_job));
+        let moving = views.iter().filter(|view| !reactor::is_stalled(view, &status.warnings));
+        findings.extend(moving.clone().filter_map(reactor::judge_destination));
+        findings.extend(moving.filter_map(reactor::judge_lag));
+        findings.extend(views.iter().filter_map(|view| reactor::judge_last_job(view, now)));
 
         // Only the runs of minions' own schedules can name a returner that is not defined.
         let user = Some(saltern_wire::run_report::USER.into());
@@ -239,6 +256,15 @@ pub(super) async fn examine(
     let newest = client.send(ListOrchestrations.query(&query));
     if let Ok(newest) = newest.await {
         findings.extend(orchestrations::judge(&newest.value.orchestrations, newest.as_of));
+    }
+
+    // An error is ignored, because a token that is limited to some minions may not read a rollout.
+    for finding in &mut findings {
+        if let Some(jid) = rollouts::subject(finding)
+            && let Ok(rollout) = client.send(ShowRollout { jid }).await
+        {
+            rollouts::name_overdue(finding, &rollout.value);
+        }
     }
 
     // An error is ignored, because an older master has no machines.
@@ -280,7 +306,7 @@ pub(super) async fn examine(
 
     // Clear the progress line.
     screen.progress("")?;
-    Ok(findings)
+    Ok(causes::fold(findings, &status, &response.master))
 }
 
 /// The findings that `saltern doctor` prints.
@@ -310,6 +336,9 @@ impl Printable for Findings {
             if let Some(remedy) = &finding.remedy {
                 out += &format!("       → {}\n", style::sanitize(remedy));
             }
+            for consequence in &finding.consequences {
+                out += &format!("       also {}\n", style::sanitize(consequence));
+            }
         }
 
         out
@@ -318,7 +347,8 @@ impl Printable for Findings {
     fn table(&self) -> Table {
         let mut table = Table::new(&["VERDICT", "CHECK", "SUBJECT", "FOUND", "REMEDY"]);
         for finding in &self.0 {
-            let Finding { check, subject, text, remedy, verdict } = finding;
+            let Finding { check, subject, text, remedy, verdict, consequences: _, starter: _ } =
+                finding;
             let word = verdict_label(*verdict).0.trim();
             table.row([
                 word.into(),

@@ -1,5 +1,5 @@
 //! Reports orchestrations whose failure may have gone unnoticed, without any I/O. The masters
-//! themselves report paused and blocked orchestrations, as warnings in the cluster's status.
+//! themselves report paused and stalled orchestrations, as warnings in the cluster's status.
 
 use super::Finding;
 use saltern_model::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
@@ -41,7 +41,9 @@ pub fn judge(newest: &[OrchestrationSummary], now: LogicalTime) -> Vec<Finding> 
             human(age)
         );
         let remedy = format!("see the reason with `saltern orchestration show {jid}`");
-        findings.push(Finding::warning("orchestrations", &jid.to_string(), text, remedy));
+        let finding = Finding::warning("orchestrations", &jid.to_string(), text, remedy);
+        let starter = summary.cause.as_ref().map(|cause| cause.rule.to_string());
+        findings.push(Finding { starter, ..finding });
     }
 
     findings.truncate(WARNINGS_MAX);
@@ -72,5 +74,17 @@ mod tests {
 
         assert_eq!(texts, ["the orchestration, started by alice, stopped 12 h ago"]);
         assert!(judge(&newest, now.plus(Duration::from_secs(1))).is_empty());
+    }
+
+    #[test]
+    fn a_failure_names_the_rule_that_started_the_orchestration() {
+        let cause = json!({"rule": "deploy", "event": "1.0", "tag": "shop/release"});
+        let cause = Some(serde_json::from_value(cause).expect("a cause"));
+        let newest = [OrchestrationSummary { cause, ..ended("a", "failed") }, ended("b", "failed")];
+
+        let findings = judge(&newest, LogicalTime::ZERO);
+
+        let starters: Vec<_> = findings.iter().map(|found| found.starter.as_deref()).collect();
+        assert_eq!(starters, [Some("deploy"), None]);
     }
 }

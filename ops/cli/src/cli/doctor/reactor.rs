@@ -3,12 +3,37 @@
 //! warnings in the cluster's status.
 
 use super::Finding;
-use saltern_api_types::JobSummary;
-use saltern_api_types::reactor::AutomationView;
+use saltern_api_types::reactor::{AutomationView, is_failing};
+use saltern_api_types::stall::STALL_CHECK;
+use saltern_api_types::{ClusterWarning, JobSummary};
+use saltern_wire::LogicalTime;
 use std::collections::BTreeMap;
 
 /// The maximum number of undefined returners that get a warning. Minions choose their names.
 const UNDEFINED_MAX: usize = 5;
+
+/// Returns whether the cluster's `warnings` call the automation stalled, which explains its lag.
+pub fn is_stalled(view: &AutomationView, warnings: &[ClusterWarning]) -> bool {
+    warnings.iter().any(|warning| warning.check == STALL_CHECK && warning.subject == view.id().0)
+}
+
+/// Returns an error if the automation is a returner whose destination does not take its records.
+///
+/// The text lacks the destination's message, because it is also written to the debug bundle.
+pub fn judge_destination(view: &AutomationView) -> Option<Finding> {
+    let is_stopped = view.automation.paused.is_some() || view.status.is_frozen;
+    let since = view.status.returner.as_ref()?.failing_since.filter(|_| !is_stopped)?;
+    let name = &view.id().0;
+    let text = format!(
+        "the returner cannot write to its destination, which has been down or has refused it since \
+         {since}"
+    );
+    let remedy = format!(
+        "see the destination's error with `saltern returner show {name}`; the records wait, and \
+         are lost if their events expire; see runbook/returner.md in the documentation"
+    );
+    Some(Finding::error("returners", name, text, remedy))
+}
 
 /// Returns a finding if the automation has left an event or an occurrence unhandled for too long,
 /// or if it is a schedule that waits for the clock to catch up.
@@ -41,8 +66,13 @@ pub fn judge_lag(view: &AutomationView) -> Option<Finding> {
     view.is_behind().then(|| Finding::warning(check, name, text, remedy))
 }
 
-/// Returns a warning if the last job of a schedule has failed on some minions.
-pub fn judge_last_job(view: &AutomationView) -> Option<Finding> {
+/// Returns a warning if the last job of a schedule has failed on some minions, and the masters
+/// no longer report that failure at the time `now`.
+pub fn judge_last_job(view: &AutomationView, now: LogicalTime) -> Option<Finding> {
+    if is_failing(&view.automation, now) {
+        return None;
+    }
+
     let jid = view.status.schedule.as_ref()?.last_job()?;
     let text = format!("the schedule's last {}", view.job_failure_text()?);
     let remedy = format!("see the reason with `saltern job show {jid}`");
@@ -134,5 +164,26 @@ mod tests {
         let status = json!({"lag_events": 3, "lag_ms": BEHIND_MS});
         let finding = format!("{:?}", judge_defined(&json!({"event_return": "pgjsonb"}), &status));
         assert!(finding.contains("its records are lost if their events expire"), "{finding}");
+    }
+
+    #[test]
+    fn a_destination_that_fails_is_an_error_before_the_returner_is_behind() {
+        let config = json!({"event_return": "pgjsonb"});
+        let definitions = saltern_model::automation::parse(&config).expect("a definition");
+        let judge = |failing_since: Value| {
+            let returner = json!({"written": 0, "stubs": 0, "failing_since": failing_since});
+            let view = json!({
+                "automation": {
+                    "definition": definitions[0], "version": 1, "began": "1.0", "cursor": "1.0",
+                    "counts": {"acted": 0, "failed": 0, "skipped": {}},
+                },
+                "status": {"lag_events": 1, "lag_ms": 5, "returner": returner},
+            });
+            judge_destination(&serde_json::from_value(view).expect("a view"))
+        };
+
+        assert_eq!(judge(Value::Null), None);
+        let finding = judge(json!(0)).expect("an error");
+        assert!(finding.text.contains("cannot write to its destination"), "{finding:?}");
     }
 }

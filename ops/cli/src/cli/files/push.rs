@@ -14,6 +14,7 @@ use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::{Directory, Hashed};
 use saltern_wire::cast;
 use saltern_wire::files::{ObjectId, TreeKind};
+use std::collections::BTreeSet;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -96,7 +97,17 @@ pub(super) async fn run(
     // Every attempt names the same previous revision, so that a delayed attempt cannot undo another
     // operator's push.
     let PushNeeds { missing, replaces } = push.offer(session).await?;
-    let mut outcome = push.send(missing, replaces, session).await;
+    let mut outcome = push.send(missing.clone(), replaces, session).await;
+
+    // A garbage collection may have removed objects that the master had at the time of the offer.
+    let code = outcome.as_ref().err().and_then(CliError::api_error_code);
+    if code == Some(ApiErrorCode::Invalid)
+        && let Ok(needs) = push.offer(session).await
+        && has_lost_objects(&missing, &needs.missing)
+    {
+        outcome = push.send(needs.missing, replaces, session).await;
+    }
+
     for _ in 0..session.client.server_count() {
         let Err(error) = &outcome else { break };
         if !is_retryable(error) {
@@ -183,6 +194,12 @@ impl PreparedPush {
             (response, _) => session.unwrap_response(response?),
         }
     }
+}
+
+/// Returns whether a master lacks an object `now` that it did not lack `earlier`.
+fn has_lost_objects(earlier: &[ObjectId], now: &[ObjectId]) -> bool {
+    let earlier: BTreeSet<&ObjectId> = earlier.iter().collect();
+    now.iter().any(|id| !earlier.contains(id))
 }
 
 /// Fails if `dir` is probably not a state tree, judging by Salt's usual names of directories.
@@ -272,4 +289,18 @@ pub(in crate::cli) fn is_retryable(error: &CliError) -> bool {
 
 fn input_error(dir: &Directory, error: &RepositoryError) -> CliError {
     CliError::Input { path: dir.path.clone(), cause: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_upload_is_repeated_only_if_the_master_needs_more_than_it_asked_for() {
+        let [sent, collected] = [1, 2].map(|byte| ObjectId([byte; 20]));
+
+        assert!(has_lost_objects(&[sent], &[sent, collected]));
+        assert!(!has_lost_objects(&[sent], &[sent]));
+        assert!(!has_lost_objects(&[sent], &[]));
+    }
 }

@@ -12,7 +12,7 @@ use saltern_api_types::files::{
 };
 use saltern_api_types::query::{EnvironmentQuery, RollbackQuery};
 use saltern_model::environment::current_of;
-use saltern_model::open_work::OpenWorkList;
+use saltern_model::open_work::{OpenWorkList, WorkKind};
 use saltern_model::rollback::RollbackRule;
 use saltern_wire::files::{Environment, TreeKind};
 
@@ -70,6 +70,7 @@ pub(super) async fn roll_back(
             let verb = match (work.kind.can_pause(), work.is_spared) {
                 (false, _) => "cannot pause",
                 (true, true) => "does not pause",
+                (true, false) if work.kind == WorkKind::RuleJob => "ends",
                 (true, false) => "pauses",
             };
             session.screen.note(&sanitize(&format!("The rollback {verb} {work}.")))?;

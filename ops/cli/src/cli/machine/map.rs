@@ -21,7 +21,8 @@ pub fn read(path: &Path) -> Result<Vec<MachineSpec>, CliError> {
         .map_err(|error| CliError::Input { path: path.into(), cause: error.to_string() })?;
 
     let clock = Arc::new(SystemClock::new());
-    let host = TemplateHost { noun: "map", clock, entropy: Arc::new(SystemEntropy) };
+    let entropy = Arc::new(SystemEntropy);
+    let host = TemplateHost { noun: "map", clock, entropy, inspect: warn_about_pillar };
     let document = template::render(path, &source, &[], host).map_err(|error| {
         CliError::Usage(format!("{}: {}", template::origin(path, &error.location), error.message))
     })?;
@@ -46,4 +47,26 @@ pub fn of_profile(profile: &str, names: Vec<MinionId>) -> Vec<MachineSpec> {
         requires: Vec::new(),
     };
     names.into_iter().map(spec).collect()
+}
+
+/// Warns if `source`, the text of a map or of a file that it imports, seems to read the pillar.
+/// Under Salt, the same map may name other machines.
+fn warn_about_pillar(path: &Path, source: &str) {
+    if let Some(line) = first_use_of_pillar(source) {
+        saltern_system::stdio::print_warning(format_args!(
+            "WARNING: {}:{line}: a local map has no pillar, so every lookup returns its default; \
+             write the value into the map, or pass it with `salt-run cloud.map_run pillar=...`",
+            path.display()
+        ));
+    }
+}
+
+/// Returns the number of the first line that looks something up in `pillar`.
+fn first_use_of_pillar(source: &str) -> Option<usize> {
+    const LOOKUPS: [&str; 5] =
+        ["pillar[", "pillar.get", "pillar.fetch", "pillar.item", "pillar.filter_by"];
+
+    let position =
+        source.lines().position(|line| LOOKUPS.iter().any(|text| line.contains(text)))?;
+    Some(position + 1)
 }

@@ -35,7 +35,7 @@ Examples:
   saltern minion upgrade -G cpuarch:x86_64 --binary saltern-minion-x86_64
 
 Exit codes:
-  0   all minions run the binary
+  0   all minions run the binary, except for hosts that are attached over SSH
   1   the upgrade failed on at least one minion
   2   no minion matched the target
   3   at least one minion did not return")]

@@ -17,7 +17,7 @@ use saltern_api_types::query::RolloutListQuery;
 use saltern_client::ClientError;
 use saltern_model::automation::AutomationId;
 use saltern_model::rollout::{
-    RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutView,
+    RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutView, parse_time_limit,
 };
 use saltern_wire::batch::BatchSize;
 use saltern_wire::plan::PlanId;
@@ -132,6 +132,10 @@ pub struct StartArguments {
     /// Count a changed minion as failed when it has been offline for this long [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     timeout: Option<Duration>,
+    /// Count a minion as failed when its state run has taken this long, or never with `none`. The
+    /// run is not stopped [default: 1h]
+    #[arg(long, value_name = "DURATION|none", value_parser = parse_time_limit)]
+    time_limit: Option<Duration>,
     /// Request this URL after each wave, and stop unless the status is 2xx
     #[arg(long, value_name = "URL")]
     check: Option<String>,
@@ -178,6 +182,7 @@ impl StartArguments {
             healthy_for_ms: self.healthy_for.map_or(default.healthy_for_ms, cast::millis),
             soak_ms: self.soak.map_or(default.soak_ms, cast::millis),
             timeout_ms: self.timeout.map_or(default.timeout_ms, cast::millis),
+            time_limit_ms: self.time_limit.map_or(default.time_limit_ms, cast::millis),
             check_url: self.check.clone(),
             approve: self.approve,
             window: self.window.clone().map(AutomationId),
@@ -325,4 +330,23 @@ async fn send(jid: JobId, control: RolloutControl, session: &mut Session) -> Res
         session.screen.note(&line)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StartArguments;
+    use clap::{Args, FromArgMatches};
+
+    fn time_limit_ms(options: &[&str]) -> u64 {
+        let command = StartArguments::augment_args(clap::Command::new("start"));
+        let words = ["start", "20270301020000000001"].iter().chain(options).copied();
+        let matches = command.try_get_matches_from(words).unwrap();
+        StartArguments::from_arg_matches(&matches).unwrap().to_request().time_limit_ms
+    }
+
+    #[test]
+    fn the_time_limit_is_one_hour_unless_it_is_given() {
+        assert_eq!(time_limit_ms(&[]), 3_600_000);
+        assert_eq!(time_limit_ms(&["--time-limit", "none"]), 0);
+    }
 }

@@ -323,6 +323,7 @@ fn options_text(view: &RolloutView) -> String {
     let options = [
         Some(format!("concurrency {}", view.concurrency)),
         duration("timeout", view.timeout_ms),
+        duration("time limit", view.time_limit_ms),
         duration("healthy for", view.healthy_for_ms),
         duration("soak", view.soak_ms),
         view.check_site.as_ref().map(|site| format!("check at {site}")),

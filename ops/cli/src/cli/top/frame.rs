@@ -156,7 +156,7 @@ pub fn frame(
 fn header_lines(view: &TopView, fetch_error: Option<&str>, age: Duration) -> Vec<Line> {
     let TopView { status, master, stale_ms, rate, active, .. } = view;
     let (quorum, color) = if status.quorum { ("yes", TEXT) } else { ("NO", BAD) };
-    let tolerance_color = if status.failure_tolerance > 0 { TEXT } else { BAD };
+    let tolerance_color = if status.lacks_tolerance() { BAD } else { TEXT };
     let title_line = Line::default()
         .add(HEAD, "saltern top")
         .plain(&format!("  {}  as seen by {master}", view.as_of));

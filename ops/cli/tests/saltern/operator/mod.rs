@@ -307,12 +307,14 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         run_in("table")?;
     }
 
-    // Every published schema must have been used. Those that need a cloud minion or a jump of the
-    // clocks are validated by orphans.rs and clock_jumps.rs in jepsen/tests/real.
+    // Every published schema must have been used. Those that need a cloud minion, a jump of the
+    // clocks or a dead host are validated by orphans.rs, clock_jumps.rs and ends_of_waits.rs in
+    // jepsen/tests/real.
     for schema in std::fs::read_dir(&dir)?.collect::<Result<Vec<_>, _>>()? {
         let name = schema.file_name().to_string_lossy().into_owned();
         let is_covered = name.starts_with("machine-")
             || name == "cluster-confirm-clock.json"
+            || name == "job-give-up.json"
             || commands.iter().any(|(command, _)| name.split('.').next() == Some(command));
         anyhow::ensure!(is_covered, "no command's output was validated against {name}");
     }
@@ -634,8 +636,8 @@ fn wait_for_history(
 }
 
 /// Kills master-3 and waits until `saltern doctor` exits with 1 and reports the master as
-/// unresponsive and its ports as unreachable, each with a remedy. `jid` is an existing job, which
-/// is looked up first to confirm that the cluster still works.
+/// unresponsive, with its closed ports as a consequence. `jid` is an existing job, which is looked
+/// up first to confirm that the cluster still works.
 fn check_doctor_detects_dead_master(env: &mut OperatorCluster, jid: &str) -> anyhow::Result<()> {
     run_expecting(env, 0, &["job", "show", jid])?;
     env.cluster.fleet.masters[2].process.take().context("it runs")?.kill();
@@ -656,7 +658,7 @@ fn check_doctor_detects_dead_master(env: &mut OperatorCluster, jid: &str) -> any
 
         if output.status.code() == Some(1)
             && reports_error("members", "is not responding")
-            && reports_error("ports", "unreachable from this machine")
+            && findings[0]["consequences"].to_string().contains("master-3: ports: unreachable")
         {
             // The other masters must not take the probes of their ports for an intruder.
             let log = env.cluster.fleet.masters[0].process.as_ref().context("it runs")?.read_log();

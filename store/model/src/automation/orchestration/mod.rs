@@ -37,7 +37,8 @@ pub enum OrchestrationStatus {
     Starting,
     /// The steps are running.
     Running,
-    /// An operator has paused the orchestration. Running steps finish, and no other step starts.
+    /// An operator has paused the orchestration, so running steps finish and no other step starts.
+    /// Without `paused_by`, only the batch of a step is paused.
     Paused,
     /// All steps have finished, and none has failed.
     Succeeded,

@@ -41,6 +41,19 @@ pub(crate) fn awaited(index: &Index, job: &RolloutJob, open: &OpenJob) -> Roarin
     if job.purpose == JobPurpose::Check { awaited - frozen(index) } else { awaited }
 }
 
+/// Returns whether a rollout has left its open job `jid` after it lost `minion` for being offline.
+/// The job then counts as killed for that minion, which must neither begin nor continue its run.
+pub(crate) fn is_dropped(index: &Index, jid: JobId, minion: u32) -> bool {
+    let has_left = |rollout: &&Rollout| rollout.current_job().is_none_or(|job| job.jid != jid);
+    let Some(rollout) = owner(index, jid).filter(has_left) else { return false };
+    rollout.jobs.iter().any(|job| {
+        job.jid == jid
+            && job.failed.contains(minion)
+            && !job.overdue.contains(minion)
+            && !job.given_up.contains(minion)
+    })
+}
+
 /// Returns whether `job` rolls a rollout back. A broken host must not wait for the next window.
 pub(in crate::machine) fn ignores_window(job: &Job) -> bool {
     let owner = job.cause.as_ref().and_then(|cause| cause.workflow());
@@ -60,6 +73,12 @@ pub(in crate::machine) fn admit(index: &Index, jid: JobId) -> Option<(RoaringBit
     let mut candidates = &open.queued - frozen(index);
     if let Some(exempt) = exempt(rollout, open) {
         candidates &= exempt;
+    }
+
+    // A minion that still hangs in an earlier job would keep the others from being rolled back.
+    let ready = &candidates - rollout.abandoned();
+    if !ready.is_empty() {
+        candidates = ready;
     }
 
     // A rollback repairs the failed minions first.

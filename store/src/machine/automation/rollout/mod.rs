@@ -25,8 +25,8 @@ mod stages;
 mod step;
 
 pub(in crate::machine) use budget::{admit, ignores_window};
-pub(crate) use budget::{awaited, frozen};
-pub(in crate::machine) use stages::{lose_unreachable, record_last_results, review};
+pub(crate) use budget::{awaited, frozen, is_dropped};
+pub(in crate::machine) use stages::{lose_given_up, lose_unreachable, record_last_results, review};
 pub(super) use step::step;
 
 use super::{window, workflow};

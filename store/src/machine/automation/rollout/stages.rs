@@ -24,7 +24,7 @@ use crate::machine::{Transaction, batch, freeze, job, names};
 use crate::table;
 use roaring::RoaringBitmap;
 use saltern_model::reason::Reason;
-use saltern_model::rollout::record::Stage;
+use saltern_model::rollout::record::{RolloutJob, Stage};
 use saltern_model::rollout::view::JobPurpose;
 use saltern_model::rollout::{Rollout, RolloutStatus, Stop, StopReason};
 use saltern_wire::job::Progress;
@@ -96,12 +96,47 @@ pub(in crate::machine) fn lose_unreachable(
     let Some(mut rollout) = budget::owner(tx.index, jid).cloned() else { return false };
     let Some(current) = rollout.current_job().filter(|job| job.jid == jid) else { return true };
 
-    let is_running = tx.index.open.get(&jid).is_some_and(|open| open.has_confirmed_slot(ordinal));
-    if is_running || current.purpose == JobPurpose::Check {
+    if may_be_running(tx, current, ordinal) {
         lose(tx, &mut rollout, &RoaringBitmap::from_iter([ordinal.0]));
         store(tx, rollout);
     }
     true
+}
+
+/// Counts a minion as lost if it may be running a rollout's current job `jid`, and an operator
+/// gives up on it. A minion that has not started only loses its turn, because it is unchanged.
+pub(in crate::machine) fn lose_given_up(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
+    let Some(mut rollout) = budget::owner(tx.index, jid).cloned() else { return };
+    let Some(current) = rollout.current_job().filter(|job| job.jid == jid) else { return };
+    if current.failed.contains(ordinal.0) || !may_be_running(tx, current, ordinal) {
+        return;
+    }
+
+    if let Some(current) = rollout.jobs.last_mut() {
+        current.given_up.insert(ordinal.0);
+    }
+    lose(tx, &mut rollout, &RoaringBitmap::from_iter([ordinal.0]));
+    store(tx, rollout);
+}
+
+/// Returns whether the minion `ordinal`, whose return `job` awaits, may be running that job. A
+/// check is no batch, so a minion may begin it before the cluster knows.
+fn may_be_running(tx: &Transaction<'_>, job: &RolloutJob, ordinal: Ordinal) -> bool {
+    job.purpose == JobPurpose::Check
+        || tx.index.open.get(&job.jid).is_some_and(|open| open.has_confirmed_slot(ordinal))
+}
+
+/// Counts those of `minions` as failed that are still running the current job. The job goes on
+/// waiting for them, so that they can finish their runs.
+pub(super) fn time_out(tx: &mut Transaction<'_>, rollout: &mut Rollout, minions: &RoaringBitmap) {
+    let Some(current) = rollout.current_job() else { return };
+    let Some(open) = tx.index.open.get(&current.jid) else { return };
+    let overdue = (&open.accepted & minions) - &current.failed;
+
+    if let Some(current) = rollout.jobs.last_mut() {
+        current.overdue |= &overdue;
+    }
+    lose(tx, rollout, &overdue);
 }
 
 /// Counts `minions`, which have started the plan or the rollback, as failed.
@@ -162,12 +197,33 @@ pub(super) fn update(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<
         job.failed |= &open.expected - &job.passed - budget::frozen(tx.index);
     }
 
-    // A lost minion that has not begun must not begin when it comes back.
-    if open.is_some_and(|open| open.running() > 0) {
-        batch::kill_deferred(tx, jid, CLUSTER_USER);
-    }
+    leave_job(tx, rollout, jid)?;
     stop_if_failed(tx, rollout);
     finish(tx, rollout, purpose)
+}
+
+/// Keeps the lost minions of `jid`, the job that `rollout` is leaving, from beginning it when they
+/// come back. A kill would also cut off the runs of overdue and given-up minions at their next
+/// reboot, so a batch with such minions is not killed. [`budget::is_dropped`] then applies.
+fn leave_job(tx: &mut Transaction<'_>, rollout: &Rollout, jid: JobId) -> Result<(), StoreError> {
+    let Some(open) = tx.index.open.get(&jid).filter(|open| open.running() > 0) else {
+        return Ok(());
+    };
+    let has_live_runs = rollout.jobs.last().is_some_and(|job| {
+        job.purpose != JobPurpose::Check
+            && (!job.overdue.is_disjoint(&open.accepted) || !job.given_up.is_empty())
+    });
+    if !has_live_runs {
+        batch::kill_deferred(tx, jid, CLUSTER_USER);
+        return Ok(());
+    }
+
+    let offered = open.waiting.clone();
+    for minion in &offered {
+        job::settle(tx, jid, Ordinal(minion), Progress::Killed)?;
+    }
+    batch::advance_at_next_tick(tx, jid);
+    Ok(())
 }
 
 /// Returns the operator who has killed the job `jid` in the current log entry.

@@ -35,6 +35,7 @@ pub(in crate::machine) fn step(
         RolloutAction::OpenJob(job) => open_job(tx, open, &mut rollout, job.as_ref())?,
         RolloutAction::Skip(minions) => skip(tx, &mut rollout, minions)?,
         RolloutAction::Lose(minions) => stages::lose(tx, &mut rollout, minions),
+        RolloutAction::TimeOut(minions) => stages::time_out(tx, &mut rollout, minions),
         RolloutAction::UrlChecked(_) if rollout.stage != Stage::CheckingUrl => {
             return Err(unexpected(&rollout).into());
         }

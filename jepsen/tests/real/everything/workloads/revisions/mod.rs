@@ -275,7 +275,7 @@ impl Revisions {
                     resume(operator, ResumeOrchestration { jid }.into()).await
                 }
                 WorkKind::Rollout => resume(operator, ResumeRollout { jid }.into()).await,
-                WorkKind::WaitingJob => {}
+                WorkKind::WaitingJob | WorkKind::RuleJob => {}
             }
         }
         self.current = to;

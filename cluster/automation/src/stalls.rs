@@ -1,0 +1,523 @@
+//! Finds work that has made no progress for several of its own intervals (ADR 134).
+//!
+//! Nothing is stored about a stall. Any master works it out from the tables and from which minions
+//! are connected, so it ends as soon as its cause does.
+//!
+//! Most work waits for a job, and the job for a minion. An offline minion is *overdue* after a few
+//! intervals. A connected one may be in a long but healthy run, so it gets [`LONG_RUN`]. Each cause
+//! is reported once, for the outermost work that waits for it.
+//!
+//! A wait that an operator has asked for is no stall: a pause, an approval, a window or a freeze.
+//! Neither are the jobs of a rule that is paused for a loop, which has an alert of its own.
+
+use crate::context::Context;
+use crate::kinds::{returner, schedule};
+use crate::status;
+use roaring::RoaringBitmap;
+use saltern_api_types::Presence;
+use saltern_api_types::reactor::BEHIND_MS;
+use saltern_api_types::stall::{Stall, StallKind};
+use saltern_model::access::ReadScope;
+use saltern_model::automation::orchestration::OrchestrationSummary;
+use saltern_model::automation::reaction::SkipReason;
+use saltern_model::automation::workflow::{Workflow, WorkflowKind};
+use saltern_model::automation::{Automation, AutomationId, DefinitionKind};
+use saltern_model::rollout::record::Stage;
+use saltern_store::Tables;
+use saltern_store::view::UnfinishedJob;
+use saltern_wire::{JobId, LogicalTime, Ordinal, cast};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The number of its own intervals after which work without progress is stalled.
+const INTERVALS: u32 = 3;
+
+/// The time after which any minion is overdue. It is twice the default time limit of a rollout's
+/// state runs, which few healthy runs come near.
+const LONG_RUN: Duration = Duration::from_secs(2 * 3600);
+
+/// The least time after which a minion that has not accepted its job is overdue. Its offer expires
+/// by itself, and a host that is merely switched off is no fault.
+const LONG_OFFER: Duration = Duration::from_secs(600);
+
+/// The time after which an orchestration is stalled at a step that has no job. Such a step waits
+/// for an event, a runner or its next attempt, and may be meant to take hours.
+const LONG_STEP: Duration = Duration::from_secs(6 * 3600);
+
+/// The time after which a step that the leader should take at once is overdue.
+const LEADER_DELAY_MAX: Duration = Duration::from_millis(BEHIND_MS);
+
+/// The time after which a returner whose writes fail is stalled. It has tried six times by then.
+const RETURNER_OUTAGE_MAX: Duration = Duration::from_secs(15);
+
+/// The maximum number of minions of one job that are examined. Each costs a read of the tables.
+const MINIONS_EXAMINED_MAX: usize = 256;
+
+/// The maximum number of jobs that are examined to see whether a rule's job slots will be freed.
+const JOBS_EXAMINED_MAX: usize = 32;
+
+/// The maximum depth to which the parents of an orchestration are followed.
+const PARENTS_MAX: usize = 64;
+
+/// The thing that stalled work waits for.
+struct Obstacle {
+    since: LogicalTime,
+    waits_for: String,
+    remedy: String,
+}
+
+/// The inputs of one search for stalls.
+struct Search<'a> {
+    context: &'a Context,
+    tables: &'a Tables,
+    scope: &'a ReadScope,
+    now: LogicalTime,
+    /// The time after which any minion is overdue. Only a rollout has more than [`LONG_RUN`].
+    long_run: Duration,
+}
+
+/// Returns the stalled work, longest stall first. Only the minions in `scope` are named. Work whose
+/// rows cannot be read is left out.
+pub(crate) fn find(context: &Context, scope: &ReadScope) -> Vec<Stall> {
+    let tables = context.tables();
+    let search = Search { context, tables, scope, now: context.replica.now(), long_run: LONG_RUN };
+
+    let mut jobs: BTreeMap<Option<AutomationId>, Vec<UnfinishedJob>> = BTreeMap::new();
+    for job in tables.unfinished_jobs().into_iter().filter(|job| !job.is_held_by_pause) {
+        jobs.entry(job.owner.clone()).or_default().push(job);
+    }
+
+    // Each piece of work takes its own jobs, so that they are not reported again as batches.
+    let mut stalls = Vec::new();
+    let only_open = true;
+    let open = tables.orchestrations(None, usize::MAX, only_open, &|_| true).unwrap_or_default();
+    for row in tables.workflows() {
+        let own = jobs.remove(&Some(row.definition.id.clone())).unwrap_or_default();
+        let Some(workflow) = row.definition.workflow() else { continue };
+        let obstacle = match workflow.kind {
+            WorkflowKind::Orchestration => search.orchestration(workflow.jid, &open, &own),
+            WorkflowKind::Rollout => search.rollout(&row, workflow.jid, &own),
+        };
+        if let Some(obstacle) = obstacle {
+            let (kind, subject) = search.outermost(workflow);
+            stalls.push(obstacle.into_stall(kind, subject));
+        }
+    }
+
+    let mut without_slots = Vec::new();
+    for row in tables.automations() {
+        let id = &row.definition.id;
+        let (kind, obstacle) = match &row.definition.kind {
+            DefinitionKind::Schedule(_) => {
+                let own = jobs.remove(&Some(id.clone())).unwrap_or_default();
+                let obstacle = search.schedule(&row, &own);
+                (StallKind::Schedule, obstacle.or_else(|| search.endless_run(&row, &own)))
+            }
+            DefinitionKind::Rule(_) | DefinitionKind::Phases(_) => {
+                let own = jobs.remove(&Some(id.clone())).unwrap_or_default();
+                if search.lacks_slots(&row, &own) {
+                    without_slots.push(row.clone());
+                }
+                (StallKind::Rule, search.rule(&own).or_else(|| search.endless_run(&row, &own)))
+            }
+            DefinitionKind::Returner(_) => (StallKind::Returner, search.returner(&row)),
+            DefinitionKind::Window(_)
+            | DefinitionKind::Presence
+            | DefinitionKind::Peers(_)
+            | DefinitionKind::Runner(_)
+            | DefinitionKind::Workflow(_) => continue,
+        };
+        stalls.extend(obstacle.map(|obstacle| obstacle.into_stall(kind, id.to_string())));
+    }
+    stalls.extend(search.rules_without_slots(&without_slots));
+
+    for job in jobs.values().flatten() {
+        // An operator waits for the last minions of a batch too.
+        let obstacle = match job.owner {
+            None => search.awaited_job(job, &job.active),
+            Some(_) => search.batch(job),
+        };
+        stalls
+            .extend(obstacle.map(|found| found.into_stall(StallKind::Batch, job.jid.to_string())));
+    }
+
+    // Of several stalls of the same work, the one that was found first is nearest to the cause.
+    stalls.sort_by(|one, other| (one.kind, &one.subject).cmp(&(other.kind, &other.subject)));
+    stalls.dedup_by(|later, first| later.kind == first.kind && later.subject == first.subject);
+    stalls.sort_by_key(|stall| stall.since);
+    stalls
+}
+
+impl Obstacle {
+    /// Returns the wait of an automation whose share of open jobs is used up.
+    fn job_slot(since: LogicalTime) -> Self {
+        let remedy = "find the open jobs with `saltern job active`, and end them with `saltern job \
+                      kill` and `saltern job give-up`, or raise open_jobs_max";
+        Self { since, waits_for: "a free job slot".into(), remedy: remedy.into() }
+    }
+
+    /// Returns a wait for the leader's next step. Only the leader knows the reason, and the command
+    /// `show` prints it.
+    fn leader(since: LogicalTime, show: &str) -> Self {
+        let remedy = format!("see the reason with `{show}` on the leader");
+        Self { since, waits_for: "the leader to start its next step".into(), remedy }
+    }
+
+    fn into_stall(self, kind: StallKind, subject: String) -> Stall {
+        Stall { kind, subject, since: self.since, waits_for: self.waits_for, remedy: self.remedy }
+    }
+}
+
+impl Search<'_> {
+    /// Returns what keeps a schedule with the open `jobs` from running.
+    fn schedule(&self, row: &Automation, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
+        if let Some(obstacle) = self.scheduled_jobs(row, jobs) {
+            return Some(obstacle);
+        }
+        if !self.is_active(row) {
+            return None;
+        }
+
+        let status = schedule::status(self.context, row).ok()?;
+        if status.late_ms < BEHIND_MS {
+            return None;
+        }
+        let since = self.ago(Duration::from_millis(status.late_ms));
+        if self.tables.free_job_slots(&row.definition.id) == 0 {
+            return Some(Obstacle::job_slot(since));
+        }
+        Some(Obstacle::leader(since, "saltern schedule show NAME"))
+    }
+
+    /// Returns what all open `jobs` of a schedule wait for, if that keeps minions from their runs.
+    /// The jobs are judged together, because a batch may wait for the slots of an earlier one.
+    fn scheduled_jobs(&self, row: &Automation, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
+        if jobs.is_empty() {
+            return None;
+        }
+        if jobs.iter().any(|job| job.is_paused) {
+            return jobs.iter().find_map(|job| self.pause(job));
+        }
+
+        if jobs.iter().any(|job| job.waits_for_time) {
+            return None;
+        }
+
+        let skip_interval = self.skip_interval(row);
+        let has_queue = jobs.iter().any(|job| !job.queued.is_empty());
+        let taken: u64 = jobs.iter().map(|job| job.active.len()).sum();
+        let is_held_up = if has_queue {
+            jobs.iter().any(|job| job.is_out_of_slots(taken))
+        } else {
+            skip_interval.is_some()
+        };
+        if !is_held_up {
+            return None;
+        }
+
+        let mut oldest = None;
+        for job in jobs {
+            // Without a queue, an offer keeps no other minion waiting.
+            let minions = if has_queue { &job.active } else { &job.accepted };
+            if !minions.is_empty() {
+                let interval = job.offer_timeout.min(skip_interval.unwrap_or(Duration::MAX));
+                let obstacle = self.all_overdue(job, minions, interval)?;
+                oldest = oldest.or(Some(obstacle));
+            }
+        }
+        oldest
+    }
+
+    /// Returns the time between the schedule's last occurrences, if `maxrunning` has skipped them.
+    fn skip_interval(&self, row: &Automation) -> Option<Duration> {
+        if !self.is_active(row) {
+            return None;
+        }
+
+        let count = cast::saturating::<usize>(INTERVALS);
+        let records = self.tables.reactions_of(&row.definition.id, None, count).ok()?;
+        let skips = records.iter().filter(|record| record.skipped == Some(SkipReason::MaxRunning));
+        if skips.count() < count {
+            return None;
+        }
+        Some(records.first()?.time.since(records.last()?.time) / (INTERVALS - 1))
+    }
+
+    /// Returns what holds up the open `jobs` of a rule. Each minion runs them in order, so one
+    /// minion that does not finish a job is enough, if later jobs have waited long for it.
+    ///
+    /// The later jobs of an offline minion expire before that, and count as failures instead.
+    fn rule(&self, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
+        let has_waited = |job: &&UnfinishedJob| {
+            !job.is_paused
+                && !job.waits_for_time
+                && self.now.since(job.opened) >= self.patience(job.offer_timeout)
+        };
+        let waiting: Vec<&UnfinishedJob> = jobs.iter().filter(has_waited).collect();
+        let queued = waiting.iter().fold(RoaringBitmap::new(), |all, job| all | &job.queued);
+
+        let blocks = |job: &UnfinishedJob, minion: u32| {
+            let later = waiting.iter().rev().find(|later| later.queued.contains(minion));
+            later.and_then(|later| self.tables.blocking_job(later.jid, Ordinal(minion)))
+                == Some(job.jid)
+        };
+        jobs.iter().find_map(|job| {
+            let candidates = &job.active & &queued;
+            let overdue = candidates.iter().take(MINIONS_EXAMINED_MAX).find_map(|minion| {
+                self.overdue(job, minion, job.offer_timeout).filter(|_| blocks(job, minion))
+            });
+            overdue.or_else(|| self.batch(job))
+        })
+    }
+
+    /// Returns the wait for a minion that has accepted one of the `jobs` of a rule or a schedule,
+    /// and has been running it or offline for [`LONG_RUN`]. Such a job never expires, so it counts
+    /// even if no other work waits for it.
+    fn endless_run(&self, row: &Automation, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
+        if row.paused.is_some() {
+            return None;
+        }
+
+        jobs.iter().filter(|job| !job.is_paused).find_map(|job| {
+            let mut minions = job.accepted.iter().take(MINIONS_EXAMINED_MAX);
+            minions.find_map(|minion| self.overdue(job, minion, LONG_RUN))
+        })
+    }
+
+    /// Returns whether `row` is an active rule that may open no job, has opened none lately, and
+    /// has no healthy run that will free a slot.
+    fn lacks_slots(&self, row: &Automation, jobs: &[UnfinishedJob]) -> bool {
+        let newest = jobs.iter().rev().filter(|job| !job.accepted.is_empty());
+        self.is_active(row)
+            && self.tables.free_job_slots(&row.definition.id) == 0
+            && jobs.iter().all(|job| self.now.since(job.opened) >= LEADER_DELAY_MAX)
+            && newest
+                .take(JOBS_EXAMINED_MAX)
+                .all(|job| self.all_overdue(job, &job.accepted, job.offer_timeout).is_some())
+    }
+
+    /// Returns a stall for each of `rules`, which lack job slots, whose events have waited long.
+    fn rules_without_slots(&self, rules: &[Automation]) -> Vec<Stall> {
+        let starts = status::backlog_starts(self.tables, rules);
+        let mut stalls = Vec::new();
+        for row in rules {
+            let id = &row.definition.id;
+            let lag_ms = status::progress(self.context, row, starts.get(id).copied(), None).lag_ms;
+            if lag_ms >= BEHIND_MS {
+                let obstacle = Obstacle::job_slot(self.ago(Duration::from_millis(lag_ms)));
+                stalls.push(obstacle.into_stall(StallKind::Rule, id.to_string()));
+            }
+        }
+        stalls
+    }
+
+    /// Returns the wait of a returner for its destination, if that has lasted too long.
+    fn returner(&self, row: &Automation) -> Option<Obstacle> {
+        let totals = returner::totals(self.tables, &row.definition.id);
+        let since = totals.ok()?.failing_since?;
+        let is_stalled = self.is_active(row) && self.now.since(since) >= RETURNER_OUTAGE_MAX;
+        is_stalled.then(|| Obstacle {
+            since,
+            waits_for: "its destination, to which every write fails".into(),
+            remedy: "see the error with `saltern returner show NAME`, and repair the destination \
+                     before the events expire"
+                .into(),
+        })
+    }
+
+    /// Returns what keeps the orchestration `jid`, which has the open `jobs`, at its step. `open`
+    /// holds all open orchestrations.
+    fn orchestration(
+        &self,
+        jid: JobId,
+        open: &[OrchestrationSummary],
+        jobs: &[UnfinishedJob],
+    ) -> Option<Obstacle> {
+        let summary = open.iter().find(|summary| summary.jid == jid)?;
+        if self.is_held(jid, open) {
+            return None;
+        }
+
+        let show = format!("saltern orchestration show {jid}");
+        if summary.is_stuck(self.now) {
+            return Some(Obstacle::leader(summary.updated, &show));
+        }
+        if !jobs.is_empty() {
+            return jobs.iter().find_map(|job| self.awaited_job(job, &job.active));
+        }
+
+        // A parent makes no progress of its own while it waits for its children.
+        let is_parent = open.iter().any(|other| other.parent == Some(jid));
+        (!is_parent && self.now.since(summary.updated) >= LONG_STEP).then(|| Obstacle {
+            since: summary.updated,
+            waits_for: "an event, a runner or the next attempt of a step".into(),
+            remedy: format!("see the step with `{show}`, or kill the orchestration"),
+        })
+    }
+
+    /// Returns whether the orchestration `jid` or one of its parents is meant to stand still.
+    fn is_held(&self, jid: JobId, open: &[OrchestrationSummary]) -> bool {
+        let summary_of = |jid: JobId| open.iter().find(|summary| summary.jid == jid);
+        let lineage = std::iter::successors(summary_of(jid), |child| summary_of(child.parent?));
+        lineage.take(PARENTS_MAX).any(|summary| {
+            let row = self.tables.automation(&WorkflowKind::Orchestration.id(summary.jid));
+            summary.paused_by.is_some() || row.is_some_and(|row| !self.is_active(&row))
+        })
+    }
+
+    /// Returns what keeps the rollout `id`, which has the open `jobs`, in its stage.
+    fn rollout(&self, row: &Automation, id: JobId, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
+        let rollout = self.tables.rollout_record(id)?;
+        if rollout.paused_by.is_some() {
+            return None;
+        }
+
+        match rollout.stage {
+            Stage::Running => {
+                let current = rollout.current_job()?.jid;
+                let job = jobs.iter().find(|job| job.jid == current)?;
+
+                // The leader ends these waits by itself when the rollout's own limits are reached.
+                let request = &rollout.spec.request;
+                let timeout = Duration::from_millis(request.timeout_ms);
+                let limit = request.run_time_max().unwrap_or_default().max(timeout);
+                let long_run = LONG_RUN.max(limit.saturating_add(LEADER_DELAY_MAX));
+                let search = Search { long_run, ..*self };
+                search.awaited_job(job, &self.tables.unfinished_minions(id))
+            }
+            Stage::Due(_) | Stage::CheckingUrl => {
+                let since = rollout.soak_end().unwrap_or(rollout.since);
+                let is_overdue = self.is_active(row) && self.now.since(since) >= LEADER_DELAY_MAX;
+                is_overdue.then(|| Obstacle::leader(since, &format!("saltern rollout show {id}")))
+            }
+            Stage::AwaitingApproval | Stage::Ended(_) => None,
+        }
+    }
+
+    /// Returns the kind and the subject of the outermost work that waits for `workflow`. A schedule
+    /// waits for its orchestration, but a rule does not.
+    fn outermost(&self, workflow: &Workflow) -> (StallKind, String) {
+        if let Some(cause) = workflow.starter.cause().filter(|cause| cause.due_ms.is_some()) {
+            return (StallKind::Schedule, cause.rule.to_string());
+        }
+
+        let parent_of = |jid: &JobId| self.tables.workflow(*jid)?.parent;
+        let root = std::iter::successors(Some(workflow.jid), parent_of).take(PARENTS_MAX).last();
+        let kind = match workflow.kind {
+            WorkflowKind::Orchestration => StallKind::Orchestration,
+            WorkflowKind::Rollout => StallKind::Rollout,
+        };
+        (kind, root.unwrap_or(workflow.jid).to_string())
+    }
+
+    /// Returns what keeps the queued minions of the batch `job` from their turn.
+    fn batch(&self, job: &UnfinishedJob) -> Option<Obstacle> {
+        if !job.is_paused && !job.is_out_of_slots(job.active.len()) {
+            return None;
+        }
+        self.awaited_job(job, &job.active)
+    }
+
+    /// Returns what keeps `job` from going on, when it waits for `minions`.
+    fn awaited_job(&self, job: &UnfinishedJob, minions: &RoaringBitmap) -> Option<Obstacle> {
+        if job.is_paused {
+            return self.pause(job);
+        }
+        if job.waits_for_time {
+            return None;
+        }
+        self.all_overdue(job, minions, job.offer_timeout)
+    }
+
+    /// Returns the wait for an operator, if the cluster has paused the batch `job`. It does that
+    /// only when a minion becomes unreachable.
+    fn pause(&self, job: &UnfinishedJob) -> Option<Obstacle> {
+        if job.queued.is_empty() {
+            return None;
+        }
+
+        let jid = job.jid;
+        Some(Obstacle {
+            since: job.paused_by_cluster_at?,
+            waits_for: format!("job {jid}, which is paused because a minion became unreachable"),
+            remedy: format!(
+                "find the minion with `saltern job why {jid}`, check that it no longer runs the \
+                 job, and run `saltern job resume {jid}`"
+            ),
+        })
+    }
+
+    /// Returns the wait for the first of `minions`, if all of them are overdue in `job`.
+    fn all_overdue(
+        &self,
+        job: &UnfinishedJob,
+        minions: &RoaringBitmap,
+        interval: Duration,
+    ) -> Option<Obstacle> {
+        let mut first = None;
+        for minion in minions.iter().take(MINIONS_EXAMINED_MAX) {
+            let obstacle = self.overdue(job, minion, interval)?;
+            first = first.or(Some(obstacle));
+        }
+        first
+    }
+
+    /// Returns the wait for the minion `ordinal`, if it is overdue in `job`. `interval` is that of
+    /// the work that waits.
+    fn overdue(&self, job: &UnfinishedJob, ordinal: u32, interval: Duration) -> Option<Obstacle> {
+        let least = if job.accepted.contains(ordinal) { Duration::ZERO } else { LONG_OFFER };
+        let patience = self.patience(interval).max(least);
+        if self.now.since(job.opened) < patience {
+            return None;
+        }
+
+        let jid = job.jid;
+        let minion = self.tables.name_of(Ordinal(ordinal))?;
+        let (_, started) = self.tables.progress_of(&jid, Ordinal(ordinal)).ok()??;
+        let (name, argument) = if self.scope.contains(&minion) {
+            (minion.as_str(), minion.as_str())
+        } else {
+            ("a minion", "MINION")
+        };
+        let give_up = format!("`saltern job give-up {jid} {argument}`");
+
+        let found = self.context.presence.where_is(&minion);
+        if found.presence != Presence::Disconnected {
+            return (self.now.since(started) >= self.long_run).then(|| Obstacle {
+                since: started,
+                waits_for: format!("job {jid} on {name}, which is connected but does not finish"),
+                remedy: format!(
+                    "see what the minion does with `saltern job why {jid}`, and run {give_up}, \
+                     or stop the job on all minions with `saltern job kill {jid}`"
+                ),
+            });
+        }
+
+        // A minion that reboots for this job has said how long that may take.
+        let reboot_ms = found.reboot.filter(|(cause, _)| *cause == jid).map_or(0, |(_, ms)| ms);
+        let patience = patience.saturating_add(Duration::from_millis(reboot_ms)).min(self.long_run);
+        let since = found.since.map_or(started, |departed| departed.max(started));
+        (self.now.since(since) >= patience).then(|| Obstacle {
+            since,
+            waits_for: format!("job {jid} on {name}, which is offline"),
+            remedy: format!("start the minion, or run {give_up}"),
+        })
+    }
+
+    /// Returns the time after which work with this `interval` has waited too long.
+    fn patience(&self, interval: Duration) -> Duration {
+        interval.saturating_mul(INTERVALS).min(self.long_run)
+    }
+
+    /// Returns whether no pause, freeze or closed window stops the automation in `row`.
+    fn is_active(&self, row: &Automation) -> bool {
+        row.paused.is_none()
+            && !self.tables.is_automation_frozen(&row.definition)
+            && status::closed_window(self.tables, row).is_none()
+    }
+
+    /// Returns the cluster time that is `duration` before now.
+    fn ago(&self, duration: Duration) -> LogicalTime {
+        LogicalTime::from_unix_micros(self.now.unix_micros().saturating_sub(cast::micros(duration)))
+    }
+}

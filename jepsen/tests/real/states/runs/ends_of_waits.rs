@@ -1,0 +1,80 @@
+//! The ends of waits for a host that is dead, or that hangs in a state.
+
+use super::StateLab;
+use super::kept::push_version;
+use anyhow::Context;
+use saltern_lab::schema;
+
+/// An orchestration whose first step runs on minion-2 until the file `gate` exists.
+const ORCHESTRATION: &str = "
+slow:
+  salt.function:
+    - name: cmd.run
+    - tgt: minion-2
+    - arg: ['touch $LAB/hit; timeout 300 sh -c \"until test -e $LAB/gate; do sleep 0.1; done\"']
+handler:
+  salt.function:
+    - name: cmd.run
+    - tgt: minion-1
+    - arg: ['touch $LAB/handled']
+    - onfail: [salt: slow]
+";
+
+/// A change that fails on minion-1, and hangs on minion-2 until the file `gate` exists.
+const HANGING: &str = "
+bad:
+  cmd.run:
+    - name: 'test {{ grains.id }} = minion-2 && until test -e $LAB/gate; do sleep 0.1; done'
+    - timeout: 300
+";
+
+/// A filter that prints the first jid of its input.
+const FIRST_JID: &str = "grep -o '[0-9]\\{20\\}' | head -1";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_host_holds_up_neither_an_orchestration_nor_a_batch() -> anyhow::Result<()> {
+    let mut lab = StateLab::up(1, 2).await?;
+    lab.write("salt/steps.sls", ORCHESTRATION)?;
+    lab.push()?;
+    lab.shell.run("salt-run --async state.orchestrate steps")?;
+    lab.shell.retry("test -e $LAB/hit")?;
+    let jid = lab.shell.run(&format!("saltern job active | {FIRST_JID}"))?;
+    lab.shell.retry(&format!("saltern job why {jid} | grep 'still running'"))?;
+
+    let process = lab.test_cluster.cluster.fleet.minions[1].process.take();
+    process.context("minion-2 runs")?.kill();
+    lab.shell.retry(&format!("saltern job why {jid} | grep disconnected"))?;
+
+    // A kill cannot reach the host, and names the command that ends the wait.
+    let give_up = format!("saltern job give-up {jid} minion-2");
+    lab.shell.check_output(&format!("saltern job kill {jid}"), 0, &["stays open", &give_up])?;
+    lab.shell.check_output(&format!("! {give_up} < /dev/null"), 0, &["may still be running"])?;
+    let given_up = lab.shell.run(&format!("{give_up} --yes -o json"))?;
+    let schemas = tempfile::tempdir()?;
+    lab.shell.run(&format!("saltern schemas {}", schemas.path().display()))?;
+    schema::validate(&schemas.path().join("job-give-up.json"), &[given_up.parse()?])?;
+    lab.shell.retry("test -e $LAB/handled")?;
+    lab.shell.check_output("saltern audit --action job.give_up", 0, &["minion-2"])?;
+
+    // The slot of an offline minion lasts for the timeout and 10 seconds more.
+    lab.shell.command("command salt -b 50% -t 3 '*' test.ping").output()?;
+    lab.shell.run("saltern job list -o json | tr -d ' \\n' | grep '\"turn_ms\":13000'")?;
+    lab.shell.run("touch $LAB/gate").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollout_ends_although_a_state_hangs() -> anyhow::Result<()> {
+    let lab = StateLab::up(1, 2).await?;
+    push_version(&lab, 1)?;
+    lab.shell.run("salt '*' state.apply app")?;
+    lab.write("salt/app.sls", HANGING)?;
+    lab.push()?;
+    lab.shell.run("saltern plan -t 120 '*' app")?;
+    let plan = lab.shell.run(&format!("saltern job list --limit 1 | {FIRST_JID}"))?;
+
+    let options = "--waves 100% --budget 2 --time-limit 10s --yes";
+    let start = format!("saltern rollout start {plan} {options}");
+    lab.shell.check_output(&start, 1, &["was still applying states at the time limit"])?;
+
+    lab.shell.run("touch $LAB/gate").map(drop)
+}
