@@ -335,8 +335,8 @@ pub enum EventCopy {
         digest: u64,
         /// The master that has received this copy.
         master: MasterId,
-        /// A number that stays the same when the master repeats its proposal, and when the minion
-        /// repeats the event of a job.
+        /// A number by which a repetition of this copy is recognised. It stays the same when the
+        /// master repeats its proposal, and when the minion sends the same event of a job again.
         number: u32,
     },
 }
@@ -596,7 +596,8 @@ pub enum AutomationCommand {
     /// name, the version of its row and its new cursor. An item with an old version is ignored.
     MoveCursors(Vec<(AutomationId, u64, saltern_wire::event::Cursor)>),
     /// Lets ordered jobs of rules expire for minions that have been offline for the job's time to
-    /// live. An item whose minion has claimed its slot is ignored.
+    /// live. Each item is a job and a minion. An item is ignored if the minion has accepted the job
+    /// in the meantime.
     ExpireOffline(Vec<(JobId, Ordinal)>),
     /// Runs the schedule that the decision's cause names, outside of its times and under its own
     /// permissions. The run is recorded under this log entry's index.

@@ -38,20 +38,23 @@ use saltern_wire::id::TokenId;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::master::MasterList;
 use saltern_wire::state_call::StateCall;
+use saltern_wire::stock::is_state_run;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The place of an ordered job among the jobs of its rule: the index of the log entry that opened
-/// it, and its jid.
+/// The sort key of an ordered job among the jobs of its rule: the index of the log entry that
+/// opened it, and then its jid.
 type Place = (u64, JobId);
 
-/// The ordinal of the only minion of an ordered job, or `None` if the job has several minions.
+/// The key by which the ordered jobs of a rule are grouped. The jobs that target a single minion
+/// are in that minion's own lane, `Some(ordinal)`. All jobs with several minions are in the shared
+/// lane, `None`.
 ///
-/// Most jobs of rules have one minion. Lanes keep those of different minions apart, so that a
-/// return looks only at jobs that it can concern.
+/// Most jobs of rules have one minion. To find a minion's next job, it is enough to search its own
+/// lane and the shared one, instead of all open jobs of the rule.
 type Lane = Option<u32>;
 
 /// A job for which at least one minion has not finished. Its sets of minions hold ordinals, the
@@ -118,8 +121,9 @@ pub(crate) struct BatchProgress {
     /// The time until which a finished minion's slot in the batch stays unused because of
     /// `batch_wait`. The map's keys are ordinals (dense minion numbers).
     pub(crate) cooldowns: BTreeMap<u32, LogicalTime>,
-    /// For an ordered job with several minions, those that have an earlier open job in their own
-    /// [`Lane`]. It spares each return a look into the lane of every queued minion.
+    /// For an ordered job with several minions, the minions that still have an earlier open job in
+    /// their own [`Lane`]. This is a cache. Without it, each return would have to search the lane
+    /// of every queued minion.
     behind_own_lane: RoaringBitmap,
 }
 
@@ -175,12 +179,13 @@ impl OpenJob {
         self.batch.is_some() && self.accepted.contains(ordinal.0)
     }
 
-    /// Returns whether this is a batch in Salt's sense, and not only for the sake of its order.
+    /// Returns whether the job is a batch that limits how many minions run it at once. See
+    /// [`BatchPolicy::limits_concurrency`].
     pub(crate) fn limits_concurrency(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| batch.policy.limits_concurrency())
     }
 
-    /// Returns the rule among whose jobs this job is ordered, if it is ordered.
+    /// Returns the rule that has opened this job, or `None` if the job is not ordered.
     pub(crate) fn ordering_rule(&self) -> Option<&AutomationId> {
         let is_ordered = self.batch.as_ref().is_some_and(|batch| batch.policy.ordered);
         self.rule.as_ref().filter(|_| is_ordered)
@@ -206,6 +211,27 @@ impl OpenJob {
     /// accept it now.
     pub(crate) fn running(&self) -> u64 {
         self.waiting.len() + self.accepted.len()
+    }
+}
+
+/// A run that may still be going on at a minion on which an operator has given up.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct GivenUpRun {
+    /// The time at which the minion accepted the job, or else was offered it.
+    pub(crate) started: LogicalTime,
+    /// The time of the run's timer.
+    pub(crate) kept_since: LogicalTime,
+    /// The git commits that must stay usable for the run.
+    pub(crate) revisions: Vec<ObjectId>,
+    /// Whether the job runs or renders states.
+    pub(crate) is_state_run: bool,
+}
+
+impl GivenUpRun {
+    /// Creates the record of a run of `job`.
+    pub(crate) fn new(job: &Job, started: LogicalTime, kept_since: LogicalTime) -> Self {
+        let revisions = OpenJob::revisions_of(job);
+        Self { started, kept_since, revisions, is_state_run: is_state_run(&job.function) }
     }
 }
 
@@ -259,6 +285,9 @@ pub(crate) struct Index {
     pub(crate) open_jobs_by_peer: FairLimit<MinionId>,
     /// The open jobs that are ordered, by rule. No map or set in it is empty.
     ordered_jobs: BTreeMap<AutomationId, BTreeMap<Lane, BTreeSet<Place>>>,
+    /// The runs that an operator has given up on, and that may still be going on. No inner map is
+    /// empty.
+    pub(crate) given_up: BTreeMap<Ordinal, BTreeMap<JobId, GivenUpRun>>,
     /// The automations, without their memory and history.
     pub(crate) automations: Automations,
     /// The API tokens, including those that stand for users.
@@ -331,6 +360,7 @@ impl Index {
             open_jobs_by_rule: FairLimit::default(),
             open_jobs_by_peer: FairLimit::default(),
             ordered_jobs: BTreeMap::new(),
+            given_up: BTreeMap::new(),
             automations: automation::load(usable)?,
             access: access::all(usable)?.into_iter().collect(),
             access_rules: Arc::new(
@@ -357,6 +387,10 @@ impl Index {
             }
         }
 
+        for (time, subject) in timeline::all(kv, TimerKind::GivenUpRun)? {
+            usable.or_leave_out(index.load_given_up_run(kv, time, &subject))?;
+        }
+
         index.hosts_by_revision = HostsByRevision::load(kv, index.names.keys().copied())?;
         index.load_job_timers(kv)?;
         index.left_out = Arc::new(usable.take_left_out());
@@ -366,6 +400,22 @@ impl Index {
     /// Returns the bad rows that were left out.
     pub(crate) fn bad_rows(&self) -> impl Iterator<Item = BadRow> {
         self.left_out.iter().map(|(row, cause)| BadRow { row: row.clone(), cause: cause.clone() })
+    }
+
+    /// Restores the given-up run whose timer has this `time` and `subject`, unless a repair has
+    /// deleted its job.
+    fn load_given_up_run(
+        &mut self,
+        kv: &Arc<dyn Kv>,
+        time: LogicalTime,
+        subject: &[u8],
+    ) -> Result<(), StoreError> {
+        let (jid, ordinal, started) = job::parse_given_up_subject(subject)?;
+        if let Some(row) = job::get(kv, jid)? {
+            let run = GivenUpRun::new(&job::decode_job(jid, &row.job)?, started, time);
+            self.given_up.entry(ordinal).or_default().insert(jid, run);
+        }
+        Ok(())
     }
 
     /// Restores the parts of the open jobs that are stored only as timers: the end of each
@@ -453,15 +503,15 @@ impl Index {
         Some(open)
     }
 
-    /// Updates `behind_own_lane` in the later jobs of `rule`, after the job at `place` has entered
-    /// or left the lane of `minion`.
+    /// Updates `behind_own_lane` in the later jobs in the shared lane of `rule`, after the job at
+    /// `place` was added to the lane of `minion` or removed from it.
     fn update_later_jobs(&mut self, rule: &AutomationId, minion: u32, place: Place) {
         let Some(lanes) = self.ordered_jobs.get(rule) else { return };
         let Some(shared) = lanes.get(&None) else { return };
         let own = lanes.get(&Some(minion));
         let has_entered = own.is_some_and(|own| own.contains(&place));
 
-        // Nothing changes for the jobs that are also behind another job in the lane.
+        // The jobs that come after another job in the minion's lane stay blocked either way.
         let other = own.and_then(|own| own.iter().copied().find(|other| *other != place));
         for later in shared.range(place..) {
             if other.is_some_and(|other| other < *later) {
@@ -492,15 +542,16 @@ impl Index {
         }
     }
 
-    /// Returns whether `job` is an ordered job whose rule is paused, by an operator or for a loop.
-    /// No further minion is offered such a job.
+    /// Returns whether `job` is an ordered job whose rule is paused, either by an operator or by
+    /// the cluster because of a loop. No further minion is offered such a job.
     pub(crate) fn is_held_by_pause(&self, job: &OpenJob) -> bool {
         let row = job.ordering_rule().and_then(|rule| self.automations.rows.get(rule));
         row.is_some_and(|row| row.automation.paused.is_some())
     }
 
-    /// Returns the oldest job of the same rule that the minion `ordinal` must leave before it is
-    /// offered the job `jid`. Returns `None` unless the minion is queued behind such a job.
+    /// Returns the oldest job of the same rule that must end for the minion `ordinal` before that
+    /// minion is offered the job `jid`. Returns `None` unless the minion is queued behind such a
+    /// job.
     pub(crate) fn blocking_job(&self, jid: JobId, ordinal: Ordinal) -> Option<JobId> {
         let open = self.open.get(&jid).filter(|open| open.queued.contains(ordinal.0))?;
         let (rule, _, place) = open.order(jid)?;
@@ -519,13 +570,16 @@ impl Index {
             return open.queued.iter().take(limit).collect();
         };
 
-        // An open job with one minion holds it, unless a jump of the clocks suspends that job.
+        // Remove the minions that have an earlier job in their own lane. The cache cannot be used
+        // during an unconfirmed jump of the clocks, because that job may be suspended and then
+        // blocks nothing.
         let mut minions = open.queued.clone();
         if let Some(batch) = open.batch.as_ref().filter(|_| self.clock.jump().is_none()) {
             minions -= &batch.behind_own_lane;
         }
 
-        // In a backlog, the nearest job usually holds all of the minions.
+        // Remove the minions that an earlier job in the shared lane blocks. Start with the newest,
+        // because in a backlog that one usually blocks them all.
         for (_, earlier) in self.jobs_in_lane(rule, None, ..place).rev() {
             if minions.is_empty() {
                 break;
@@ -541,8 +595,8 @@ impl Index {
         minions.iter().filter(is_free).take(limit).collect()
     }
 
-    /// Returns the ordered jobs of `rule` that may be next for the `minions`. Those are at most two
-    /// for each minion.
+    /// Returns the ordered jobs of `rule` that may be next for the `minions`. For each minion,
+    /// these are its first unfinished job in its own lane and its first one in the shared lane.
     pub(crate) fn next_jobs(&self, rule: &AutomationId, minions: &RoaringBitmap) -> Vec<JobId> {
         let mut next = Vec::new();
         for minion in minions {
@@ -564,24 +618,46 @@ impl Index {
         next
     }
 
-    /// Returns the suspended jobs that an offer of the job `jid` to `minions` overtakes, each with
-    /// a minion that has not started it.
+    /// Returns the earlier jobs that `minions` pass over when they are offered the job `jid`. These
+    /// are jobs that a jump of the clocks has suspended. Each item is such a job, and one of the
+    /// `minions` that has not started it.
+    ///
+    /// Once there are `limit` of those, removes the next minion that would add any from `minions`,
+    /// and all after it. A minion's jobs are never split, so the last may exceed the limit.
     pub(crate) fn turns_overtaken_by(
         &self,
         jid: JobId,
-        minions: &RoaringBitmap,
+        minions: &mut RoaringBitmap,
+        limit: usize,
     ) -> Vec<(JobId, Ordinal)> {
         let mut turns = Vec::new();
         let open = self.open.get(&jid).filter(|_| self.clock.jump().is_some());
         let Some((rule, _, place)) = open.and_then(|open| open.order(jid)) else { return turns };
 
-        for lane in minions.iter().map(Some).chain([None]) {
+        // Each suspended job in `lane`, with those of `minions` that have not started it.
+        let suspended_in = |lane: Lane, minions: &RoaringBitmap| {
+            let mut jobs = Vec::new();
             for ((_, earlier), job) in self.jobs_in_lane(rule, lane, ..place) {
-                if self.is_suspended(job) && job.status.end_reason.is_none() {
-                    let unstarted = (&job.queued | &job.waiting) & minions;
-                    turns.extend(unstarted.iter().map(|minion| (earlier, Ordinal(minion))));
+                let unstarted = (&job.queued & minions) | (&job.waiting & minions);
+                let is_live = job.status.end_reason.is_none() && !unstarted.is_empty();
+                if is_live && self.is_suspended(job) {
+                    jobs.push((earlier, unstarted));
                 }
             }
+            jobs
+        };
+
+        let offered = minions.clone();
+        let shared = suspended_in(None, &offered);
+        for minion in &offered {
+            let own = suspended_in(Some(minion), &offered);
+            let jobs = own.iter().chain(&shared).filter(|(_, left)| left.contains(minion));
+            let overtaken: Vec<_> = jobs.map(|(earlier, _)| (*earlier, Ordinal(minion))).collect();
+            if turns.len() >= limit && !overtaken.is_empty() {
+                minions.remove_range(minion..);
+                break;
+            }
+            turns.extend(overtaken);
         }
         turns
     }
@@ -601,8 +677,9 @@ impl Index {
             .filter_map(move |place| Some((*place, self.open.get(&place.1)?)))
     }
 
-    /// Returns whether `job` keeps `minion` from later jobs of its rule. No further minion starts a
-    /// suspended job, so that holds only those that are running it.
+    /// Returns whether `minion` must wait for `job` to end before it starts later jobs of the same
+    /// rule. A job that a jump of the clocks has suspended cannot be started, so it blocks only the
+    /// minions that are already running it.
     fn holds(&self, job: &OpenJob, minion: u32) -> bool {
         job.accepted.contains(minion)
             || (job.expects_return_from(Ordinal(minion)) && !self.is_suspended(job))

@@ -239,7 +239,8 @@ impl JobCatalog {
         self.entries.partition_point(|entry| entry.jid < jid)
     }
 
-    /// Lists a job as open, unless it is listed. Rewriting its row changes nothing in its entry.
+    /// Adds a job to the catalog as open. Does nothing if the job is already listed, because no
+    /// later change of its row affects its entry.
     fn insert(&mut self, jid: JobId, row: &JobRow) -> Result<(), StoreError> {
         let position = self.position(jid);
         if self.entries.get(position).is_some_and(|entry| entry.jid == jid) {

@@ -21,7 +21,7 @@ use saltern_wire::job::{
 };
 use saltern_wire::limits::{PEER_MESSAGE_BYTES_MAX, RETURN_DEPTH_MAX, RETURN_PART_BYTES_MAX};
 use saltern_wire::opaque::Opaque;
-use saltern_wire::state_run::{StateOutline, StateStatus, fingerprint};
+use saltern_wire::state_run::{StateOutline, StateStatus, fingerprint, is_disabled_highstate};
 use saltern_wire::value::check_return_depth;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Value, cast, failure};
 use serde::{Deserialize, Serialize};
@@ -84,6 +84,9 @@ pub struct ReturnSummary {
     /// Whether the return [looks like](Outcome::looks_left_out) a state run that was left out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_left_out: bool,
+    /// Whether the return is that of a disabled highstate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_disabled: bool,
     /// The size in bytes to which the return expands, if it is a packed state run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expanded: Option<u64>,
@@ -379,6 +382,7 @@ pub(crate) fn decode_opaque_summary(
         kind: outcome.head.kind,
         success: outcome.head.success,
         is_left_out: outcome.head.looks_left_out(),
+        is_disabled: is_disabled_highstate(&outcome.head.value),
         expanded: outcome.states.is_some().then(|| expanded_bytes(body) as u64),
         run_ms: run.is_some().then_some(outcome.head.duration_ms),
         run: run.map(Box::new),

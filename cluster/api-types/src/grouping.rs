@@ -12,7 +12,7 @@ use saltern_wire::job::Outcome;
 use saltern_wire::plan::Leftover;
 use saltern_wire::plan::{APPLIED_BY_KEY, ChangeCause, LEFTOVERS_KEY, RUN_WARNINGS_KEY};
 use saltern_wire::stale::{STALE_KEY, Staleness};
-use saltern_wire::state_run::{HIGHSTATE_DISABLED, StateStatus, is_disabled_highstate};
+use saltern_wire::state_run::{HIGHSTATE_DISABLED, StateRunVerdict, StateStatus};
 use saltern_wire::{JobId, LEFT_OUT, MinionId, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,8 +115,13 @@ impl ChangesBuilder {
     /// Adds one minion's return to the summary, in which minions with equal results are grouped.
     /// [`Self::bytes`] tracks the size of the summary, so that the caller can limit it.
     pub fn add(&mut self, minion: &MinionId, outcome: &Outcome) {
-        if is_disabled_highstate(&outcome.value) {
-            let note = format!("{LEFT_OUT}{HIGHSTATE_DISABLED}");
+        let verdict = outcome.judge_state_run();
+        if verdict == StateRunVerdict::LeftOut {
+            // A freeze returns its own note, and a disabled highstate returns a mapping.
+            let note = match outcome.value.as_str() {
+                Some(note) => format!("{note:.ERROR_CHARS_MAX$}"),
+                None => format!("{LEFT_OUT}{HIGHSTATE_DISABLED}"),
+            };
             self.bytes += list_under(&mut self.changes.errors, note, minion);
             return;
         }
@@ -178,6 +183,13 @@ impl ChangesBuilder {
             let mut entries = outcome.value.as_object().into_iter().flatten();
             if entries.any(|(_, entry)| entry.get(APPLIED_BY_KEY).is_some()) {
                 self.changes.applied_before.push(minion.clone());
+            } else if verdict == StateRunVerdict::Failed {
+                let error = format!(
+                    "The run did not succeed (return code {}), but reports no changed or failed \
+                     state; see the minion's log",
+                    outcome.retcode
+                );
+                self.bytes += list_under(&mut self.changes.errors, error, minion);
             } else {
                 self.changes.unchanged.push(minion.clone());
             }
@@ -279,5 +291,29 @@ fn value_to_text(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
         Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::job::OutcomeKind;
+
+    #[test]
+    fn a_run_that_has_failed_is_not_listed_as_unchanged() {
+        let jid = "20260101000000000001".parse().unwrap();
+        let minion = MinionId::new("web-1").unwrap();
+
+        for retcode in [0, 1] {
+            let (kind, success) = (OutcomeKind::Finished, retcode == 0);
+            let outcome = Outcome { kind, success, retcode, value: json!({}), duration_ms: 0 };
+            let mut builder = ChangesBuilder::new(jid, Revisions::default(), Vec::new());
+
+            builder.add(&minion, &outcome);
+
+            let changes = builder.finish();
+            assert_eq!(changes.errors.is_empty(), success);
+            assert_eq!(changes.unchanged.is_empty(), !success);
+        }
     }
 }

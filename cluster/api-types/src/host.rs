@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The time for which a state run counts as recent. A weekly highstate has a day to spare.
+/// The age up to which a host's last state run counts as recent. Eight days cover a weekly
+/// highstate that is up to one day late.
 pub const RECENT_RUN_PERIOD: Duration = Duration::from_secs(8 * 24 * 3600);
 
 /// A condition of a host. A host is either `healthy`, or has one or more of the other conditions.

@@ -734,8 +734,8 @@ impl ClusterStatus {
         }
     }
 
-    /// Returns whether the failure tolerance is 0 although there are several masters. A single
-    /// master is not expected to have any.
+    /// Returns whether the cluster has several masters, but could not survive the loss of one more.
+    /// Returns `false` for a cluster of one master, which is never expected to survive that.
     pub fn lacks_tolerance(&self) -> bool {
         self.failure_tolerance == 0 && self.members.len() > 1
     }

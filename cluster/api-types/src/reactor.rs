@@ -295,7 +295,8 @@ pub fn action_text(action: &ActionRecord) -> String {
     }
 }
 
-/// Describes what has come of a job, in words that continue "the job", such as `succeeded`.
+/// Describes the outcome of a job. The text completes a sentence that begins with "the job", as
+/// `succeeded` and `failed on web-1` do.
 pub fn effect_text(effect: &JobEffect) -> String {
     match effect {
         JobEffect::Running => "is running".to_owned(),

@@ -64,7 +64,7 @@ pub struct Forecast {
 /// The availability of the cluster with a given set of reachable masters.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Outlook {
-    /// Whether a majority of the voters is reachable.
+    /// Whether a majority of the voters is reachable and has its disk reserve free.
     pub quorum: bool,
     /// The number of additional voters that may fail without stopping writes.
     pub failure_tolerance: u32,

@@ -1,13 +1,15 @@
-//! Work that makes no progress, and rules that react to their own effects (ADR 134).
+//! The types that describe stalled work, and reactor rules that keep triggering themselves (ADR
+//! 134).
 //!
-//! The cluster's status and the metrics report both from these types, so they cannot disagree.
+//! The warnings in the cluster's status and the metrics are both built from these types, so they
+//! cannot disagree.
 
 use crate::ClusterWarning;
 use saltern_model::automation::AutomationId;
 use saltern_wire::LogicalTime;
 use saltern_wire::time::human;
 
-/// The `check` of the warnings about stalled work.
+/// The value of [`ClusterWarning::check`] in a warning about stalled work.
 pub const STALL_CHECK: &str = "stalls";
 
 /// The kind of work that is stalled.
@@ -17,7 +19,8 @@ pub enum StallKind {
     Schedule,
     /// A reactor rule.
     Rule,
-    /// A batch that belongs to no other work.
+    /// A batch job that is not reported as part of a schedule, a rule, an orchestration or a
+    /// rollout. Usually an operator has started it.
     Batch,
     /// An orchestration.
     Orchestration,
@@ -27,28 +30,33 @@ pub enum StallKind {
     Returner,
 }
 
-/// Work that has made no progress for several of its own intervals.
+/// Work, such as a schedule or a batch, that has made no progress for much longer than is normal
+/// for it. `runbook/stalled.md` lists the time limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stall {
     /// The kind of the work.
     pub kind: StallKind,
-    /// The name or the id of the work.
+    /// The name of the schedule, rule or returner, or the id of the batch, orchestration or
+    /// rollout.
     pub subject: String,
-    /// The cluster time since which the work waits.
+    /// The cluster time at which the wait began, such as the time at which a minion went offline.
+    /// The work is reported as stalled only once the wait has lasted too long.
     pub since: LogicalTime,
-    /// The thing that the work waits for. The text is a label of a metric, so it stays the same
-    /// while the stall lasts, and is the same on all masters.
+    /// A description of what the work is waiting for, such as `a free job slot`. It becomes a label
+    /// of a metric, so it must stay the same while the stall lasts, and be the same on all masters.
     pub waits_for: String,
-    /// The commands that end the stall.
+    /// Advice for the operator, which names the commands that diagnose or end the stall.
     pub remedy: String,
 }
 
-/// A rule that appears to react to the effects of its own jobs on a minion.
+/// A reactor rule that appears to trigger itself: each job that it runs on a minion is followed by
+/// another event from that minion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleLoop {
     /// The name of the rule.
     pub rule: AutomationId,
-    /// The id of the minion, or `a minion` if the reader may not know it.
+    /// The id of the minion that sends the events, or the text `a minion` if the caller is not
+    /// allowed to read that minion.
     pub sender: String,
 }
 

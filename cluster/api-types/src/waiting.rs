@@ -40,7 +40,8 @@ enum Delay {
     Queued,
     /// The minion waits for a slot in a batch that is paused.
     Paused,
-    /// The minion is connected, and has to finish an older deployment or job of a rule first.
+    /// The minion is connected, but first has to finish an older deployment, or an earlier job of
+    /// the same reactor rule.
     BehindEarlierJob,
     /// The minion accepted the job and is no longer connected.
     Left,

@@ -63,14 +63,16 @@ impl Automations {
         automations.iter().map(progress).collect()
     }
 
-    /// Returns the work that has made no progress for several of its own intervals, longest stall
-    /// first. Only the minions in `scope` are named. Call it on a blocking thread.
+    /// Returns the stalled work (ADR 134), longest stall first. A minion outside of `scope` is
+    /// called `a minion` instead of by its id. It reads the tables, so call it on a blocking
+    /// thread.
     pub fn stalls(&self, scope: &ReadScope) -> Vec<Stall> {
         stalls::find(&self.context, scope)
     }
 
-    /// Returns the rules that appear to react to the effects of their own jobs. Only the minions in
-    /// `scope` are named. It may read many reactions, so call it on a blocking thread.
+    /// Returns the rules that appear to be triggered by the effects of their own jobs. A minion
+    /// outside of `scope` is called `a minion` instead of by its id. It may read many reactions, so
+    /// call it on a blocking thread.
     pub fn loops(&self, scope: &ReadScope) -> Vec<RuleLoop> {
         loops::find(self.context.tables(), scope, self.context.replica.now())
     }

@@ -1,10 +1,14 @@
-//! Finds rules that appear to react to their own effects on a host (ADR 134).
+//! Finds reactor rules that appear to trigger themselves through a host (ADR 134).
 //!
-//! A rule's job changes a file, a beacon reports the change, and the rule reacts again. Such an
-//! event names no cause, so the loop can only be recognised by its timing in the rule's history:
-//! one minion's events keep coming directly after the jobs that the rule has run there.
+//! For example, a rule's job changes a file, a beacon reports the change, and the rule reacts
+//! again. The beacon's event does not say which job caused the change, so the loop can only be
+//! recognised by its timing in the rule's history.
 //!
-//! That is a suspicion, so the rule is reported and not paused.
+//! One event and the job that the rule runs on its sender are a *round*. An event that arrives
+//! close to the start or the end of that job is an *echo* of the job. A rule is reported if each
+//! event of one minion has been an echo of the previous job, for [`LOOP_DURATION`].
+//!
+//! Timing does not prove that there is a loop, so the rule is only reported, and not paused.
 
 use saltern_api_types::stall::RuleLoop;
 use saltern_model::access::ReadScope;
@@ -16,23 +20,29 @@ use saltern_wire::event::{Cursor, Origin};
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use std::time::Duration;
 
-/// The time for which events and jobs must have followed each other.
+/// The time for which a loop must have been running before it is reported. A few changes in quick
+/// succession look like a loop too, but they stop by themselves.
 const LOOP_DURATION: Duration = Duration::from_secs(60);
 
-/// The maximum time between a job and the event that it has caused. A beacon checks every second.
+/// The maximum time between the start or the end of a job and an event, for the event to count as
+/// caused by the job. By default a beacon checks once a second, so this covers two checks and the
+/// delivery of the event.
 const ECHO_DELAY_MAX: Duration = Duration::from_millis(2_500);
 
-/// The longest round of a loop that is recognised. It ends the search early in a healthy history.
+/// The maximum time between a reaction and the next event of the same loop. A slower loop is not
+/// detected. The search stops at the first longer gap, so it reads little of the history of a rule
+/// that is not in a loop.
 const ROUND_MAX: Duration = Duration::from_secs(15);
 
 /// The number of reactions that are read at a time.
 const PAGE_RECORDS: usize = 64;
 
-/// The maximum number of pages that are read for one rule. They hold a minute of a loop in which
-/// 250 minions take part.
+/// The maximum number of pages of history that are read for one rule. Their 16,384 reactions cover
+/// [`LOOP_DURATION`] even if 250 minions each cause one reaction a second.
 const PAGES_MAX: usize = 256;
 
-/// The beacons that can report the same state at every check, whether or not anything has changed.
+/// The beacons that can send an event at every check, whether or not anything has changed. Their
+/// events would follow each job by coincidence, so they never count as part of a loop.
 const SAMPLING_BEACONS: [&str; 10] = [
     "cert_info",
     "diskusage",
@@ -46,19 +56,21 @@ const SAMPLING_BEACONS: [&str; 10] = [
     "swapusage",
 ];
 
-/// A reaction that has opened a job on the minion whose event it handled.
+/// One possible round of a loop: an event from a minion, and the job that the rule has opened on
+/// that same minion in response.
 struct Round {
     sender: MinionId,
     /// The time of the event.
     event_time: LogicalTime,
     /// The time at which the job was opened.
     opened: LogicalTime,
-    /// The time of the job's latest progress on the sender, which is its return once it has one.
+    /// The time at which the sender returned the job. If it has not returned, this is the time of
+    /// its latest change of progress, such as accepting the job.
     ended: LogicalTime,
 }
 
-/// Returns the rules that are in a loop at `now`. Only the minions in `scope` are named. A rule
-/// whose history cannot be read is left out.
+/// Returns the rules that are in a loop at `now`. A minion outside of `scope` is called `a minion`
+/// instead of by its id. A rule whose history cannot be read is left out.
 pub(crate) fn find(tables: &Tables, scope: &ReadScope, now: LogicalTime) -> Vec<RuleLoop> {
     let mut loops = Vec::new();
     for row in tables.automations() {
@@ -73,14 +85,17 @@ pub(crate) fn find(tables: &Tables, scope: &ReadScope, now: LogicalTime) -> Vec<
     loops
 }
 
-/// Returns the sender in the newest round of `rule`, if its rounds have followed each other for
-/// [`LOOP_DURATION`]. A loop makes most of its rule's reactions, so one sender is enough.
+/// Returns the minion with which `rule` has been in a loop for at least [`LOOP_DURATION`], if any.
+///
+/// Walks the rule's history from newest to oldest, and checks that each event is an echo of the job
+/// before it. Only the minion of the newest round is followed. A loop causes most of its rule's
+/// reactions, so that minion is very likely part of it.
 fn looping_sender(
     tables: &Tables,
     rule: &AutomationId,
     now: LogicalTime,
 ) -> Result<Option<MinionId>, StoreError> {
-    // The oldest round so far of the chain that leads up to now.
+    // The round that was found last. In time, it comes after the record that is being examined.
     let mut later: Option<Round> = None;
     let mut before: Option<Cursor> = None;
     for _ in 0..PAGES_MAX {
@@ -94,7 +109,8 @@ fn looping_sender(
             let sender = later.as_ref().map(|later| &later.sender);
             let Some(round) = Round::read(tables, record, sender)? else { continue };
             let continues = match &later {
-                // One change may cause several events, whose common cause is an earlier job.
+                // One change may cause several events. This job was opened after the later event
+                // arrived, so it cannot be its cause. Look for an earlier job.
                 Some(later) if round.is_opened_just_after(later.event_time) => continue,
                 Some(later) => round.is_echoed_at(later.event_time),
                 None => now.since(round.event_time) <= ROUND_MAX,
@@ -108,7 +124,8 @@ fn looping_sender(
             later = Some(round);
         }
 
-        // A rule whose newest reactions include no round acts on other hosts, or changes nothing.
+        // Stop at the end of the history, or if the first page has no round. In that case, the rule
+        // acts on other hosts than the senders, or its jobs change nothing.
         if page.len() < PAGE_RECORDS || later.is_none() {
             break;
         }
@@ -118,8 +135,8 @@ fn looping_sender(
 }
 
 impl Round {
-    /// Returns the round that `record` describes, or `None` if it is none. With `only`, the round
-    /// of any other sender is none either.
+    /// Returns the round that `record` describes. Returns `None` if the reaction cannot be part of
+    /// a loop, or if `only` is set and another minion has sent the event.
     fn read(
         tables: &Tables,
         record: &ReactionRecord,
@@ -130,7 +147,8 @@ impl Round {
             return Ok(None);
         }
 
-        // The cluster itself ends a loop through events that name their cause.
+        // An event that names its cause is ignored here, because the state machine detects such a
+        // loop by itself and pauses the rule.
         let event = tables.event(record.event)?.filter(|event| event.cause.is_none());
         let Some(event) = event else { return Ok(None) };
         let Origin::Minion(sender) = event.origin else { return Ok(None) };
@@ -153,8 +171,9 @@ impl Round {
         time < self.opened && self.opened.since(time) <= ECHO_DELAY_MAX
     }
 
-    /// Returns whether an event at `time` came close to the start or the end of the job. An event
-    /// that is older than the job is no echo, but part of a backlog.
+    /// Returns whether an event at `time` came within [`ECHO_DELAY_MAX`] of the start or the end of
+    /// the job. An event from before the job was opened does not count, because the job cannot have
+    /// caused it. The rule is then working off a backlog.
     fn is_echoed_at(&self, time: LogicalTime) -> bool {
         let is_near =
             |other: LogicalTime| time.since(other).max(other.since(time)) <= ECHO_DELAY_MAX;

@@ -1,11 +1,13 @@
 //! Lets the ordered jobs of rules expire for minions that are offline (ADR 131).
 //!
-//! A job's time to live starts when its minion's turn comes. The jobs for a dead host would thus
-//! expire one after the other, and fill their rule's share of open jobs meanwhile. So the leader
-//! also counts the time for which such a minion is offline.
+//! The time to live of an ordered job starts only when the job is offered to the minion, which is
+//! after the rule's earlier jobs have ended there. The jobs for a dead host would thus expire one
+//! at a time. Meanwhile they would pile up, until the rule reached its limit of open jobs and
+//! stopped for all hosts. So the leader also lets a queued job expire once its minion has been
+//! offline for the time to live.
 //!
-//! A new leader counts from its own first look. After an outage of the masters, every minion
-//! therefore has the whole time to reconnect.
+//! The leader measures that time in its own memory, and a new leader starts at zero. After an
+//! outage of the masters, every minion therefore has the whole time to live to reconnect.
 
 use crate::context::Context;
 use saltern_api_types::Presence;
@@ -17,17 +19,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time between two looks at which minions are connected.
+/// The time between two checks of which minions are connected.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The maximum number of expiries in one log entry. Each costs a row and a notification.
+/// The maximum number of (job, minion) pairs that one log entry lets expire. It bounds the work of
+/// applying the entry, which writes a row and sends a notification for each pair.
 const EXPIRIES_MAX: usize = 4096;
 
-/// The longest reboot that a minion may announce, and for which it does not count as offline.
+/// The upper limit on the duration that a minion announces for its reboot. The announced time does
+/// not count as time offline, so the limit keeps a minion from holding its jobs for ever.
 const REBOOT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Watches the minions that wait for their turn, whenever this master leads. Runs until the future
-/// is dropped.
+/// Proposes the expiry of ordered jobs for offline minions, whenever this master leads. Runs until
+/// the future is dropped.
 pub(crate) async fn run(context: Arc<Context>) {
     let mut offline_since = BTreeMap::new();
     loop {
@@ -42,7 +46,7 @@ pub(crate) async fn run(context: Arc<Context>) {
             continue;
         }
 
-        // A failure needs no handling, because the next look finds the same jobs.
+        // A failed proposal needs no handling, because the next check finds the same jobs.
         let overdue = context.tables().overdue_turns(&offline, EXPIRIES_MAX);
         if !overdue.is_empty() {
             let command = Command::Automation(AutomationCommand::ExpireOffline(overdue));
@@ -51,8 +55,10 @@ pub(crate) async fn run(context: Arc<Context>) {
     }
 }
 
-/// Returns for how long each minion that awaits a turn has been offline, by ordinal. Updates
-/// `offline_since`, which has the monotonic time at which each was first seen offline.
+/// Returns the offline minions that have yet to start an ordered job, by ordinal, each with the
+/// time for which it has been offline. An announced reboot is subtracted from that time.
+///
+/// Updates `offline_since`, which holds the monotonic time at which each was first seen offline.
 fn look(context: &Context, offline_since: &mut BTreeMap<u32, Duration>) -> BTreeMap<u32, Duration> {
     let tables = context.tables();
     let now = context.io.clock.monotonic();

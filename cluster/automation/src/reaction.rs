@@ -39,7 +39,8 @@ const MESSAGE_BYTES_MAX: usize = 1_000;
 pub(crate) struct Call {
     pub(crate) source: ActionSource,
     pub(crate) request: Result<Request, String>,
-    /// The ordinals of the only minions that may get the job, if the call retries a failed job.
+    /// If the call retries a failed job, the ordinals of the minions on which that job has failed.
+    /// The new job is limited to them.
     pub(crate) only_on: Option<RoaringBitmap>,
 }
 
@@ -208,7 +209,8 @@ async fn plan_job(
     let seed = RequestId::from_bytes(draw(&*context.io.entropy));
     let target = request.target.expression.clone();
 
-    // A new subset might miss the minions on which the job has failed.
+    // A retry ignores `subset`, because a new random choice might miss the minions on which the job
+    // has failed.
     let subset = request.subset.filter(|_| only_on.is_none());
     let mut spec = match JobSpec::from_request(SubmitJobRequest { subset, ..request }, seed) {
         Ok(spec) if definition.orders_jobs() => spec.in_order(),

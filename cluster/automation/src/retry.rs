@@ -76,7 +76,8 @@ pub(crate) async fn retry(
         call.only_on = tables.retry_targets(&record, &call.source)?;
     }
 
-    // Only a job can take the place of a job, because nothing else can spare some of its minions.
+    // Drop a call whose job has failed, if the file now makes it a runner call. A runner call
+    // cannot be limited to the minions on which the job has failed.
     calls.retain(|call| call.only_on.is_none() || !matches!(call.request, Ok(Request::Runner(_))));
     let is_job_retry: Vec<bool> = calls.iter().map(|call| call.only_on.is_some()).collect();
     if calls.is_empty() {

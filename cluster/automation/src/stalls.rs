@@ -1,14 +1,23 @@
-//! Finds work that has made no progress for several of its own intervals (ADR 134).
+//! Finds stalled work: schedules, rules, batches, orchestrations, rollouts and returners that have
+//! made no progress for much longer than is normal for them (ADR 134).
 //!
 //! Nothing is stored about a stall. Any master works it out from the tables and from which minions
 //! are connected, so it ends as soon as its cause does.
 //!
-//! Most work waits for a job, and the job for a minion. An offline minion is *overdue* after a few
-//! intervals. A connected one may be in a long but healthy run, so it gets [`LONG_RUN`]. Each cause
-//! is reported once, for the outermost work that waits for it.
+//! Most work waits for a job, and the job waits for a minion. A minion that has kept the job
+//! waiting for too long is *overdue*:
 //!
-//! A wait that an operator has asked for is no stall: a pause, an approval, a window or a freeze.
-//! Neither are the jobs of a rule that is paused for a loop, which has an alert of its own.
+//! - An offline minion is overdue after [`INTERVALS`] times the work's *interval*. That is the time
+//!   that a minion has to accept the job, or the time between a schedule's occurrences if that is
+//!   shorter and they are being skipped.
+//! - A connected minion may be in a long but healthy run, so it is overdue only after [`LONG_RUN`].
+//!
+//! Each cause is reported once, for the outermost work that waits for it. For example, if a
+//! schedule's batch waits for a minion, the schedule is reported and the batch is not.
+//!
+//! Work is not stalled if an operator has asked it to wait, with a pause, an approval, a
+//! maintenance window or a freeze. Neither are the jobs of a rule that the cluster has paused
+//! because of a loop, which has an alert of its own.
 
 use crate::context::Context;
 use crate::kinds::{returner, schedule};
@@ -29,22 +38,25 @@ use saltern_wire::{JobId, LogicalTime, Ordinal, cast};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The number of its own intervals after which work without progress is stalled.
+/// The number of intervals after which an offline minion is overdue. It is also the number of
+/// occurrences in a row that a schedule must have skipped for its own interval to apply.
 const INTERVALS: u32 = 3;
 
-/// The time after which any minion is overdue. It is twice the default time limit of a rollout's
-/// state runs, which few healthy runs come near.
+/// The time after which a minion is overdue even if it is connected. It is twice the default time
+/// limit for a state run in a rollout, so few healthy runs come near it.
 const LONG_RUN: Duration = Duration::from_secs(2 * 3600);
 
-/// The least time after which a minion that has not accepted its job is overdue. Its offer expires
-/// by itself, and a host that is merely switched off is no fault.
+/// The minimum time before a minion that has not accepted its job is overdue. It is long because
+/// such a wait normally ends by itself when the offer expires, and the host may simply be switched
+/// off.
 const LONG_OFFER: Duration = Duration::from_secs(600);
 
 /// The time after which an orchestration is stalled at a step that has no job. Such a step waits
 /// for an event, a runner or its next attempt, and may be meant to take hours.
 const LONG_STEP: Duration = Duration::from_secs(6 * 3600);
 
-/// The time after which a step that the leader should take at once is overdue.
+/// The time after which work is stalled if it only waits for the leader to start its next step, or
+/// for a free job slot. It equals the lag from which a rule counts as behind (one minute).
 const LEADER_DELAY_MAX: Duration = Duration::from_millis(BEHIND_MS);
 
 /// The time after which a returner whose writes fail is stalled. It has tried six times by then.
@@ -53,13 +65,16 @@ const RETURNER_OUTAGE_MAX: Duration = Duration::from_secs(15);
 /// The maximum number of minions of one job that are examined. Each costs a read of the tables.
 const MINIONS_EXAMINED_MAX: usize = 256;
 
-/// The maximum number of jobs that are examined to see whether a rule's job slots will be freed.
+/// The maximum number of running jobs that are examined for a rule that has reached its limit of
+/// open jobs. If the minions of the newest 32 are all overdue, the search assumes that no job will
+/// finish soon. The limit bounds the cost, because each job needs up to [`MINIONS_EXAMINED_MAX`]
+/// reads of the tables.
 const JOBS_EXAMINED_MAX: usize = 32;
 
 /// The maximum depth to which the parents of an orchestration are followed.
 const PARENTS_MAX: usize = 64;
 
-/// The thing that stalled work waits for.
+/// The cause of a stall. Its fields become those of the same name in [`Stall`].
 struct Obstacle {
     since: LogicalTime,
     waits_for: String,
@@ -72,12 +87,13 @@ struct Search<'a> {
     tables: &'a Tables,
     scope: &'a ReadScope,
     now: LogicalTime,
-    /// The time after which any minion is overdue. Only a rollout has more than [`LONG_RUN`].
+    /// The time after which even a connected minion is overdue. It is [`LONG_RUN`], unless the
+    /// search is for a rollout whose own time limits are longer.
     long_run: Duration,
 }
 
-/// Returns the stalled work, longest stall first. Only the minions in `scope` are named. Work whose
-/// rows cannot be read is left out.
+/// Returns the stalled work, longest stall first. A minion outside of `scope` is called `a minion`
+/// instead of by its id. Work whose rows cannot be read is left out.
 pub(crate) fn find(context: &Context, scope: &ReadScope) -> Vec<Stall> {
     let tables = context.tables();
     let search = Search { context, tables, scope, now: context.replica.now(), long_run: LONG_RUN };
@@ -87,7 +103,8 @@ pub(crate) fn find(context: &Context, scope: &ReadScope) -> Vec<Stall> {
         jobs.entry(job.owner.clone()).or_default().push(job);
     }
 
-    // Each piece of work takes its own jobs, so that they are not reported again as batches.
+    // Each workflow, schedule and rule removes its own jobs from `jobs`. Only the jobs that remain
+    // are reported as batches.
     let mut stalls = Vec::new();
     let only_open = true;
     let open = tables.orchestrations(None, usize::MAX, only_open, &|_| true).unwrap_or_default();
@@ -132,7 +149,8 @@ pub(crate) fn find(context: &Context, scope: &ReadScope) -> Vec<Stall> {
     stalls.extend(search.rules_without_slots(&without_slots));
 
     for job in jobs.values().flatten() {
-        // An operator waits for the last minions of a batch too.
+        // An operator's batch can stall even if no minion is queued, because the operator is
+        // waiting for it to finish.
         let obstacle = match job.owner {
             None => search.awaited_job(job, &job.active),
             Some(_) => search.batch(job),
@@ -141,7 +159,8 @@ pub(crate) fn find(context: &Context, scope: &ReadScope) -> Vec<Stall> {
             .extend(obstacle.map(|found| found.into_stall(StallKind::Batch, job.jid.to_string())));
     }
 
-    // Of several stalls of the same work, the one that was found first is nearest to the cause.
+    // Keep one stall for each piece of work. The sort is stable, so that is the one that was found
+    // first, which names the most direct cause.
     stalls.sort_by(|one, other| (one.kind, &one.subject).cmp(&(other.kind, &other.subject)));
     stalls.dedup_by(|later, first| later.kind == first.kind && later.subject == first.subject);
     stalls.sort_by_key(|stall| stall.since);
@@ -149,15 +168,15 @@ pub(crate) fn find(context: &Context, scope: &ReadScope) -> Vec<Stall> {
 }
 
 impl Obstacle {
-    /// Returns the wait of an automation whose share of open jobs is used up.
+    /// Returns the obstacle for an automation that has reached its limit of open jobs.
     fn job_slot(since: LogicalTime) -> Self {
         let remedy = "find the open jobs with `saltern job active`, and end them with `saltern job \
                       kill` and `saltern job give-up`, or raise open_jobs_max";
         Self { since, waits_for: "a free job slot".into(), remedy: remedy.into() }
     }
 
-    /// Returns a wait for the leader's next step. Only the leader knows the reason, and the command
-    /// `show` prints it.
+    /// Returns the obstacle for work whose next step the leader has not started. Only the leader
+    /// knows why. `show` is the command line that prints the reason there.
     fn leader(since: LogicalTime, show: &str) -> Self {
         let remedy = format!("see the reason with `{show}` on the leader");
         Self { since, waits_for: "the leader to start its next step".into(), remedy }
@@ -169,7 +188,7 @@ impl Obstacle {
 }
 
 impl Search<'_> {
-    /// Returns what keeps a schedule with the open `jobs` from running.
+    /// Returns the obstacle for the schedule in `row`, if it is stalled. `jobs` are its open jobs.
     fn schedule(&self, row: &Automation, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
         if let Some(obstacle) = self.scheduled_jobs(row, jobs) {
             return Some(obstacle);
@@ -189,8 +208,10 @@ impl Search<'_> {
         Some(Obstacle::leader(since, "saltern schedule show NAME"))
     }
 
-    /// Returns what all open `jobs` of a schedule wait for, if that keeps minions from their runs.
-    /// The jobs are judged together, because a batch may wait for the slots of an earlier one.
+    /// Returns the obstacle for a schedule whose open `jobs` keep further runs from starting, and
+    /// wait only for overdue minions or for a batch that the cluster has paused.
+    ///
+    /// The jobs are examined together, because the batches of a schedule share their slots.
     fn scheduled_jobs(&self, row: &Automation, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
         if jobs.is_empty() {
             return None;
@@ -217,7 +238,8 @@ impl Search<'_> {
 
         let mut oldest = None;
         for job in jobs {
-            // Without a queue, an offer keeps no other minion waiting.
+            // A minion that has not accepted its job matters only if others are queued for its
+            // slot.
             let minions = if has_queue { &job.active } else { &job.accepted };
             if !minions.is_empty() {
                 let interval = job.offer_timeout.min(skip_interval.unwrap_or(Duration::MAX));
@@ -228,7 +250,8 @@ impl Search<'_> {
         oldest
     }
 
-    /// Returns the time between the schedule's last occurrences, if `maxrunning` has skipped them.
+    /// Returns the average time between the schedule's last [`INTERVALS`] occurrences, if all of
+    /// them were skipped because of `maxrunning`.
     fn skip_interval(&self, row: &Automation) -> Option<Duration> {
         if !self.is_active(row) {
             return None;
@@ -243,10 +266,12 @@ impl Search<'_> {
         Some(records.first()?.time.since(records.last()?.time) / (INTERVALS - 1))
     }
 
-    /// Returns what holds up the open `jobs` of a rule. Each minion runs them in order, so one
-    /// minion that does not finish a job is enough, if later jobs have waited long for it.
+    /// Returns the obstacle for a rule with the open `jobs`, if it is stalled. Each minion runs a
+    /// rule's jobs in order, so one overdue minion stalls the rule if later jobs have long been
+    /// queued for that minion.
     ///
-    /// The later jobs of an offline minion expire before that, and count as failures instead.
+    /// An offline minion does not normally cause this. Its queued jobs expire before they have
+    /// waited that long, and count as failures of the rule instead.
     fn rule(&self, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
         let has_waited = |job: &&UnfinishedJob| {
             !job.is_paused
@@ -270,9 +295,9 @@ impl Search<'_> {
         })
     }
 
-    /// Returns the wait for a minion that has accepted one of the `jobs` of a rule or a schedule,
-    /// and has been running it or offline for [`LONG_RUN`]. Such a job never expires, so it counts
-    /// even if no other work waits for it.
+    /// Returns the obstacle for a rule or a schedule, if a minion has accepted one of its `jobs`
+    /// and has been running it or offline for [`LONG_RUN`]. An accepted job never expires, so it is
+    /// reported even if no other job waits for it.
     fn endless_run(&self, row: &Automation, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
         if row.paused.is_some() {
             return None;
@@ -284,8 +309,9 @@ impl Search<'_> {
         })
     }
 
-    /// Returns whether `row` is an active rule that may open no job, has opened none lately, and
-    /// has no healthy run that will free a slot.
+    /// Returns whether the rule in `row` is stuck at its limit of open jobs. That is so if it has
+    /// opened no job for [`LEADER_DELAY_MAX`], and the minions that have accepted its `jobs` are
+    /// all overdue, so that no job is about to finish.
     fn lacks_slots(&self, row: &Automation, jobs: &[UnfinishedJob]) -> bool {
         let newest = jobs.iter().rev().filter(|job| !job.accepted.is_empty());
         self.is_active(row)
@@ -296,7 +322,8 @@ impl Search<'_> {
                 .all(|job| self.all_overdue(job, &job.accepted, job.offer_timeout).is_some())
     }
 
-    /// Returns a stall for each of `rules`, which lack job slots, whose events have waited long.
+    /// Returns a stall for each of `rules` whose oldest unhandled event has waited for
+    /// [`BEHIND_MS`]. The caller has found these rules stuck at their limit of open jobs.
     fn rules_without_slots(&self, rules: &[Automation]) -> Vec<Stall> {
         let starts = status::backlog_starts(self.tables, rules);
         let mut stalls = Vec::new();
@@ -311,7 +338,8 @@ impl Search<'_> {
         stalls
     }
 
-    /// Returns the wait of a returner for its destination, if that has lasted too long.
+    /// Returns the obstacle for a returner whose writes have been failing for
+    /// [`RETURNER_OUTAGE_MAX`].
     fn returner(&self, row: &Automation) -> Option<Obstacle> {
         let totals = returner::totals(self.tables, &row.definition.id);
         let since = totals.ok()?.failing_since?;
@@ -325,8 +353,8 @@ impl Search<'_> {
         })
     }
 
-    /// Returns what keeps the orchestration `jid`, which has the open `jobs`, at its step. `open`
-    /// holds all open orchestrations.
+    /// Returns the obstacle for the orchestration `jid`, if it is stalled. `jobs` are its open
+    /// jobs, and `open` holds all open orchestrations.
     fn orchestration(
         &self,
         jid: JobId,
@@ -355,7 +383,8 @@ impl Search<'_> {
         })
     }
 
-    /// Returns whether the orchestration `jid` or one of its parents is meant to stand still.
+    /// Returns whether a pause, a freeze or a closed window stops the orchestration `jid` or one of
+    /// its parents.
     fn is_held(&self, jid: JobId, open: &[OrchestrationSummary]) -> bool {
         let summary_of = |jid: JobId| open.iter().find(|summary| summary.jid == jid);
         let lineage = std::iter::successors(summary_of(jid), |child| summary_of(child.parent?));
@@ -365,7 +394,7 @@ impl Search<'_> {
         })
     }
 
-    /// Returns what keeps the rollout `id`, which has the open `jobs`, in its stage.
+    /// Returns the obstacle for the rollout `id`, if it is stalled. `jobs` are its open jobs.
     fn rollout(&self, row: &Automation, id: JobId, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
         let rollout = self.tables.rollout_record(id)?;
         if rollout.paused_by.is_some() {
@@ -377,7 +406,8 @@ impl Search<'_> {
                 let current = rollout.current_job()?.jid;
                 let job = jobs.iter().find(|job| job.jid == current)?;
 
-                // The leader ends these waits by itself when the rollout's own limits are reached.
+                // The leader stops waiting for a minion at the rollout's time limit or timeout. If
+                // those are longer than `LONG_RUN`, give the leader that long to act.
                 let request = &rollout.spec.request;
                 let timeout = Duration::from_millis(request.timeout_ms);
                 let limit = request.run_time_max().unwrap_or_default().max(timeout);
@@ -410,7 +440,8 @@ impl Search<'_> {
         (kind, root.unwrap_or(workflow.jid).to_string())
     }
 
-    /// Returns what keeps the queued minions of the batch `job` from their turn.
+    /// Returns the obstacle for the batch `job`, if its queued minions cannot start because the
+    /// cluster has paused it, or because overdue minions hold all its slots.
     fn batch(&self, job: &UnfinishedJob) -> Option<Obstacle> {
         if !job.is_paused && !job.is_out_of_slots(job.active.len()) {
             return None;
@@ -418,7 +449,8 @@ impl Search<'_> {
         self.awaited_job(job, &job.active)
     }
 
-    /// Returns what keeps `job` from going on, when it waits for `minions`.
+    /// Returns the obstacle for `job`, if the cluster has paused it, or if all the `minions` that
+    /// it waits for are overdue.
     fn awaited_job(&self, job: &UnfinishedJob, minions: &RoaringBitmap) -> Option<Obstacle> {
         if job.is_paused {
             return self.pause(job);
@@ -429,8 +461,9 @@ impl Search<'_> {
         self.all_overdue(job, minions, job.offer_timeout)
     }
 
-    /// Returns the wait for an operator, if the cluster has paused the batch `job`. It does that
-    /// only when a minion becomes unreachable.
+    /// Returns the obstacle for the batch `job`, if the cluster has paused it and minions are still
+    /// queued. The cluster does that when a running minion becomes unreachable, and an operator has
+    /// to resume the batch.
     fn pause(&self, job: &UnfinishedJob) -> Option<Obstacle> {
         if job.queued.is_empty() {
             return None;
@@ -447,7 +480,8 @@ impl Search<'_> {
         })
     }
 
-    /// Returns the wait for the first of `minions`, if all of them are overdue in `job`.
+    /// Returns an obstacle that names the first of `minions`, if all of them are overdue in `job`.
+    /// Examines at most [`MINIONS_EXAMINED_MAX`] of them.
     fn all_overdue(
         &self,
         job: &UnfinishedJob,
@@ -462,8 +496,8 @@ impl Search<'_> {
         first
     }
 
-    /// Returns the wait for the minion `ordinal`, if it is overdue in `job`. `interval` is that of
-    /// the work that waits.
+    /// Returns an obstacle that names the minion `ordinal`, if it is overdue in `job`. `interval`
+    /// is the interval of the waiting work, as the module's documentation defines it.
     fn overdue(&self, job: &UnfinishedJob, ordinal: u32, interval: Duration) -> Option<Obstacle> {
         let least = if job.accepted.contains(ordinal) { Duration::ZERO } else { LONG_OFFER };
         let patience = self.patience(interval).max(least);
@@ -483,6 +517,19 @@ impl Search<'_> {
 
         let found = self.context.presence.where_is(&minion);
         if found.presence != Presence::Disconnected {
+            // Giving up on this job or killing it would only move the wait to the next one.
+            if !job.accepted.contains(ordinal)
+                && let Ok(Some(earlier)) = self.tables.blocking_given_up_run(jid, Ordinal(ordinal))
+            {
+                return (self.now.since(started) >= self.long_run).then(|| Obstacle {
+                    since: started,
+                    waits_for: format!("job {jid} on {name}, which still has a given-up run"),
+                    remedy: format!(
+                        "stop that run with `saltern job kill {earlier}`; for details, run \
+                         `saltern job why {jid} {argument}`"
+                    ),
+                });
+            }
             return (self.now.since(started) >= self.long_run).then(|| Obstacle {
                 since: started,
                 waits_for: format!("job {jid} on {name}, which is connected but does not finish"),
@@ -504,7 +551,7 @@ impl Search<'_> {
         })
     }
 
-    /// Returns the time after which work with this `interval` has waited too long.
+    /// Returns how long work with this `interval` may wait before it is stalled.
     fn patience(&self, interval: Duration) -> Duration {
         interval.saturating_mul(INTERVALS).min(self.long_run)
     }

@@ -4,16 +4,22 @@
 //! gateway therefore infers the job from those that the minion has been sent and has not returned.
 //! That is exact while the minion runs one job at a time. A request that belongs to no job gets the
 //! current revisions, but no files while the freeze of a restore stands.
+//!
+//! A run that an operator has given up on counts until it has returned or the minion says that it
+//! is gone. The minion gets no other state run in that time, because none can be claimed.
 
 use crate::context::{Context, Minion, unreadable};
+use saltern_model::batch::EndReason;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::pillar::MARKS_KEY;
 use saltern_wire::plan::DEPLOY;
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::CallError;
+use saltern_wire::stock::is_state_run;
 use saltern_wire::{JobId, Map, Value};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The time for which a job other than a state run pins the files. Such a job fetches its files
@@ -30,12 +36,14 @@ pub(crate) struct RunningJob {
     pub revisions: Revisions,
     /// The time since the job was sent to the minion.
     age: Duration,
+    /// Whether the job was killed and given up on. The kill may not have reached the minion.
+    is_killed: bool,
 }
 
 impl RunningJob {
     /// Returns whether the job calls a function that runs or renders states.
     pub(crate) fn is_state_run(&self) -> bool {
-        self.call.function.starts_with("state.") && self.call.function != "state.running"
+        is_state_run(&self.call.function)
     }
 
     /// Returns whether Salt may set up its state compiler for the job. A sync does so to find the
@@ -81,11 +89,19 @@ pub(crate) fn running_jobs(
     let open = tables.open_jobs_for(minion.ordinal).into_iter().rev();
     let accepted = open.filter(|open| open.accepted && !tables.is_killed(&open.jid));
 
-    let mut jobs = Vec::new();
+    // The given-up runs are read last, so that a run is found even if it is given up on just now.
+    let mut runs = BTreeMap::new();
     for jid in accepted.take(JOBS_MAX).map(|open| open.jid) {
+        if let Some((_, sent)) = tables.progress_of(&jid, minion.ordinal).map_err(unreadable)? {
+            runs.insert(jid, sent);
+        }
+    }
+    runs.extend(tables.given_up_runs(minion.ordinal));
+
+    let mut jobs = Vec::new();
+    for (jid, sent) in runs {
         if let Some(mut job) = tables.decoded_job(&jid).map_err(unreadable)?
             && let Some(revisions) = job.revisions.take()
-            && let Some((_, sent)) = tables.progress_of(&jid, minion.ordinal).map_err(unreadable)?
         {
             let age = tables.time().since(sent);
             // A job that no master can open must not hold up the minion's other requests.
@@ -93,7 +109,8 @@ pub(crate) fn running_jobs(
                 Err(SensitiveError::NoKey(_)) => return Err(CallError::Unknown),
                 opened => opened.unwrap_or_else(|_| job.invocation()),
             };
-            jobs.push(RunningJob { jid, call, revisions, age });
+            let is_killed = tables.end_reason(&jid).map_err(unreadable)? == Some(EndReason::Killed);
+            jobs.push(RunningJob { jid, call, revisions, age, is_killed });
         }
     }
     Ok(jobs)
@@ -120,6 +137,11 @@ pub(crate) fn for_pillar(mut jobs: Vec<RunningJob>, overrides: &Map) -> Option<R
 
 /// Returns the one of `jobs` that the minion has started last.
 pub(crate) fn started_last(mut jobs: Vec<RunningJob>) -> Option<RunningJob> {
+    // A run that was queued behind a killed one starts as soon as the kill arrives.
+    if jobs.iter().any(|job| job.is_state_run() && !job.is_killed) {
+        jobs.retain(|job| !job.is_killed);
+    }
+
     jobs.sort_by_key(|job| (Reverse(job.age), job.jid));
     let first_run = jobs.iter().find(|job| job.is_state_run()).map(|job| job.jid);
     jobs.into_iter().rfind(|job| !job.is_queued() || Some(job.jid) == first_run)
@@ -138,6 +160,7 @@ mod tests {
             call: Invocation { function: function.into(), arguments: Vec::new(), keywords },
             revisions: Revisions::default(),
             age: Duration::from_secs(age_seconds),
+            is_killed: false,
         }
     }
 
@@ -164,6 +187,15 @@ mod tests {
 
         assert_eq!(age(for_files(jobs())), Some(1));
         assert_eq!(age(for_pillar(jobs(), &Map::new())), Some(1));
+    }
+
+    #[test]
+    fn a_killed_and_given_up_run_keeps_its_files_unless_another_run_is_queued() {
+        let killed = || RunningJob { is_killed: true, ..job(600, "state.apply", json!({})) };
+        let queued = job(20, "state.apply", json!({"queue": true}));
+
+        assert_eq!(age(for_files(vec![killed(), job(1, "cmd.script", json!({}))])), Some(600));
+        assert_eq!(age(for_files(vec![killed(), queued])), Some(20));
     }
 
     #[test]

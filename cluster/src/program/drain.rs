@@ -80,6 +80,9 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
     for step in &response.plan.steps {
         let _ = stdio::print_line(step);
     }
+    for warning in &response.plan.warnings {
+        stdio::print_warning(warning);
+    }
 
     // Poll with dry runs until the drain is complete, and print each change of its status.
     let mut last_printed = None;

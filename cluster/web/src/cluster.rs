@@ -442,8 +442,22 @@ fn details_section(status: &ClusterStatus) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use super::regions_to_forecast;
+    use super::{errors, regions_to_forecast};
     use crate::tests::cluster_status;
+
+    #[test]
+    fn a_full_disk_is_named_instead_of_the_quorum_that_it_has_cost() {
+        let mut status = cluster_status("east");
+        status.quorum = false;
+        status.members[0].reachable = true;
+        status.members[0].quarantined = None;
+        assert!(errors(&status)[0].starts_with("No quorum"));
+
+        status.members[0].disk_full = true;
+        let errors = errors(&status);
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        assert!(errors[0].starts_with("Not every master can write: the disk of "), "{errors:?}");
+    }
 
     #[test]
     fn the_loss_of_a_region_is_forecast_only_if_there_is_another() {

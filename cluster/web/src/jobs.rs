@@ -751,8 +751,7 @@ pub async fn confirm_give_up(
         }
         p {
             "The job may still be running on this minion, and will not be stopped there. The "
-            "minion will count as failed, and the next minions and steps will start. A run on a "
-            "stock minion will continue with the current files and pillar."
+            "minion will count as failed, and the next minions and steps will start."
         }
         form method="post" action=(job_path(job.jid).segment("give-up")) {
             (form_key_field(&viewer))

@@ -340,6 +340,16 @@ impl Browser {
         self.call("Input.insertText", json!({ "text": text })).map(drop)
     }
 
+    /// Signs in with `token` on the sign-in page, which has to be open.
+    ///
+    /// Fails if the page does not accept the token.
+    pub fn sign_in(&mut self, token: &str) -> anyhow::Result<()> {
+        self.tab_to("#token")?;
+        self.type_in(token)?;
+        self.press("Enter")?;
+        self.wait_for("Signed in as")
+    }
+
     /// Emulates a screen that is `width` pixels wide, with the dark or the light colour scheme.
     ///
     /// Fails if the browser does not respond.

@@ -77,6 +77,33 @@ async fn a_stock_minion_gets_the_files_and_the_pillar_of_its_job() -> anyhow::Re
 }
 
 #[tokio::test]
+async fn a_given_up_run_keeps_its_revisions_and_the_next_run_gets_its_own() -> anyhow::Result<()> {
+    let mut fleet = StockFleet::start(1).await?;
+    let _minion =
+        fleet.add_minion("web", Release::V3008, json!({"pillar_mask_output": false})).await?;
+    fleet.shell.run(&format!("set -e; {TREES}"))?;
+    let first = fleet.submit("web", "state.apply", &["held".into()]).await?;
+    fleet.shell.retry("test -e $LAB/web/held")?;
+
+    fleet.shell.run(&format!("saltern job give-up {first} web --yes"))?;
+    fleet.shell.run(
+        "cd $LAB && sed -i s/first/second/ salt/edition pillar/app.sls && \
+         sed s/editions/later/ salt/held.sls >salt/later.sls && \
+         saltern files push salt && saltern files push pillar --pillar",
+    )?;
+    let second = fleet.submit("web", "state.apply", &["later".into()]).await?;
+    fleet.shell.retry(&format!("saltern job why {second} web | grep {first}"))?;
+    fleet.shell.run("touch $LAB/web/released")?;
+
+    for jid in [first, second] {
+        let returned = fleet.wait_for_return(jid).await?;
+        ensure!(returned.success, "{returned:?}");
+    }
+    fleet.shell.check_output("cat $LAB/web/editions", 0, &["first first"])?;
+    fleet.shell.check_output("cat $LAB/web/later", 0, &["second second"]).map(drop)
+}
+
+#[tokio::test]
 async fn a_return_waits_for_a_slow_pillar_to_be_masked() -> anyhow::Result<()> {
     let master_extra = "pillar_host_access: true\n".into();
     let options = RealClusterOptions { masters: 1, master_extra, ..RealClusterOptions::default() };

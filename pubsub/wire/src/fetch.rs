@@ -12,7 +12,7 @@ use crate::files::{Environment, ObjectId, TreeKind};
 use crate::function::Invocation;
 use crate::stale::Staleness;
 use crate::target::NodeGroups;
-use crate::{ClusterId, LogicalTime, Value};
+use crate::{ClusterId, JobId, LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -103,6 +103,31 @@ pub struct EnvironmentStop {
     pub environment: Environment,
     /// The place of the rollback or the freeze in the log.
     pub age: RevisionAge,
+    /// The minion's running jobs that the masters let continue, as they would a job that has not
+    /// started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub spared: Vec<JobId>,
+}
+
+impl EnvironmentStop {
+    /// Returns whether this stops a run of the job `jid` with older revisions. `selected` is the
+    /// run's `saltenv` or `pillarenv`, which may come from the minion's own configuration.
+    pub fn stops_run(&self, jid: Option<JobId>, selected: &Value) -> bool {
+        let is_spared = jid.is_some_and(|jid| self.spared.contains(&jid));
+        !is_spared && names_environment(selected, &self.environment) != Some(false)
+    }
+}
+
+/// Returns the parameter with which a call selects an environment of `tree`.
+pub fn environment_parameter(tree: TreeKind) -> &'static str {
+    if tree == TreeKind::Pillar { "pillarenv" } else { "saltenv" }
+}
+
+/// Returns whether `selected`, the value of `saltenv` or `pillarenv`, names `environment`. Returns
+/// `None` if it names no environment.
+pub fn names_environment(selected: &Value, environment: &Environment) -> Option<bool> {
+    let names = selected.as_str().filter(|names| !names.is_empty())?;
+    Some(names.split(',').any(|name| name.trim() == environment.as_str()))
 }
 
 impl RevisionAges {

@@ -113,10 +113,15 @@ fn has_no_failed_state(value: &Value) -> bool {
     let Some(entries) = value.as_object().filter(|entries| !entries.is_empty()) else {
         return false;
     };
-    entries.values().filter(|entry| entry.is_object()).all(|entry| match entry.get("result") {
-        Some(result) => *result != false,
-        None => has_no_failed_state(entry),
-    })
+    !entries.values().any(fails_run)
+}
+
+/// Returns whether `entry`, one value in the return of a state run, makes that run a failure.
+pub fn fails_run(entry: &Value) -> bool {
+    match entry.get("result") {
+        Some(result) => *result == false,
+        None => entry.is_object() && !has_no_failed_state(entry),
+    }
 }
 
 /// Returns whether a job of `function` can be left out. This depends on the name alone, so the

@@ -12,6 +12,11 @@ pub const RECOMMENDED_MAX_EVENT_SIZE: u64 = 100 * 1024 * 1024;
 /// The recommended `master_alive_interval` of a stock minion in failover mode, in seconds.
 pub const RECOMMENDED_ALIVE_INTERVAL: u64 = 5;
 
+/// Returns whether Salt runs or renders states for a call of `function`.
+pub fn is_state_run(function: &str) -> bool {
+    function.starts_with("state.") && function != "state.running"
+}
+
 /// The program that a minion runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

@@ -24,8 +24,8 @@ pub const BATCH_DURATION_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// whatever this margin is.
 pub const OFFER_CUTOFF_MS: u64 = 10_000;
 
-/// The maximum number of minions on which one command gives up. Their ids have to fit into a log
-/// entry.
+/// The maximum number of minions that one `saltern job give-up` can name. Their ids have to fit
+/// into one log entry.
 pub const GIVEN_UP_MINIONS_MAX: usize = 1000;
 
 /// The rules by which a batch job is handed out to its minions.
@@ -44,15 +44,18 @@ pub struct BatchPolicy {
     /// milliseconds (at least 1). The job is no longer offered during the last 10 seconds.
     #[serde(rename = "turn_ms")]
     pub slot_timeout_ms: u64,
-    /// Whether a minion gets its slot only when it has left all earlier ordered jobs of the same
-    /// reactor rule.
+    /// Whether a minion gets its slot only after all earlier ordered jobs of the same reactor rule
+    /// have ended for that minion.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ordered: bool,
 }
 
 impl BatchPolicy {
-    /// Returns whether the job is a batch in Salt's sense. Any other job has a policy only for the
-    /// sake of its order, and is not shown as a batch.
+    /// Returns whether the job is a batch as Salt's users know it, which limits how many minions
+    /// run it at once.
+    ///
+    /// Returns `false` for an ordered job with a size of 100 %. Such a job uses slots only to keep
+    /// the jobs of its rule in order, and is not shown as a batch.
     pub fn limits_concurrency(&self) -> bool {
         !self.ordered || self.size != BatchSize::ALL
     }

@@ -215,6 +215,14 @@ const ROWS: &[EventType] = &[
         fields: &[JID, ("user", "The user or token that froze the environment.")],
     },
     EventType {
+        tag: "salt/job/<jid>/unordered",
+        salt_tag: None,
+        source: Source::Log,
+        description: "The queued job of a rule was skipped, because the rule was changed to \
+                      `ordered: false`.",
+        fields: &[JID, ("user", "The user or token that changed the rule.")],
+    },
+    EventType {
         tag: "salt/job/<jid>/done",
         salt_tag: None,
         source: Source::Log,

@@ -18,7 +18,8 @@ pub enum WorkKind {
     Rollout,
     /// A job that cannot be paused, such as a deployment that waits for offline hosts.
     WaitingJob,
-    /// The job of a reactor rule. It is ended instead of paused.
+    /// An ordered job of a reactor rule. A freeze ends it instead of pausing it, because a paused
+    /// job would hold up the rule's later jobs.
     RuleJob,
 }
 

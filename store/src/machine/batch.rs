@@ -147,7 +147,8 @@ pub(super) fn advance(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreE
     }
 }
 
-/// Offers the free slots of the job `jid` like [`advance`], but leaves a job alone that has ended.
+/// Offers the free slots of the job `jid` like [`advance`]. Does nothing if the job was ended
+/// early, or if its work has been deferred to the next tick.
 pub(super) fn offer_if_running(tx: &mut Transaction<'_>, jid: JobId) {
     let open_job = tx.index.open.get(&jid);
     if open_job.is_some_and(|job| job.deferred_at.is_none() && job.status.end_reason.is_none()) {
@@ -155,8 +156,8 @@ pub(super) fn offer_if_running(tx: &mut Transaction<'_>, jid: JobId) {
     }
 }
 
-/// Returns the queued minions of the job `jid` that earlier jobs of its rule allow to take a free
-/// slot, or `None` if the job is not ordered.
+/// Returns the queued minions of the job `jid` that wait for no earlier job of its rule, at most as
+/// many as there are free slots. Returns `None` if the job is not ordered.
 fn minions_in_turn(tx: &Transaction<'_>, jid: JobId) -> Option<RoaringBitmap> {
     if planted::is(Planted::EarlierJobsIgnored) {
         return None;
@@ -165,7 +166,8 @@ fn minions_in_turn(tx: &Transaction<'_>, jid: JobId) -> Option<RoaringBitmap> {
     let open_job = tx.index.open.get(&jid).filter(|job| job.ordering_rule().is_some())?;
     let free_slots = open_job.batch.as_ref()?.size.saturating_sub(open_job.running());
 
-    // One more than a step can offer shows that the next tick has to continue.
+    // Ask for one minion more than a step can handle, so that the caller can tell whether any are
+    // left for the next tick.
     let limit = cast::saturating::<usize>(free_slots).min(MINIONS_PER_STEP_MAX + 1);
     Some(tx.index.unblocked_minions(jid, limit))
 }
@@ -191,7 +193,7 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
     if open_job.status.paused || time >= expires {
         return;
     }
-    let Some(batch) = &mut open_job.batch else { return };
+    let Some(batch) = &open_job.batch else { return };
 
     // A slot stays taken during its cooldown, after its minion has finished.
     let free_slots = batch.size.saturating_sub(running + batch.cooldowns.len() as u64);
@@ -206,7 +208,8 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
         return;
     }
 
-    // Nothing advances this job when another run of its schedule frees a slot, so it looks again.
+    // This job is not woken when another run of its schedule frees a slot. So if it can use no slot
+    // now, it tries again at the next tick.
     let usable_slots = free_slots.saturating_sub(cast::saturating::<usize>(taken_elsewhere));
     let minions: RoaringBitmap =
         candidates.iter().take(usable_slots.min(MINIONS_PER_STEP_MAX)).collect();
@@ -215,8 +218,26 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
         return;
     }
 
-    // Give each of these minions a deadline for accepting the job.
-    let deadline = batch.slot_deadline(time, expires);
+    // If the step limit or another run leaves slots unused, the next tick offers them.
+    let has_unused_slots = free_slots > MINIONS_PER_STEP_MAX || taken_elsewhere > 0;
+    let are_others_in_turn = in_turn.is_none_or(|in_turn| in_turn.len() > minions.len());
+    if has_unused_slots && !open_job.queued.is_subset(&minions) && are_others_in_turn {
+        defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
+    }
+
+    let minions = super::order::overtake_suspended_jobs(tx, jid, minions);
+    if !minions.is_empty() {
+        give_slots(tx, jid, minions);
+    }
+}
+
+/// Gives each of the queued `minions` a slot in the batch `jid`, with a deadline for accepting it.
+fn give_slots(tx: &mut Transaction<'_>, jid: JobId, minions: RoaringBitmap) {
+    let time = tx.time;
+    let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
+    let Some(batch) = &mut open_job.batch else { return };
+
+    let deadline = batch.slot_deadline(time, open_job.expires);
     for ordinal in &minions {
         batch.slot_deadlines.insert(ordinal, deadline);
         timeline::put(
@@ -231,15 +252,6 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
 
     open_job.queued -= &minions;
     open_job.waiting |= &minions;
-
-    // If the step limit or another run left slots unused, the next tick offers them.
-    let has_unused_slots = free_slots > MINIONS_PER_STEP_MAX || taken_elsewhere > 0;
-    let are_others_in_turn = in_turn.is_none_or(|in_turn| in_turn.len() > minions.len());
-    if has_unused_slots && !open_job.queued.is_empty() && are_others_in_turn {
-        defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
-    }
-
-    tx.overtaken_turns.extend(tx.index.turns_overtaken_by(jid, &minions));
     tx.effects.push(Effect::Released { jid, ordinals: minions });
 }
 
@@ -473,7 +485,8 @@ pub(super) fn end_for_freeze(tx: &mut Transaction<'_>, jid: JobId, by: &str) {
     end_deferred(tx, jid, EndReason::Frozen, by);
 }
 
-/// Ends the job `jid` on behalf of the user `by`, and leaves its minions to later `Tick` commands.
+/// Ends the job `jid` on behalf of the user `by`. Later `Tick` commands mark the minions that have
+/// not started it as killed or skipped.
 pub(super) fn end_deferred(tx: &mut Transaction<'_>, jid: JobId, reason: EndReason, by: &str) {
     set_status(tx, jid, JobStatus::unpaused(Some(reason)), Some(by));
     advance_at_next_tick(tx, jid);

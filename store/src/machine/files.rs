@@ -6,7 +6,8 @@
 //! - Updates are compare-and-swap. If two new revisions are based on the same one, the second is
 //!   rejected.
 //! - The newest [`REVISIONS_KEPT`] revisions of each environment stay usable, and so do the
-//!   revisions that open jobs refer to, and the last good revisions of hosts (ADR 127).
+//!   revisions that open jobs and given-up runs refer to, and the last good revisions of hosts
+//!   (ADR 127).
 //! - Only a rollback changes a frozen environment. A rollback also freezes it, so no source can
 //!   undo the rollback (ADR 71). Both pause the open work that could spread another revision.
 //! - In a protected environment, a new revision is only staged, unless it is a rollback. The
@@ -102,6 +103,14 @@ pub(super) fn apply(
             let mut removed_kinds: BTreeSet<_> = before.map(|source| source.kind).collect();
             removed_kinds.retain(|kind| advance.sources.iter().all(|source| source.kind != *kind));
             row.stale.retain(|stale| !removed_kinds.contains(&stale.kind));
+
+            // The operator of a rollback is remembered only while its revision is kept.
+            let kept = &row.revisions;
+            row.rollback_actors
+                .retain(|(version, _)| kept.iter().any(|one| one.version == *version));
+            if let Some(actor) = actor.filter(|_| advance.restores.is_some()) {
+                row.rollback_actors.push((revision.version, actor.clone()));
+            }
 
             row.hidden = advance.hidden.iter().take(HIDDEN_FILES_MAX).cloned().collect();
             if revision.is_staged {
@@ -207,13 +216,15 @@ pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Returns the revisions of files and pillar that open jobs, orchestrations and rollouts refer to.
-/// These must stay usable regardless of their age.
+/// Returns the revisions of files and pillar that open jobs, given-up runs, orchestrations and
+/// rollouts refer to. These must stay usable regardless of their age.
 pub(crate) fn revisions_in_use(index: &Index) -> BTreeSet<ObjectId> {
     let of_jobs = index.open.values().flat_map(|open| &open.revisions);
     let of_workflows = super::automation::workflow::all(index).flat_map(|open| &open.revisions);
     let of_rollbacks = super::automation::rollout::rollback_commits(index);
-    of_jobs.chain(of_workflows).chain(of_rollbacks).copied().collect()
+    let given_up = index.given_up.values().flat_map(|runs| runs.values());
+    let of_runs = given_up.flat_map(|run| &run.revisions);
+    of_jobs.chain(of_runs).chain(of_workflows).chain(of_rollbacks).copied().collect()
 }
 
 /// Returns the current revision of every environment of files and pillar, with the node groups and
@@ -427,6 +438,7 @@ pub(super) fn require_unchanged(
         revisions: Vec::new(),
         stale: Vec::new(),
         hidden: Vec::new(),
+        rollback_actors: Vec::new(),
     });
 
     if row.newest().map(|newest| newest.version) == previous {

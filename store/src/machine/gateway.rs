@@ -277,6 +277,11 @@ fn claim(tx: &mut Transaction<'_>, claim: Claim) -> Result<bool, StoreError> {
         return Ok(open.accepted.contains(minion.0) && claims.contains(&claim));
     }
 
+    // The job is offered again, and can be claimed once the earlier run is known to have ended.
+    if super::given_up::blocking_run(&tx.overlay, tx.index, jid, minion)?.is_some() {
+        return Ok(false);
+    }
+
     claims.push(claim);
     claims.drain(..claims.len().saturating_sub(RECENT_CLAIMS_MAX));
     gateway::put_claims(&mut tx.overlay, minion, claims);

@@ -68,7 +68,9 @@ pub(super) fn record_return(
         return Ok(());
     }
 
-    // A mistyped name is a problem of the call. Salt has the same error for a name in the top file.
+    // An SLS name that does not exist is the caller's mistake, and says nothing about the host. In
+    // a highstate, the same error means that the top file is wrong, so there it counts as a
+    // failure.
     if states.lacks_named_sls && call.selection != Selection::Highstate {
         return Ok(());
     }

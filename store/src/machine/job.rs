@@ -5,7 +5,7 @@
 //!               │  └──────────────── Record ─────────────▶       ▲
 //!               ├── Tick after the TTL ──▶ expired ──── Record ──┤
 //!               ├── key gone (also from accepted) ─▶ unreachable ┤
-//!               ├── GiveUp (from any) ─▶ given up ─── Record ───┤
+//!               ├── GiveUp (from any) ─▶ given up ──── Record ───┤
 //!               └── End ─▶ killed ──────────────────── Record ───┘
 //! ```
 //!
@@ -17,7 +17,7 @@
 //! `Index::open` mirrors the states in which a return is outstanding.
 
 use super::automation::{effect, rollout, workflow};
-use super::{ApplyError, Transaction, batch, deployment, order, quota};
+use super::{ApplyError, Transaction, batch, deployment, given_up, order, quota};
 use crate::clock::ClusterClock;
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
@@ -272,6 +272,8 @@ pub(super) fn mark_unreachable(
     tx: &mut Transaction<'_>,
     ordinal: Ordinal,
 ) -> Result<(), StoreError> {
+    given_up::forget_minion(tx, ordinal);
+
     let outstanding_jobs: Vec<JobId> = tx
         .index
         .open
@@ -320,12 +322,16 @@ pub(super) fn give_up(
     for ordinal in ordinals {
         rollout::lose_given_up(tx, jid, ordinal);
 
-        // The masters go on serving the run of a given-up minion. A queued minion has none, and
-        // neither has one that is only offered a batch, because its claim will be denied.
+        // `GivenUp` means that the minion may still be running the job, so the masters go on
+        // answering its requests. Use `Expired` for a minion that certainly is not running it: one
+        // that is queued, or that has not claimed its slot in a batch and now no longer can.
         let has_no_run = tx.index.open.get(&jid).is_some_and(|open| {
             open.queued.contains(ordinal.0)
                 || (open.batch.is_some() && !open.accepted.contains(ordinal.0))
         });
+        if !has_no_run {
+            given_up::remember(tx, jid, ordinal)?;
+        }
         settle(tx, jid, ordinal, if has_no_run { Progress::Expired } else { Progress::GivenUp })?;
     }
     batch::handle_minion_failure(tx, jid);
@@ -411,6 +417,7 @@ pub(super) fn put_result(
     }
 
     put_progress(tx, jid, ordinal, progress);
+    given_up::forget(tx, jid, ordinal);
     effect::count_failure(tx, jid, ordinal, progress)?;
     workflow::wake_owner(tx, jid);
     if let Some(open) = tx.index.open.get_mut(&jid) {

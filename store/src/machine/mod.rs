@@ -44,6 +44,7 @@ pub(crate) mod files;
 mod force_new_cluster;
 mod freeze;
 pub(crate) mod gateway;
+pub(crate) mod given_up;
 mod grain_changes;
 mod health;
 mod job;
@@ -125,10 +126,16 @@ pub(crate) struct Transaction<'a> {
     effect_causes: event::EffectCauses,
     /// The orchestrations and rollouts whose jobs the current command has changed.
     woken: BTreeSet<AutomationId>,
-    /// The minions that have left an ordered job in the current command, by the job's rule.
+    /// The minions for which an ordered job has ended in the current command, by the job's rule.
+    /// They are offered their next jobs after the command.
     ended_turns: BTreeMap<AutomationId, RoaringBitmap>,
-    /// The suspended jobs, each with a minion that the current command has offered a later job.
+    /// The ordered jobs that the current command has passed over, because a jump of the clocks has
+    /// suspended them. Each comes with the minion that was offered a later job, and for which it
+    /// must now expire.
     overtaken_turns: Vec<(JobId, Ordinal)>,
+    /// The number of turns that the current command has overtaken, including those that have
+    /// already expired.
+    overtaken_count: usize,
     /// Whether an operator has asked for the actions of the current command on automations, so that
     /// its jobs ignore the maintenance window of their rule or schedule.
     ignores_windows: bool,
@@ -182,6 +189,7 @@ impl<'a> Transaction<'a> {
             woken: BTreeSet::new(),
             ended_turns: BTreeMap::new(),
             overtaken_turns: Vec::new(),
+            overtaken_count: 0,
             ignores_windows: false,
             settings_dirty: false,
             audit_head_dirty: false,
@@ -223,6 +231,7 @@ fn apply_proposal(
     tx.proposer = proposal.by;
     tx.log_index = log_index;
     tx.effects.clear();
+    tx.overtaken_count = 0;
 
     // Minions cannot claim batch slots while nothing is committed, so a long gap since the previous
     // entry restarts the slots' timeouts.

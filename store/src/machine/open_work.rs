@@ -23,7 +23,7 @@ use saltern_model::automation::workflow::WorkflowKind;
 use saltern_model::freeze::FreezeScope;
 use saltern_model::open_work::{OpenWork, WorkKind};
 use saltern_model::rollout::Rollout;
-use saltern_wire::fetch::Revisions;
+use saltern_wire::fetch::{Revisions, environment_parameter, names_environment};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, PLAN};
@@ -215,6 +215,21 @@ pub(crate) fn find(
     Ok(found)
 }
 
+/// Returns whether `job` may continue after `actor` has made revisions `unwanted`.
+///
+/// Fails only on a storage error.
+pub(crate) fn spares_job(
+    read: &impl Read,
+    index: &Index,
+    time: LogicalTime,
+    actor: Option<&Actor>,
+    unwanted: &Unwanted<'_>,
+    job: &Job,
+) -> Result<bool, StoreError> {
+    let Some(reach) = unwanted.reach_of_job(job) else { return Ok(true) };
+    is_spared(read, index, time, actor, job.jid, reach)
+}
+
 /// Returns whether a freeze or a rollback by `actor` lets the work `jid` with `reach` continue.
 fn is_spared(
     read: &impl Read,
@@ -261,7 +276,7 @@ fn may_spread_revisions(open: &OpenJob) -> bool {
 impl Unwanted<'_> {
     /// Returns how `job` may read an unwanted revision, if at all.
     fn reach_of_job(&self, job: &Job) -> Option<Reach> {
-        let name = self.parameter();
+        let name = environment_parameter(self.tree);
         let names = job.excerpt.parameters.of(&job.function);
         let position = names.iter().position(|parameter| parameter == name);
         let selected = job.keywords.get(name).or_else(|| job.arguments.get(position?));
@@ -297,7 +312,7 @@ impl Unwanted<'_> {
         if record.has_ended() || record.stop.is_some() {
             return Ok(None);
         }
-        let name = self.parameter();
+        let name = environment_parameter(self.tree);
         let reach = self.reach(&record.spec.revisions, record.spec.named(&[name]).get(name));
         if reach.is_none() {
             return Ok(None);
@@ -311,19 +326,19 @@ impl Unwanted<'_> {
     }
 
     /// Returns how a run at `revisions` may read an unwanted one. `selected` is the run's
-    /// argument for [`Self::parameter`].
+    /// argument for [`environment_parameter`].
     fn reach(&self, revisions: &Revisions, selected: Option<&Value>) -> Option<Reach> {
         let commit = revisions.for_tree(self.tree).get(self.environment);
-        let is_own = |name: &str| name.trim() == self.environment.as_str();
-        let selected = selected.and_then(Value::as_str).filter(|names| !names.is_empty());
 
         if commit.is_none_or(|commit| Some(*commit) == self.restored) {
             return None;
         }
-        match selected {
+        match selected.and_then(|names| names_environment(names, self.environment)) {
             None => Some(self.default_reach()),
-            Some(names) if names.split(',').any(is_own) => Some(Reach::Direct),
-            Some(_) => (self.tree == TreeKind::Files && self.is_base()).then_some(Reach::Indirect),
+            Some(true) => Some(Reach::Direct),
+            Some(false) => {
+                (self.tree == TreeKind::Files && self.is_base()).then_some(Reach::Indirect)
+            }
         }
     }
 
@@ -335,10 +350,5 @@ impl Unwanted<'_> {
     /// Returns whether the environment is `base`.
     fn is_base(&self) -> bool {
         *self.environment == Environment::base()
-    }
-
-    /// Returns the parameter with which a call selects an environment of this tree.
-    fn parameter(&self) -> &'static str {
-        if self.tree == TreeKind::Pillar { "pillarenv" } else { "saltenv" }
     }
 }

@@ -9,21 +9,49 @@
 //! - A minion has a slot in at most one ordered job of a rule. Only a job that a jump of the clocks
 //!   has suspended is passed over, and it then expires for that minion.
 //! - When a minion leaves a job for any reason, the same log entry offers it the next one.
-//!   The exception is a paused rule, whose jobs wait until it is resumed.
+//!   The exceptions are a paused rule, whose jobs wait until it is resumed, and a job whose work
+//!   has been deferred to a tick.
 //! - A minion waits only for its own earlier jobs, and never for another minion.
 
 use super::{Transaction, batch, job};
 use crate::error::StoreError;
+use roaring::RoaringBitmap;
 use saltern_model::automation::AutomationId;
 use saltern_model::batch::EndReason;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, Ordinal};
+
+/// The number of overtaken turns after which one command overtakes no more. The last minion may
+/// exceed it by its rule's backlog. Each turn costs a row and a notification.
+const OVERTAKEN_PER_COMMAND_MAX: usize = 4096;
 
 /// Notes that the open job `jid` no longer waits for the minion `ordinal`, for [`offer_next_jobs`].
 pub(super) fn end_turn(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
     if let Some(rule) = tx.index.open.get(&jid).and_then(|open| open.ordering_rule()) {
         tx.ended_turns.entry(rule.clone()).or_default().insert(ordinal.0);
     }
+}
+
+/// Notes the suspended jobs that an offer of the job `jid` to `minions` overtakes, for
+/// [`offer_next_jobs`], and returns the minions that may get the offer now.
+///
+/// A minion's overtaken jobs must expire in the entry that makes its offer. If they are too many
+/// for this command, the offer waits for a later tick.
+pub(super) fn overtake_suspended_jobs(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    mut minions: RoaringBitmap,
+) -> RoaringBitmap {
+    let wanted = minions.len();
+    let limit = OVERTAKEN_PER_COMMAND_MAX.saturating_sub(tx.overtaken_count);
+    let turns = tx.index.turns_overtaken_by(jid, &mut minions, limit);
+    tx.overtaken_count += turns.len();
+    tx.overtaken_turns.extend(turns);
+
+    if minions.len() < wanted {
+        batch::advance_at_next_tick(tx, jid);
+    }
+    minions
 }
 
 /// Offers the next job to each minion that has left an ordered job in the current command, and

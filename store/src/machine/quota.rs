@@ -192,9 +192,9 @@ pub(super) fn meter_targets(tx: &mut Transaction<'_>, job: &Job) {
     }
 }
 
-/// Adds the `bytes` of a row that the return of `minion` for the job `jid` has rewritten to the
-/// running meter. The meter sees only the row's growth, so tiny returns could otherwise make the
-/// masters write a large row without limit.
+/// Charges the quota of `minion` for a row of `bytes` bytes, which its return for the job `jid` has
+/// rewritten. The meter by itself counts only how much a row grows. Without this charge, a minion
+/// could send tiny returns that make the masters rewrite a large row without limit.
 ///
 /// Nothing is added if another account has opened the job, because that account could then use up
 /// the minion's quota.

@@ -14,6 +14,7 @@
 //! is unusable is recorded as a failure, with its defect. Rejecting it would also reject the other
 //! minions' returns in the same log entry, and dropping it would leave the job open.
 
+use super::automation::effect;
 use super::job::{self, Involvement};
 use super::{ApplyError, Transaction, health, orphan, quota};
 use crate::command::{Effect, Reply};
@@ -309,6 +310,9 @@ fn record_complete_return(
 
     let progress =
         if is_left_out(tx, jid, summary)? { Progress::LeftOut } else { progress_of(summary) };
+    if progress == Progress::LeftOut && summary.as_ref().is_ok_and(|summary| summary.is_disabled) {
+        effect::count_disabled_highstate(tx, jid, ordinal)?;
+    }
     if had_refused {
         job::replace_result(tx, jid, ordinal, progress)?;
     } else {

@@ -100,6 +100,7 @@ pub(super) fn delete_expired_jobs(
     let jids =
         due.iter().map(|(_, subject)| super::tick::jid(subject)).collect::<Result<Vec<_>, _>>()?;
     let jids = super::automation::workflow::retain_jobs(tx, jids)?;
+    let jids = super::given_up::retain_jobs(tx, jids);
     for jid in &jids {
         tx.closed_jobs.insert(*jid, None);
     }

@@ -137,6 +137,7 @@ fn due_max(kind: TimerKind) -> usize {
         | TimerKind::DeniedKey
         | TimerKind::AcceptDeadline
         | TimerKind::Retention
+        | TimerKind::GivenUpRun
         | TimerKind::Orphan
         | TimerKind::JoinToken
         | TimerKind::DeferredStep
@@ -167,7 +168,7 @@ fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
         | TimerKind::SlotTimeout
         | TimerKind::SlotCooldown
         | TimerKind::DeferredStep => Duration::ZERO,
-        TimerKind::Retention | TimerKind::Orphan | TimerKind::Workflow => {
+        TimerKind::Retention | TimerKind::GivenUpRun | TimerKind::Orphan | TimerKind::Workflow => {
             seconds(index.settings.keep_jobs_seconds)
         }
         TimerKind::Enrolment | TimerKind::Freeze => Duration::ZERO,
@@ -204,6 +205,7 @@ fn fire_timer(
         TimerKind::AcceptDeadline | TimerKind::Session | TimerKind::DestroyedMachine => {}
         // `retention` deletes finished jobs in ranges.
         TimerKind::Retention => {}
+        TimerKind::GivenUpRun => super::given_up::expire(tx, subject)?,
         TimerKind::Request => table::request::delete(&mut tx.overlay, subject),
         TimerKind::Orphan => orphan::delete_orphan(tx, time, subject)?,
         TimerKind::JoinToken => master::delete_join_token(tx, time, subject),

@@ -84,8 +84,8 @@ pub(crate) struct AutomationRow {
     /// pushed, paused or resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) window: Option<WindowState>,
-    /// The ordinals of the minions on which recent jobs have failed first, and no job has succeeded
-    /// since.
+    /// The ordinal of the first failed minion of each recent failed job. A minion is removed when a
+    /// later job succeeds on it. When none is left, the automation's last error is resolved.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     #[serde(with = "saltern_wire::job::bitmap")]
     pub(crate) failing_minions: RoaringBitmap,

@@ -4,6 +4,7 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
+use saltern_model::access::Actor;
 use saltern_model::environment::{FileRevision, HiddenFile, current_of};
 use saltern_wire::LogicalTime;
 use saltern_wire::codec::Encoded;
@@ -38,6 +39,10 @@ pub(crate) struct EnvironmentRow {
     /// Up to 20 files that are not served because another source has the same path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) hidden: Vec<HiddenFile>,
+    /// The version of each rollback by an operator, with that operator, whose permissions decide
+    /// which waiting runs it stops.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) rollback_actors: Vec<(u64, Actor)>,
 }
 
 impl Encoded for EnvironmentRow {

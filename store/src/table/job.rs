@@ -51,7 +51,8 @@ pub(crate) struct JobRow {
     /// The first minion on which the job did not succeed, if a rule or a schedule has opened it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) first_failure: Option<JobFailure>,
-    /// The ordinals of the minions on which a retry of its reaction has run the job again.
+    /// The ordinals of the minions on which this job has failed, and for which `saltern reactor
+    /// retry` has since opened a new job.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     #[serde(with = "saltern_wire::job::bitmap")]
     pub(crate) retried: RoaringBitmap,
@@ -259,6 +260,26 @@ pub(crate) fn parse_slot_subject(subject: &[u8]) -> Result<(JobId, Ordinal), Sto
     let corrupt = || super::bad_key(Table::Timeline);
     let (digits, number) = subject.split_first_chunk::<16>().ok_or_else(corrupt)?;
     Ok((parse_jid(digits)?, Ordinal(u32::from_be_bytes(number.try_into().map_err(|_| corrupt())?))))
+}
+
+/// Encodes the identifier of the timer for a given-up run. It includes the time at which the run
+/// has `started`, because the minion's progress no longer has that time.
+pub(crate) fn given_up_subject(jid: JobId, ordinal: Ordinal, started: LogicalTime) -> Vec<u8> {
+    let mut subject = slot_subject(jid, ordinal);
+    subject.extend_from_slice(&started.unix_micros().to_be_bytes());
+    subject
+}
+
+/// Parses a timer's identifier that [`given_up_subject`] has built.
+///
+/// Fails with [`StoreError::BadRow`] if the subject is malformed.
+pub(crate) fn parse_given_up_subject(
+    subject: &[u8],
+) -> Result<(JobId, Ordinal, LogicalTime), StoreError> {
+    let (slot, started) =
+        subject.split_last_chunk::<8>().ok_or_else(|| super::bad_key(Table::Timeline))?;
+    let (jid, ordinal) = parse_slot_subject(slot)?;
+    Ok((jid, ordinal, LogicalTime::from_unix_micros(u64::from_be_bytes(*started))))
 }
 
 /// Stores a minion's progress in a job. The value is a format version byte (1), the progress code,

@@ -67,17 +67,21 @@ pub(crate) enum TimerKind {
     DestroyedMachine,
     /// The expiry of a login. The timer is identified by the login's id.
     Login,
+    /// The end of the period for which a run is remembered after an operator has given up on it.
+    /// The timer is identified by [`super::job::given_up_subject`].
+    GivenUpRun,
 }
 
 impl TimerKind {
     /// All kinds of timers, in the order in which the periodic `Tick` command handles them.
-    pub(crate) const ALL: [Self; 18] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::PendingKey,
         Self::DeniedKey,
         Self::AcceptDeadline,
         Self::SlotTimeout,
         Self::SlotCooldown,
         Self::DeferredStep,
+        Self::GivenUpRun,
         Self::Retention,
         Self::Request,
         Self::Orphan,
@@ -111,6 +115,7 @@ impl TimerKind {
             Self::Freeze => 14,
             Self::DestroyedMachine => 15,
             Self::Login => 16,
+            Self::GivenUpRun => 17,
             Self::Reaction => 18,
             Self::Workflow => 27,
         }

@@ -165,7 +165,7 @@ impl Tables {
         Ok(matches!(found, Some(JobEffect::Failed(_) | JobEffect::Retried(_))))
     }
 
-    /// Adds to each action of `records` what has come of its job.
+    /// Fills in the outcome of the job that each action in `records` has opened.
     fn with_job_effects(
         &self,
         mut records: Vec<ReactionRecord>,
@@ -173,7 +173,7 @@ impl Tables {
         for action in records.iter_mut().flat_map(|record| &mut record.actions) {
             let ActionOutcome::Opened(jid) = action.outcome else { continue };
 
-            // The bad row of one job must not hide the history.
+            // One corrupt job row must not make the whole history unreadable.
             action.job = match self.read_checked(|live| effect::of_job(&live.kv, jid)) {
                 Err(StoreError::BadRow(_)) => None,
                 found => found?,

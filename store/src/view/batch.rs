@@ -41,7 +41,8 @@ impl Tables {
     }
 
     /// Returns the progress of the batched job `jid`, or `None` if the job is not batched or not
-    /// open. A job that is only ordered counts as batched here.
+    /// open. Every ordered job of a rule counts as batched here, even if it does not limit
+    /// concurrency.
     pub fn batch_of(&self, jid: &JobId) -> Option<BatchView> {
         let live = self.live();
         live.index.open.get(jid).and_then(open_batch_view)
@@ -70,8 +71,9 @@ impl Tables {
         })
     }
 
-    /// Returns whether the minion `ordinal` must not continue its run of the job `jid`, which may
-    /// have closed: the job was killed, or its rollout has gone on without the offline minion.
+    /// Returns whether the minion `ordinal` must not continue its run of the job `jid`. That is so
+    /// if the job was killed, even if it has closed since. It is also so if the job's rollout has
+    /// moved on without the minion, because the minion was offline.
     ///
     /// Fails if the row of a closed job cannot be read.
     pub fn is_killed_for(&self, jid: &JobId, ordinal: Ordinal) -> Result<bool, StoreError> {
@@ -158,7 +160,8 @@ fn open_batch_view(open: &OpenJob) -> Option<BatchView> {
 }
 
 /// Returns the batch progress of the job `jid`, whether it is open or finished. Returns `None` if
-/// it is not batched. A job that is only ordered is shown as a batch while it is paused.
+/// it is not batched. An ordered job that does not limit concurrency counts as batched only while
+/// it is paused.
 pub(super) fn batch_progress(
     kv: &Arc<dyn Kv>,
     index: &Index,

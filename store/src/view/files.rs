@@ -1,19 +1,32 @@
 //! Reads the environments of files and pillar, and their revisions (git commits).
 
+use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::files::{ages_of, current_revisions, revisions_in_use};
+use crate::machine::open_work::{Unwanted, spares_job};
 use crate::table::environment::EnvironmentRow;
 use crate::table::freeze::of_environment;
+use crate::table::overlay::Read;
+use crate::table::{self, absent_if_bad};
 use crate::tables::Tables;
+use saltern_model::access::Actor;
 use saltern_model::binary::BinaryRecord;
 use saltern_model::environment::EnvironmentRecord;
-use saltern_wire::LogicalTime;
 use saltern_wire::binary::BinaryId;
 use saltern_wire::fetch::{EnvironmentStop, RevisionAge, Revisions};
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
+use saltern_wire::job::Job;
+use saltern_wire::{LogicalTime, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
+
+/// A rollback of an environment, or a freeze of it that still lasts.
+struct Stop<'a> {
+    age: RevisionAge,
+    actor: Option<&'a Actor>,
+    unwanted: Unwanted<'a>,
+}
 
 impl Tables {
     /// Returns all environments, sorted by tree (files or pillar) and name.
@@ -62,28 +75,35 @@ impl Tables {
         current_revisions(&self.live().index)
     }
 
-    /// Returns the environments of files and pillar that have been rolled back or are frozen.
-    pub fn environment_stops(&self) -> Vec<EnvironmentStop> {
-        let live = self.live();
-        let index = &live.index;
-        let Some(ages) = ages_of(index, &Revisions::default()) else { return Vec::new() };
+    /// Returns the environments of files and pillar that have been rolled back or are frozen, each
+    /// with the running state jobs of `minion` that it spares.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn environment_stops(&self, minion: Ordinal) -> Result<Vec<EnvironmentStop>, StoreError> {
+        self.read_checked(|live| {
+            let index = &live.index;
+            let Some(ages) = ages_of(index, &Revisions::default()) else { return Ok(Vec::new()) };
 
-        let mut stops = Vec::new();
-        for ((tree, environment), row) in &index.environments {
-            if !matches!(tree, TreeKind::Files | TreeKind::Pillar) {
-                continue;
-            }
-            let rollbacks = row.revisions.iter().filter(|revision| revision.restores.is_some());
+            let mut listed = Vec::new();
+            let mut jobs = None;
+            for row in index.environments.values() {
+                let stops = stops_of(index, row, ages.generation);
+                let Some(age) = stops.iter().map(|stop| stop.age).max() else { continue };
+                if jobs.is_none() {
+                    jobs = Some(running_state_jobs(&live.kv, index, minion)?);
+                }
 
-            // A freeze that a restore has brought back can have the index of another log.
-            let freeze = of_environment(&index.freezes, *tree, environment)
-                .filter(|row| row.freeze.id <= index.applied)
-                .map(|row| RevisionAge::new(ages.generation, row.freeze.id));
-            if let Some(age) = rollbacks.map(|revision| revision.age()).chain(freeze).max() {
-                stops.push(EnvironmentStop { tree: *tree, environment: environment.clone(), age });
+                let mut spared = Vec::new();
+                for job in jobs.iter().flatten() {
+                    if all_spare(&live.kv, index, &stops, job)? {
+                        spared.push(job.jid);
+                    }
+                }
+                let environment = row.name.clone();
+                listed.push(EnvironmentStop { tree: row.tree, environment, age, spared });
             }
-        }
-        stops
+            Ok(listed)
+        })
     }
 
     /// Lets a run at `revisions`, in which earlier commits were selected, take hosts back from
@@ -135,8 +155,8 @@ impl Tables {
         rows.filter_map(|row| Some((row.name.clone(), row.current()?.commit))).collect()
     }
 
-    /// Returns the git commits of files and pillar that open jobs, orchestrations and rollouts
-    /// refer to.
+    /// Returns the git commits of files and pillar that open jobs, given-up runs, orchestrations
+    /// and rollouts refer to.
     pub fn revisions_of_open_jobs(&self) -> BTreeSet<ObjectId> {
         revisions_in_use(&self.live().index)
     }
@@ -170,4 +190,69 @@ fn environment_record(index: &Index, row: &EnvironmentRow) -> Option<Environment
         hidden: row.hidden.clone(),
         freeze: of_environment(&index.freezes, row.tree, &row.name).map(|row| row.freeze.clone()),
     })
+}
+
+/// Returns the rollbacks of the environment `row`, and its freeze unless that is part of one of
+/// them. `generation` is that of the cluster.
+fn stops_of<'a>(index: &'a Index, row: &'a EnvironmentRow, generation: u64) -> Vec<Stop<'a>> {
+    let mut stops = Vec::new();
+    if !matches!(row.tree, TreeKind::Files | TreeKind::Pillar) {
+        return stops;
+    }
+    let unwanted = |restored| Unwanted { tree: row.tree, environment: &row.name, restored };
+
+    for rollback in row.revisions.iter().filter(|revision| revision.restores.is_some()) {
+        let stored = row.rollback_actors.iter().find(|(version, _)| *version == rollback.version);
+        let actor = stored.map(|(_, actor)| actor);
+        stops.push(Stop { age: rollback.age(), actor, unwanted: unwanted(Some(rollback.commit)) });
+    }
+
+    // A freeze that a restore has brought back can have the index of another log.
+    let frozen = of_environment(&index.freezes, row.tree, &row.name);
+    if let Some(frozen) = frozen.filter(|frozen| frozen.freeze.id <= index.applied) {
+        let age = RevisionAge::new(generation, frozen.freeze.id);
+        if stops.iter().all(|stop| stop.age != age) {
+            stops.push(Stop { age, actor: frozen.actor.as_ref(), unwanted: unwanted(None) });
+        }
+    }
+    stops
+}
+
+/// Returns the open jobs that run states at their own revisions, and that `minion` has accepted.
+/// A job with a bad row is left out, so that nothing spares it.
+///
+/// Fails only on a storage error.
+fn running_state_jobs(
+    read: &impl Read,
+    index: &Index,
+    minion: Ordinal,
+) -> Result<Vec<Job>, StoreError> {
+    let mut jobs = Vec::new();
+    for (jid, open) in &index.open {
+        let runs_states = open.state_call.is_some() && !open.revisions.is_empty();
+        if runs_states && open.accepted.contains(minion.0) {
+            let row = absent_if_bad(table::job::get(read, *jid))?;
+            jobs.extend(row.and_then(|row| table::job::decode_job(*jid, &row.job).ok()));
+        }
+    }
+    Ok(jobs)
+}
+
+/// Returns whether all of `stops` that came after the revisions of `job` were chosen spare it.
+///
+/// Fails only on a storage error.
+fn all_spare(
+    read: &impl Read,
+    index: &Index,
+    stops: &[Stop<'_>],
+    job: &Job,
+) -> Result<bool, StoreError> {
+    let ages = job.revisions.as_ref().and_then(|revisions| revisions.ages.as_ref());
+    let chosen = ages.and_then(|ages| ages.newest());
+    for stop in stops.iter().filter(|stop| Some(stop.age) > chosen) {
+        if !spares_job(read, index, index.time, stop.actor, &stop.unwanted, job)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

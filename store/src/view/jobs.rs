@@ -4,6 +4,7 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::job_catalog::{JobKind, JobSearch};
 use crate::kv::{Kv, Table};
+use crate::machine::given_up::blocking_run;
 use crate::returns::{ReturnDefect, decode_opaque_body};
 use crate::table::{job, returns};
 use crate::tables::Tables;
@@ -53,7 +54,8 @@ pub struct JobRecord {
     pub done: Option<LogicalTime>,
     /// The progress of the batch, if the job is batched.
     pub batch: Option<BatchView>,
-    /// The rules for the job's slots. Unlike `batch`, this is set for a job that is only ordered.
+    /// The rules for the job's slots. Unlike `batch`, this is also set for an ordered job that does
+    /// not limit concurrency.
     pub batch_policy: Option<BatchPolicy>,
 }
 
@@ -464,6 +466,26 @@ impl Tables {
             expires: open.expires,
         });
         jobs.collect()
+    }
+
+    /// Returns the jobs that the minion `ordinal` may still be running after an operator has given
+    /// up on it, each with the time at which its run started. The jobs may have closed.
+    pub fn given_up_runs(&self, ordinal: Ordinal) -> BTreeMap<JobId, LogicalTime> {
+        let live = self.live();
+        let runs = live.index.given_up.get(&ordinal).into_iter().flatten();
+        runs.map(|(jid, run)| (*jid, run.started)).collect()
+    }
+
+    /// Returns the given-up state run that must end before the stock minion `ordinal` can be sent
+    /// the job `jid`, if there is one. The minion's progress in `jid` is not considered.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn blocking_given_up_run(
+        &self,
+        jid: JobId,
+        ordinal: Ordinal,
+    ) -> Result<Option<JobId>, StoreError> {
+        self.read_checked(|live| blocking_run(&live.kv, &live.index, jid, ordinal))
     }
 
     /// Returns the minions that may accept the job `jid` but have not yet, so that it can be

@@ -1,4 +1,4 @@
-//! Reads which minions wait for their turn in the ordered jobs of rules.
+//! Reads which minions are waiting to start the ordered jobs of rules (ADR 131).
 
 use crate::index::{Index, OpenJob};
 use crate::machine::automation::window;
@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl Tables {
-    /// Returns the oldest job of the same rule that the minion `ordinal` must leave before it is
-    /// offered the job `jid`, if there is one.
+    /// Returns the oldest job of the same rule that must end for the minion `ordinal` before that
+    /// minion is offered the job `jid`, if there is one.
     pub fn blocking_job(&self, jid: JobId, ordinal: Ordinal) -> Option<JobId> {
         self.live().index.blocking_job(jid, ordinal)
     }
@@ -21,7 +21,8 @@ impl Tables {
         live.index.open.get(jid).is_some_and(|open| live.index.is_held_by_pause(open))
     }
 
-    /// Returns the ordinals of the minions that have yet to start some ordered job.
+    /// Returns the ordinals of the minions that have yet to start some ordered job. Jobs that
+    /// cannot start anyway, such as paused ones, are ignored.
     pub fn minions_awaiting_turns(&self) -> RoaringBitmap {
         let live = self.live();
         let mut minions = RoaringBitmap::new();
@@ -32,9 +33,11 @@ impl Tables {
         minions
     }
 
-    /// Returns at most `limit` ordered jobs, each with a minion that has not started it and has
-    /// been offline for the timeout of its slot. `offline` says for how long each ordinal has been
-    /// offline. The time before a job was opened does not count.
+    /// Returns at most `limit` pairs of an ordered job and a minion for which that job should
+    /// expire. The minion has not started the job, and has been offline for the job's slot timeout.
+    ///
+    /// `offline` maps each minion's ordinal to the time for which it has been offline. Time before
+    /// a job was opened does not count.
     pub fn overdue_turns(
         &self,
         offline: &BTreeMap<u32, Duration>,
@@ -57,7 +60,8 @@ impl Tables {
                     return overdue;
                 }
 
-                // As in any batch, a minion that only waits for a free slot may be offline.
+                // The job expires if it is offered to the minion, or if an earlier job blocks it.
+                // As in any batch, it does not expire while the minion only waits for a free slot.
                 let ordinal = Ordinal(minion);
                 let is_overdue = offline.get(&minion).is_some_and(|time| *time >= timeout)
                     && (open.waiting.contains(minion)
@@ -71,7 +75,8 @@ impl Tables {
     }
 }
 
-/// Returns whether `open` is an ordered job that nothing but its minions keeps from running.
+/// Returns whether `open` is an ordered job that can expire for offline minions. It cannot while it
+/// is paused, ended or suspended, while its rule is paused, or while its window is closed.
 fn is_ageing(index: &Index, open: &OpenJob) -> bool {
     let name = open.batch.as_ref().and_then(|batch| batch.window.as_ref());
     open.ordering_rule().is_some()

@@ -110,7 +110,8 @@ impl Tables {
     }
 
     /// Returns the ordinals of the minions that have accepted the current job of the rollout `id`,
-    /// and for which the rollout still waits. A check also has those that have not accepted it.
+    /// and for which the rollout still waits. If the job is a health check, the minions that have
+    /// not accepted it are included too.
     pub fn running_minions(&self, id: JobId) -> RoaringBitmap {
         let live = self.live();
         let rollout = live.index.automations.rollouts.get(&id);
@@ -465,8 +466,8 @@ fn minion_view(
     })
 }
 
-/// Returns why the rollout stopped waiting for `minion` in `job`, unless that was for being
-/// offline.
+/// Returns the text that says that `minion` exceeded the time limit in `job`, or that an operator
+/// gave up on it. Returns `None` if neither has happened.
 fn why_abandoned(job: &RolloutJob, minion: u32) -> Option<&'static str> {
     if job.overdue.contains(minion) {
         Some(OVERDUE)

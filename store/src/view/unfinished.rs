@@ -22,9 +22,9 @@ pub struct UnfinishedJob {
     pub active: RoaringBitmap,
     /// Those of the active minions that have accepted the job.
     pub accepted: RoaringBitmap,
-    /// The minions that wait for their turn.
+    /// The minions that have not been offered the job yet.
     pub queued: RoaringBitmap,
-    /// The size of the batch, or `None` if the job is no batch or is one only for its order.
+    /// The size of the batch, or `None` if the job does not limit how many minions run it at once.
     pub slots: Option<u64>,
     /// Whether the job is a batch that is paused.
     pub is_paused: bool,
@@ -32,8 +32,8 @@ pub struct UnfinishedJob {
     pub paused_by_cluster_at: Option<LogicalTime>,
     /// Whether the job is offered to no further minion, because its rule is paused.
     pub is_held_by_pause: bool,
-    /// Whether the job waits for a time: the end of a `batch_wait`, the opening of its window, or
-    /// the decision about a jump of the clocks.
+    /// Whether the job is delayed for a reason other than its minions: a `batch_wait`, a closed
+    /// maintenance window, or a jump of the clocks that has not been confirmed.
     pub waits_for_time: bool,
 }
 

@@ -24,7 +24,7 @@ use saltern_wire::freeze::FreezeOwner;
 use saltern_wire::job::{Job, Outcome};
 use saltern_wire::opaque::Opaque;
 use saltern_wire::runner::{Client, KeyChange, RunnerCall};
-use saltern_wire::state_run::RETCODE_LEFT_OUT;
+use saltern_wire::state_run::{HIGHSTATE_DISABLED, RETCODE_LEFT_OUT};
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 use std::time::Duration;
@@ -623,7 +623,7 @@ fn a_success_from_before_a_failure_does_not_resolve_it() {
 }
 
 #[test]
-fn a_run_that_is_left_out_fails_a_rule_but_not_a_schedule() {
+fn a_freeze_fails_a_rule_but_not_a_schedule_and_a_disabled_highstate_fails_both() {
     let mut world = World::new(&json!({}));
     let mut config = shop_with(&json!({}));
     config["schedule"] =
@@ -656,6 +656,16 @@ fn a_run_that_is_left_out_fails_a_rule_but_not_a_schedule() {
     // A minion that is left out hides neither the failure nor the recovery of another.
     assert!(is_failing_after(&nightly, [&left_out, &bad]));
     assert!(!is_failing_after(&nightly, [&left_out, &good]));
+
+    let value = json!({"name": HIGHSTATE_DISABLED, "result": "False"});
+    let disabled = Outcome { value, ..left_out.clone() };
+    assert!(is_failing_after(&shop(), [&disabled, &good]));
+    assert!(is_failing_after(&nightly, [&left_out, &disabled]));
+    assert!(!is_failing_after(&nightly, [&left_out, &good]));
+    assert!(is_failing_after(&nightly, [&disabled, &good]));
+
+    let error = world.replica.tables.automation(&nightly).unwrap().last_error.unwrap();
+    assert!(error.message.to_string().contains("web1, because its highstate is disabled"));
 }
 
 #[test]

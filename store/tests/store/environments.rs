@@ -83,6 +83,34 @@ fn job_at_current_revisions(replica: &TestReplica, slot: u64) -> (JobId, Command
     (job.jid, Command::Job(JobCommand::Open { job: sign(&job) }))
 }
 
+#[test]
+fn a_given_up_run_keeps_its_revision_until_it_returns_or_its_time_is_over() {
+    for returns in [true, false] {
+        let storage = TestStorage::memory();
+        let mut replica = bootstrapped(&storage);
+        push(&mut replica, [1]);
+        let (jid, open) = job_at_current_revisions(&replica, 1);
+        replica.run(open).unwrap();
+        let minions = vec!["web-1".parse().unwrap()];
+        replica.run(Command::Job(JobCommand::GiveUp { jid, minions })).unwrap();
+
+        replica.tables.flush().unwrap();
+        drop(replica.tables);
+        replica.tables = storage.open_tables();
+        push(&mut replica, 2..=30);
+        assert!(replica.tables.open_jobs().is_empty());
+        assert!(replica.tables.is_usable(TREE, commit(1)));
+
+        if returns {
+            replica.run(record_return(1, return_parts(jid, &outcome("done", true)))).unwrap();
+        } else {
+            replica.advance_seconds(25 * 3600);
+        }
+        replica.run(Command::Tick).unwrap();
+        assert!(!replica.tables.is_usable(TREE, commit(1)));
+    }
+}
+
 #[track_caller]
 fn assert_refused(applied: Applied, expected: &str) {
     let message = applied.unwrap_err().to_string();

@@ -2,15 +2,15 @@
 
 use crate::wording::refusal_kind;
 use crate::world::{
-    TestReplica, TestStorage, bootstrap, minion_id, outcome, public_key, record_return,
-    report_grains, return_parts, submit_key,
+    TestReplica, TestStorage, bootstrap, job, minion_id, outcome, public_key, record_return,
+    report_grains, return_parts, sign, submit_key,
 };
 use saltern_model::key::KeyState::{self, Accepted, Pending, Rejected};
 use saltern_model::stock::StockKey;
 use saltern_store::command::{Command, JobCommand, KeyCommand, RefusalKind, Reply};
 use saltern_store::gateway::{Claim, GatewayCommand, RECENT_CLAIMS_MAX};
 use saltern_store::pillar::SealedValue;
-use saltern_wire::job::Progress;
+use saltern_wire::job::{Job, Progress};
 use saltern_wire::stock::MinionKind;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
@@ -95,6 +95,57 @@ fn a_killed_or_expired_job_cannot_be_claimed() {
     let expired = replica.open_job(2, &[1]);
     replica.now = replica.now.plus(std::time::Duration::from_secs(3600));
     assert!(!wins(&mut replica, expired, 2));
+}
+
+fn open_state_run(replica: &mut TestReplica, slot: u64) -> JobId {
+    let job = Job { function: "state.apply".into(), ..job(replica.now, slot, &[1], 60_000) };
+    replica.run(Command::Job(JobCommand::Open { job: sign(&job) })).unwrap();
+    job.jid
+}
+
+fn give_up(replica: &mut TestReplica, jid: JobId) {
+    replica.run(Command::Job(JobCommand::GiveUp { jid, minions: vec![minion_id("web")] })).unwrap();
+}
+
+#[test]
+fn a_given_up_state_run_outlasts_the_retention_and_holds_back_other_state_runs() {
+    let mut replica = cluster();
+    let hung = open_state_run(&mut replica, 1);
+    assert!(wins(&mut replica, hung, 1));
+    let (_, claimed) = replica.tables.progress_of(&hung, Ordinal(1)).unwrap().unwrap();
+    replica.advance_seconds(10);
+    give_up(&mut replica, hung);
+
+    for _ in 0..2 {
+        replica.advance_seconds(26 * 3600);
+        replica.run(Command::Tick).unwrap();
+    }
+    assert_eq!(Vec::from_iter(replica.tables.given_up_runs(Ordinal(1))), [(hung, claimed)]);
+    assert!(replica.tables.decoded_job(&hung).unwrap().is_some());
+
+    let ping = replica.open_job(2, &[1]);
+    let next = open_state_run(&mut replica, 3);
+    assert!(wins(&mut replica, ping, 2));
+    assert!(!wins(&mut replica, next, 3));
+    assert_eq!(replica.tables.blocking_given_up_run(next, Ordinal(1)).unwrap(), Some(hung));
+
+    replica.run(record_return(1, return_parts(hung, &outcome("done", true)))).unwrap();
+    assert!(wins(&mut replica, next, 4));
+}
+
+#[test]
+fn a_given_up_run_is_remembered_only_if_it_was_sent_and_can_return() {
+    let mut replica = cluster();
+    let unsent = open_state_run(&mut replica, 1);
+    give_up(&mut replica, unsent);
+    let sent = open_state_run(&mut replica, 2);
+    assert!(wins(&mut replica, sent, 1));
+    give_up(&mut replica, sent);
+    assert_eq!(Vec::from_iter(replica.tables.given_up_runs(Ordinal(1)).into_keys()), [sent]);
+
+    replica.run(park("web")).unwrap();
+    replica.run(switch(MinionKind::Native, true)).unwrap();
+    assert!(replica.tables.given_up_runs(Ordinal(1)).is_empty());
 }
 
 #[test]

@@ -275,6 +275,59 @@ fn a_late_batch_that_names_no_environment_is_paused_only_for_those_who_control_i
 }
 
 #[test]
+fn a_run_that_waits_on_its_host_is_stopped_only_if_its_batch_is_paused() {
+    let cases = [
+        (bearer(1, "ci"), "state.apply app", false),
+        (bearer(1, "ci"), "state.apply app saltenv=dev", true),
+        (admin("ann"), "state.apply app", true),
+        (admin("ann"), "state.apply app saltenv=prod", false),
+    ];
+    for (actor, line, is_stopped) in cases {
+        for is_rollback in [false, true] {
+            let storage = TestStorage::memory();
+            let mut scene = scene_on(&storage);
+            scene.0.run(create_token(1, "ci", grant_for_dev(), 3_600_000)).unwrap();
+            let dev = Environment::new("dev").unwrap();
+            let change = |number: u8, previous: Option<u64>, restores: Option<u64>| Advance {
+                environment: dev.clone(),
+                ..Scene::change(number, previous, restores)
+            };
+            let version = |scene: &Scene| {
+                scene.0.tables.environment(TREE, &dev).map(|dev| dev.current.version)
+            };
+            scene.propose(change(8, None, None)).unwrap();
+            let good = version(&scene);
+            scene.propose(change(9, good, None)).unwrap();
+            let jid = open_batch(&mut scene, line, 1);
+            scene.0.run(accept_job(jid, 1)).unwrap();
+
+            // A rollback still counts after its freeze has ended.
+            let environment = dev.clone();
+            if is_rollback {
+                let advance = change(8, version(&scene), good);
+                let held_until = scene.0.now.plus(Duration::from_secs(30));
+                let holders = vec![MasterId(1)];
+                let rollback = FilesCommand::Advance { advance, holders, held_until };
+                scene.0.run_as(actor.clone(), Command::Files(rollback)).unwrap();
+                scene.run(FilesCommand::Unfreeze { tree: TREE, environment }).unwrap();
+            } else {
+                let freeze = FilesCommand::Freeze { tree: TREE, environment, reason: "x".into() };
+                scene.0.run_as(actor.clone(), Command::Files(freeze)).unwrap();
+            }
+
+            let stops = scene.0.tables.environment_stops(Ordinal(1)).unwrap();
+            let stops_run = |jid, selected: &str| stops[0].stops_run(jid, &selected.into());
+            assert_eq!(scene.0.tables.batch_of(&jid).unwrap().status.paused, is_stopped);
+            assert_eq!(stops_run(Some(jid), ""), is_stopped, "{actor:?}: {line}");
+
+            // Without a job, only the run's own environments can spare it.
+            assert!(stops_run(None, "") && stops_run(None, "prod, dev"));
+            assert!(!stops_run(None, "prod"));
+        }
+    }
+}
+
+#[test]
 fn work_that_cannot_spread_the_revision_is_left_alone() {
     let storage = TestStorage::memory();
     let mut scene = scene_on(&storage);

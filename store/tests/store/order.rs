@@ -8,7 +8,7 @@ use crate::world::{
 };
 use saltern_model::automation::{self, AutomationId};
 use saltern_model::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
-use saltern_store::command::{AutomationCommand, Command, JobCommand};
+use saltern_store::command::{AutomationCommand, Command, Effect, JobCommand};
 use saltern_wire::batch::BatchSize;
 use saltern_wire::event::Cause;
 use saltern_wire::job::Job;
@@ -98,6 +98,7 @@ fn a_minion_waits_only_for_its_own_earlier_jobs_of_the_rule_also_after_a_restart
 fn the_time_to_live_starts_with_the_turn_and_an_expired_job_lets_the_next_proceed() {
     let storage = TestStorage::memory();
     let mut replica = replica(&storage);
+    push_rule(&mut replica, "r", true);
     let jobs = [(); 3].map(|()| open(&mut replica, "r", &[1]));
     replica.run(accept_job(jobs[0], 1)).unwrap();
 
@@ -109,6 +110,7 @@ fn the_time_to_live_starts_with_the_turn_and_an_expired_job_lets_the_next_procee
     assert_eq!(progress(&replica, &jobs, 1), [Returned, Waiting, Held]);
     pass(&mut replica, 10);
     assert_eq!(progress(&replica, &jobs, 1), [Returned, Expired, Waiting]);
+    assert_eq!(failures(&replica, [jobs[0], jobs[1]]), [false, true]);
 }
 
 #[test]
@@ -252,6 +254,33 @@ fn a_suspended_job_expires_only_for_the_minion_that_is_offered_a_later_one() {
     assert_eq!(progress(&replica, &[old[0], old[1], new], 1), [Expired, Expired, Waiting]);
     assert_eq!(progress(&replica, &[old[1]], 2), [Waiting]);
     assert_eq!(failures(&replica, old), [true, true]);
+}
+
+#[test]
+fn a_large_suspended_backlog_is_overtaken_in_bounded_steps_of_whole_minions() {
+    let storage = TestStorage::memory();
+    let mut replica = replica(&storage);
+    let names: Vec<String> = (3..=100).map(|number| format!("m{number}")).collect();
+    replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let all: Vec<u32> = (1..=100).collect();
+    let old = [(); 100].map(|()| open(&mut replica, "r", &all));
+    compare(&mut replica, YEAR);
+    pass(&mut replica, 5);
+    let new = job(replica.now, 1, &all, BATCH_DURATION_MS_MAX);
+    let jobs = [old[0], old[99], new.jid];
+    let count_expired = |replica: &mut TestReplica, command: Command| {
+        let effects = replica.apply(command).effects;
+        effects.iter().filter(|effect| matches!(effect, Effect::Settled { .. })).count()
+    };
+
+    // The 41st minion takes the entry past 4096 turns. The next one keeps all of its jobs.
+    assert_eq!(count_expired(&mut replica, open_ordered("r", new)), 4100);
+    assert_eq!(progress(&replica, &jobs, 41), [Expired, Expired, Waiting]);
+    assert_eq!(progress(&replica, &jobs, 42), [Waiting, Held, Held]);
+
+    let steps = [(); 3].map(|()| count_expired(&mut replica, Command::Tick));
+    assert_eq!(steps, [4100, 1800, 0]);
+    assert_eq!(progress(&replica, &jobs, 100), [Expired, Expired, Waiting]);
 }
 
 #[test]

@@ -3,9 +3,10 @@
 //! The state machine enforces the budget and chooses the next stage by itself. Everything here only
 //! makes a rollout go on, so a leader that is slow or gone cannot let a bad change spread.
 //!
-//! A new leader counts the time for which a minion has been offline from its own first look. After
-//! an outage of the masters, the minions therefore get the whole timeout to reconnect, before they
-//! count as failed or lose their turn. It counts the time limit of a run from its first look too.
+//! The leader measures in its own memory how long a minion has been offline, and how long it has
+//! been applying states. A new leader starts both measurements at zero. After an outage of the
+//! masters, the minions therefore get the whole timeout to reconnect, before they count as failed
+//! or are skipped.
 
 use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
@@ -55,8 +56,8 @@ pub(crate) struct RolloutKind {
     no_skips_before: Option<Duration>,
     /// The job that checks the changed minions, and the monotonic time at which it was first seen.
     check: Option<(JobId, Duration)>,
-    /// The monotonic time since which each minion has been seen applying states, by job and
-    /// ordinal.
+    /// The monotonic time at which this leader first saw each minion applying states. The key is
+    /// the job's id and the minion's ordinal.
     running_since: BTreeMap<(JobId, u32), Duration>,
 }
 

@@ -36,10 +36,12 @@ const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of senders that one step forgets. Together with a batch, that is 256 keys.
 const FORGET_MAX: usize = 128;
 
-/// The age from which an event belongs to a backlog, as after a pause or an outage.
+/// The age from which an event counts as part of a backlog, such as builds up during a pause or an
+/// outage. Only the reactions to such events are rate-limited.
 const BACKLOG_AGE: Duration = Duration::from_secs(10);
 
-/// The time that a rule takes for each event of a backlog, which makes 100 events a second.
+/// The longest delay that the rate limit adds for each event of a backlog. It allows 100 events a
+/// second.
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The leader's state for one reactor rule.
@@ -59,15 +61,16 @@ pub(crate) struct RuleKind {
 struct Pace {
     /// The time of the last event to which the rule has reacted.
     last_event: Option<LogicalTime>,
-    /// The monotonic time before which the rule begins no further step.
+    /// The earliest monotonic time at which the rule may begin its next step.
     not_before: Duration,
 }
 
 impl Pace {
-    /// Delays the next step for a reaction to an event that was stored at `time` and is `age` old.
-    /// `now` is the monotonic time.
+    /// Records a reaction to an event that was stored at `time` and is `age` old, and delays the
+    /// next step if the event is part of a backlog. `now` is the monotonic time.
     ///
-    /// A backlog is worked off at least twice as fast as it arrived, so a rule always catches up.
+    /// The delay is at most half the time between this event and the previous one. The limit thus
+    /// lets a rule handle a backlog twice as fast as it arrived, so that the rule can catch up.
     fn count(&mut self, time: LogicalTime, age: Duration, now: Duration) {
         let previous = self.last_event.replace(time);
         if age >= BACKLOG_AGE {

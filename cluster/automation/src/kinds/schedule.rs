@@ -25,6 +25,7 @@ use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
 use saltern_wire::reaction::Request;
 use saltern_wire::schedule::{Calendar, Missed, TimeZone, Timing};
+use saltern_wire::state_run::is_disabled_highstate;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogicalTime, RequestId};
 use serde::{Deserialize, Serialize};
@@ -376,6 +377,14 @@ pub(crate) fn status(context: &Context, row: &Automation) -> Result<ScheduleStat
         let minions = tables.progress(&jid)?;
         let given_up = minions.iter().filter(|(.., progress)| *progress == Progress::GivenUp);
         status.failed_minions = tables.failed_minions(&jid)?.len() + given_up.count() as u64;
+
+        // A disabled highstate is left out like a frozen run, but is a failure of the schedule.
+        for (ordinal, ..) in minions.iter().filter(|(.., progress)| *progress == Progress::LeftOut)
+        {
+            let returned = tables.return_of(&jid, *ordinal)?;
+            let is_disabled = returned.is_some_and(|it| is_disabled_highstate(&it.outcome.value));
+            status.failed_minions += u64::from(is_disabled);
+        }
     }
     Ok(status)
 }

@@ -30,12 +30,14 @@ use std::time::Duration;
 const RESULT_GONE: &str = "the call has ended, but its result is no longer retained; check whether \
                            it took effect, and raise keep_events_bytes";
 
-/// The longest time that a wait for events gives minions after an outage of the masters, to
-/// reconnect and to send the events that they have kept. It is a rollout's default timeout.
+/// The maximum extra time that a `salt.wait_for_event` step waits after an outage of the masters.
+/// The minions need it to reconnect, and to send the events that they could not deliver. The value
+/// is the default time that a rollout waits for an offline minion.
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// The longest time between two rounds during a wait for events. A leader notices that it was
-/// frozen only by a round that is late.
+/// The maximum time between two rounds of an orchestration that waits for events. The leader can
+/// only tell that its process was suspended because a round starts late, so rounds must be due
+/// regularly even if no event arrives.
 const EVENT_POLL_PERIOD: Duration = Duration::from_secs(2);
 
 /// One pending call, with all that is needed to start or to conclude it.
@@ -156,7 +158,8 @@ impl CallInRound<'_> {
                 *has_gap |= page.gap.is_some();
                 (*missing, *missing_count) = list_missing(&awaited, seen, self.values);
 
-                // A minion could not deliver an event that it sent during an outage.
+                // If the wait began before an outage or a change of leader, extend its deadline.
+                // Minions may still hold events that they could not deliver in that time.
                 let mut until = *until;
                 if *since < self.round.watched_since {
                     let reconnect_time = awaited.timeout.min(RECONNECT_TIME_MAX);

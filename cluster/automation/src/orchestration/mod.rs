@@ -35,7 +35,8 @@ use session::{Progress, Round, Session};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The delay of a round from which the leader counts as having been out of service.
+/// The delay after which a late round counts as an outage. If a round starts this long after it was
+/// due, the leader assumes that its process was suspended and could not receive events.
 const OUTAGE_MIN: Duration = Duration::from_secs(5);
 
 /// The logic of one orchestration.
@@ -44,9 +45,9 @@ pub(crate) struct OrchestrationKind {
     session: Option<Session>,
     /// The reason why the orchestration cannot continue, until it is stored for operators.
     blocked: Option<String>,
-    /// The time of this leader's first round, or of its first one after an outage.
+    /// The time at which this leader began to drive the orchestration. It is reset after an outage.
     watched_since: Option<LogicalTime>,
-    /// The time at which the next round is due, if the last one has set a time.
+    /// The time at which the next round should start, if the previous round has asked for one.
     round_due: Option<LogicalTime>,
 }
 
@@ -71,7 +72,8 @@ impl OrchestrationKind {
             },
         };
 
-        // A master that was frozen may still be the leader afterwards.
+        // Detect an outage without a change of leader, such as a pause of this master's process or
+        // virtual machine.
         let now = context.replica.now();
         if self.round_due.take().is_some_and(|due| due.plus(OUTAGE_MIN) <= now) {
             self.watched_since = None;

@@ -412,8 +412,11 @@ fn with_cut_warning(value: Value, stopped_at: Option<JobId>) -> RunnerResponse {
     RunnerResponse { warnings: warning.into_iter().collect(), ..value.into() }
 }
 
-/// Returns a warning if the orchestrations before `stopped_at` were not examined, and could belong
-/// in the result. `complete_from` is the oldest job of a result that has no room for older ones.
+/// Returns a warning if the result may lack orchestrations, because those older than `stopped_at`
+/// were not examined.
+///
+/// If the result already has as many entries as were asked for, `complete_from` is the oldest of
+/// them. Anything older would not be listed anyway, and needs no warning.
 fn orchestrations_warning(
     stopped_at: Option<JobId>,
     complete_from: Option<JobId>,

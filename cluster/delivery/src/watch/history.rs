@@ -12,7 +12,7 @@ use crate::presence::MinionPresence;
 use saltern_api_types::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
 use saltern_model::batch::OFFER_CUTOFF_MS;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::agent::{CLONED, remedy_for_clone};
+use saltern_wire::agent::{CLONED, IgnoreCause, remedy_for_clone};
 use saltern_wire::job::{OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::master::MasterList;
 use saltern_wire::time::human_millis;
@@ -49,6 +49,8 @@ pub struct HistoryFacts {
     pub ordered: bool,
     /// The earlier job of the same rule that the minion has yet to leave.
     pub behind: Option<JobId>,
+    /// The given-up state run because of which a stock minion cannot be sent this job.
+    pub given_up_run: Option<JobId>,
     /// Whether the job is offered to no further minion, because its rule is paused.
     pub is_held_by_pause: bool,
     /// Whether the job is not offered, because of an unconfirmed jump of the masters' clocks.
@@ -113,6 +115,7 @@ pub fn gather_facts(
         batched: stored.batch.is_some(),
         ordered: stored.batch_policy.is_some_and(|policy| policy.ordered),
         behind: tables.blocking_job(jid, ordinal),
+        given_up_run: tables.blocking_given_up_run(jid, ordinal)?,
         is_held_by_pause: tables.is_held_by_pause(&jid),
         is_suspended: tables.is_suspended(&jid),
         progress,
@@ -176,7 +179,14 @@ fn obstacle(facts: &HistoryFacts) -> Option<(HistoryStep, String)> {
     }
 
     let cause = facts.whereabouts.ignore_cause(*jid)?;
+    let find_running = format!("see what it runs with `saltern run -L {minion} saltutil.running`");
     let remedy = match progress {
+        Progress::Waiting if cause == IgnoreCause::Busy => {
+            format!("{minion} takes the job at a later offer if it has room then; {find_running}")
+        }
+        Progress::Expired if cause == IgnoreCause::Busy => format!(
+            "{minion} had no room in time; {find_running}, and repeat the job if it is still needed"
+        ),
         Progress::Waiting if !cause.is_final() => format!(
             "wait for the next offer, or check the log on {minion} with `journalctl -u \
              saltern-minion`"
@@ -218,6 +228,10 @@ fn opened_step(facts: &HistoryFacts) -> HistoryStep {
 /// Returns the step that describes whether the minion has had its slot in the batch, or `None` if
 /// the job is not batched and waits for no earlier job.
 fn slot_step(facts: &HistoryFacts) -> Option<HistoryStep> {
+    if let (Some(earlier), Progress::Waiting) = (facts.given_up_run, facts.progress.0) {
+        let text = format!("the minion must first finish job {earlier}, which was given up");
+        return Some(step(None, HistoryStepKind::Slot, text));
+    }
     if let Some(earlier) = facts.behind {
         let text = format!("the minion must first finish job {earlier} of the same rule");
         return Some(step(None, HistoryStepKind::Slot, text));
@@ -453,17 +467,20 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         )];
     };
 
-    // A master has recorded this outcome in the place of a return, with what it knows of the job.
-    // Only such a reason names `salt-minion`. The minion's kind may have changed since the job.
-    if facts.progress.0 == Progress::Interrupted
-        && let Some(reason) = record.outcome.value.as_str()
-        && reason.contains("salt-minion")
-    {
-        let claimed = format!("a master claimed the job for {minion}, which did not return");
-        return vec![
-            step(None, HistoryStepKind::Accepted, claimed),
-            step(Some(record.recorded), HistoryStepKind::Ended, reason),
-        ];
+    if facts.progress.0 == Progress::Interrupted {
+        let reason = record.outcome.value.as_str().unwrap_or("the job was interrupted");
+        let ended = step(Some(record.recorded), HistoryStepKind::Ended, reason);
+
+        // A change of the minion's kind enrols it again, so its kind during the job is unknown.
+        if facts.enrolled.is_some_and(|enrolled| enrolled > record.recorded) {
+            return vec![ended];
+        }
+
+        // A master has recorded this outcome in the place of a return, with what it knows.
+        if facts.is_stock {
+            let claimed = format!("a master claimed the job for {minion}, which did not return");
+            return vec![step(None, HistoryStepKind::Accepted, claimed), ended];
+        }
     }
 
     // `Interrupted` means that the minion crashed while it ran the job.
@@ -505,6 +522,25 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
         return Some(format!(
             "the job's rule is paused; resume it with `saltern automation resume`, or end the job \
              with `saltern job kill {jid}`"
+        ));
+    }
+    if let Some(earlier) = facts.given_up_run
+        && matches!(facts.progress.0, Progress::Waiting | Progress::Expired)
+    {
+        let first = if facts.whereabouts.presence == Presentness::Connected {
+            format!(
+                "wait for that run, or stop it with `saltern job kill {earlier}`; if it is stuck \
+                 in Salt's queue, delete `queues/*/*_queue/queued_*_{earlier}.p` in the minion's \
+                 cachedir"
+            )
+        } else {
+            "bring the minion back online, so that the masters can ask it about that run".into()
+        };
+        let has_expired = facts.progress.0 == Progress::Expired;
+        let then = if has_expired { format!("; then {again}") } else { String::new() };
+        return Some(format!(
+            "{minion} gets no state run while it may still be running job {earlier}, on which an \
+             operator gave up; {first}{then}"
         ));
     }
     if let Some(earlier) = facts.behind {
@@ -603,6 +639,7 @@ mod tests {
             batched: false,
             ordered: false,
             behind: None,
+            given_up_run: None,
             is_held_by_pause: false,
             is_suspended: false,
             progress: (Progress::Waiting, at(0)),
@@ -658,6 +695,33 @@ mod tests {
 
         assert_eq!(step_texts(&facts), expect.map(|(kind, text)| (kind, text.to_owned())));
         assert_eq!(history(&facts).remedy, None);
+    }
+
+    #[test]
+    fn a_given_up_run_is_named_also_after_the_job_that_it_held_back_has_expired() {
+        let given_up_run = Some("20261123000630290007".parse().expect("a jid"));
+        let names_it = |progress| {
+            let facts = HistoryFacts { given_up_run, progress: (progress, at(9)), ..waiting() };
+            history(&facts).remedy.is_some_and(|text| text.contains("kill 20261123000630290007"))
+        };
+
+        assert!(names_it(Progress::Waiting));
+        assert!(names_it(Progress::Expired));
+        assert!(!names_it(Progress::Accepted));
+    }
+
+    #[test]
+    fn a_busy_minion_is_named_as_the_cause_also_after_the_job_has_expired() {
+        for progress in [Progress::Waiting, Progress::Expired] {
+            let mut facts =
+                HistoryFacts { ordered: true, progress: (progress, at(70)), ..waiting() };
+            facts.whereabouts.ignored = vec![(facts.jid, IgnoreCause::Busy)];
+
+            let (_, cause) = step_texts(&facts).pop().expect("a step");
+            assert!(cause.ends_with("because the minion was running too many jobs"), "{cause}");
+            let remedy = history(&facts).remedy.expect("a remedy");
+            assert!(remedy.contains("saltern run -L web-b saltutil.running"), "{remedy}");
+        }
     }
 
     /// Checks which kinds of step a job's history shows, and which remedy (advice for the operator)
@@ -784,14 +848,22 @@ mod tests {
         facts.progress.0 = Progress::Interrupted;
         assert!(any_step_contains(&facts, "crashed before the job finished"));
 
-        // The stored outcome decides, even if the minion's kind has changed since.
-        facts.is_stock = true;
+        // The minion's kind decides, whatever the reason says.
+        let (record, _) = facts.recorded_return.as_mut().expect("a return");
+        record.outcome.value = "salt-minion: in doubt".into();
         assert!(any_step_contains(&facts, "crashed before the job finished"));
 
-        facts.is_stock = false;
-        let (record, _) = facts.recorded_return.as_mut().expect("a return");
-        record.outcome.value = "the delivery is in doubt: salt-minion is not running it".into();
+        facts.is_stock = true;
+        assert!(any_step_contains(&facts, "a master claimed the job"));
         assert!(any_step_contains(&facts, "in doubt") && !any_step_contains(&facts, "crashed"));
+
+        // The kind may have changed since the job, so only the reason is certain.
+        facts.enrolled = Some(at(6));
+        for is_stock in [false, true] {
+            facts.is_stock = is_stock;
+            assert_eq!(kinds(&facts), ["opened", "slot", "ended", "conflict"]);
+            assert!(any_step_contains(&facts, "in doubt"));
+        }
     }
 
     #[test]

@@ -152,8 +152,8 @@ impl FileServer {
                 // A stock minion asks again for each file. Its request for the pillar has waited.
                 let tables = consensus.tables();
                 let mut unchecked = Vec::new();
-                let is_stock =
-                    tables.ordinal_of(minion).is_some_and(|ordinal| tables.is_stock(ordinal));
+                let ordinal = tables.ordinal_of(minion);
+                let is_stock = ordinal.is_some_and(|ordinal| tables.is_stock(ordinal));
                 if !is_stock {
                     unchecked = self.files.wait_for_edits(EditsWaiter::Automatic).await;
                 }
@@ -161,8 +161,12 @@ impl FileServer {
                 let mut revisions = tables.revisions();
                 revisions.stale.extend(unchecked);
 
-                if !is_stock && let Some(ages) = &mut revisions.ages {
-                    ages.stops = tables.environment_stops();
+                if let Some(ordinal) = ordinal.filter(|_| !is_stock)
+                    && let Some(ages) = &mut revisions.ages
+                {
+                    ages.stops = tables
+                        .environment_stops(ordinal)
+                        .map_err(|error| ServeError::TryAnotherMaster(error.to_string()))?;
                 }
                 Ok(FileResponse::Revisions(revisions))
             }

@@ -218,8 +218,11 @@ async fn fetch(
     request: PillarRequest,
     timeout: Duration,
 ) -> Result<Pillar, CallError> {
-    let has_ended =
-        |jid| context.tables().open_jobs_for(minion.ordinal).iter().all(|open| open.jid != jid);
+    let has_ended = |jid| {
+        let tables = context.tables();
+        tables.open_jobs_for(minion.ordinal).iter().all(|open| open.jid != jid)
+            && !tables.given_up_runs(minion.ordinal).contains_key(&jid)
+    };
     let fetched = async {
         match download(context, minion, &request).await {
             Err(CallError::Invalid(_)) if request.job.is_some_and(has_ended) => {

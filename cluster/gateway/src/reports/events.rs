@@ -3,8 +3,10 @@
 //! Salt sends an event to each master of the minion, and nothing in the copies identifies it. Every
 //! master therefore proposes its copy with a hash, and the state machine publishes one of them.
 //!
-//! Salt repeats a request whose reply it has missed, with a new nonce. Equal events that name the
-//! same job therefore count as one. Any other repetition looks like a second event.
+//! Salt repeats a request whose reply it has missed, with a new `nonce` and `ts`. A repetition can
+//! therefore be recognised only if the event has an *identity*: its job, or the time at which the
+//! minion has fired it. Any other repetition is equal to a new event in every field, so it is
+//! published.
 //!
 //! Salt also sends a start event whenever it connects to a master. That event waits here until a
 //! probe has identified the minion's process, and is published once for each process. Otherwise the
@@ -20,7 +22,7 @@ use saltern_wire::minion_event::{
     shorten_tag, start_tag,
 };
 use saltern_wire::session::CallError;
-use saltern_wire::{Map, MinionId, Ordinal, Value};
+use saltern_wire::{Map, MasterId, MinionId, Ordinal, Value};
 use serde::Deserialize;
 use serde_json::json;
 use std::num::NonZeroUsize;
@@ -31,6 +33,9 @@ const TRANSPORT_FIELDS: [&str; 6] = ["tok", "nonce", "ts", "sig", "traceparent",
 
 /// The tag of Salt's older start event. The reactor matches it with the newer event.
 const OLD_START_TAG: &str = "minion_start";
+
+/// The tag of the event with which Salt reports an exception.
+const ERROR_TAG: &str = "_salt_error";
 
 /// The maximum number of events that are published of one request. It is the burst of a minion's
 /// rate limit.
@@ -100,6 +105,7 @@ pub(super) async fn receive(
 ) -> Result<(), CallError> {
     let Sender { context, minion, .. } = *sender;
     let mut receipt = json!(fields.get("nonce"));
+    let mut identity = stamp_of(&fields).cloned();
     let is_direct = is_direct_event(&fields);
 
     let mut fields = Value::Object(fields);
@@ -123,17 +129,57 @@ pub(super) async fn receive(
         }
 
         if let Some(job) = event.job {
-            receipt = json!(job);
+            identity.get_or_insert(json!(job));
         } else if is_direct {
             receipt = direct_events.receipt(minion.ordinal, event, context.io.clock.monotonic());
         }
     }
 
+    let has_copies = !is_direct && !is_in_failover_mode(context, minion);
+    let (scope, receipt) = scope_and_receipt(identity, receipt, has_copies, context.consensus.id());
     for (index, events) in split_into_calls(events).into_iter().enumerate() {
-        let copy = received(context, &json!(events), &json!([receipt, index]));
+        let copy = received(context, &json!([events, scope]), &json!([receipt, index]));
         publish(context, minion, events, copy).await?;
     }
     Ok(())
+}
+
+/// Returns the time at which the event in the `fields` of a request was fired on the minion's own
+/// bus. It has microseconds, and stays the same in a repetition.
+///
+/// Salt passes it on only with its errors, and with the events that it sends about a running job.
+/// It removes it from those of `event.send` and of beacons.
+fn stamp_of(fields: &Map) -> Option<&Value> {
+    if is_direct_event(fields) {
+        return None;
+    }
+    if fields.get("tag").and_then(Value::as_str) == Some(ERROR_TAG) {
+        return fields.get("data")?.get("_stamp");
+    }
+    fields.get("_stamp")
+}
+
+/// Returns whether `minion` is known to use one master at a time.
+fn is_in_failover_mode(context: &Context, minion: &Minion) -> bool {
+    let reports = context.presence.stock_reports(&minion.id);
+    reports.values().any(|report| report.config.is_some_and(|config| config.failover))
+}
+
+/// Returns the two values that tell a request from others with equal events. Only requests with the
+/// same scope can be copies, and at one master they need the same receipt too.
+///
+/// `has_copies` is whether the minion may have sent the request to others than this `master`.
+fn scope_and_receipt(
+    identity: Option<Value>,
+    receipt: Value,
+    has_copies: bool,
+    master: MasterId,
+) -> (Value, Value) {
+    match identity {
+        Some(identity) => (identity.clone(), identity),
+        None if has_copies => (Value::Null, receipt),
+        None => (json!(master), receipt),
+    }
 }
 
 impl Default for DirectEvents {
@@ -364,6 +410,41 @@ mod tests {
 
         assert_eq!(receipt(DIRECT_COPIES_WITHIN / 2), first);
         assert_ne!(receipt(DIRECT_COPIES_WITHIN), first);
+    }
+
+    #[test]
+    fn only_a_stamp_that_salt_has_set_identifies_an_event() {
+        let stamp = |fields: Value| stamp_of(fields.as_object().unwrap()).cloned();
+        let stamped = json!({"_stamp": "s"});
+
+        assert_eq!(stamp(json!({"pretag": null, "tag": "a", "_stamp": "s"})), Some(json!("s")));
+        assert_eq!(
+            stamp(json!({"pretag": null, "tag": ERROR_TAG, "data": stamped})),
+            Some(json!("s"))
+        );
+        assert_eq!(stamp(json!({"pretag": null, "tag": "a", "data": stamped})), None);
+        assert_eq!(stamp(json!({"tag": "a", "_stamp": "s"})), None, "it comes from a preload");
+    }
+
+    #[test]
+    fn a_repetition_with_an_identity_is_the_same_at_every_master() {
+        let at = |master: u64, stamp: &str, nonce: &str| {
+            scope_and_receipt(Some(json!(stamp)), json!(nonce), false, MasterId(master))
+        };
+
+        assert_eq!(at(1, "early", "a"), at(2, "early", "b"));
+        assert_ne!(at(1, "early", "a").0, at(2, "late", "b").0);
+    }
+
+    #[test]
+    fn an_event_that_goes_to_one_master_is_no_copy_of_one_at_another() {
+        let scope = |master: u64, has_copies: bool| {
+            scope_and_receipt(None, json!("nonce"), has_copies, MasterId(master)).0
+        };
+
+        assert_ne!(scope(1, false), scope(2, false));
+        assert_ne!(scope(1, false), scope(2, true), "the new master does not know the mode yet");
+        assert_eq!(scope(1, true), scope(2, true));
     }
 
     #[test]

@@ -24,8 +24,8 @@ const FUNCTIONS: [&str; 4] = ["state.apply", "state.sls", "state.highstate", DEP
 /// The arguments with which a run or its return leaves states out.
 const PARTIAL_KEYWORDS: [&str; 3] = ["exclude", "terse", "localconfig"];
 
-/// Updates the record of `minion` with its `outcome` of the job `jid`, which must still be waiting
-/// for that outcome. A failure is only logged, because it must not keep the return from the log.
+/// Updates the record of `minion` with its `outcome` of the job `jid`, which must not be recorded
+/// yet. A failure is only logged, because it must not keep the return from the log.
 pub(super) async fn note_return(context: &Context, minion: &Minion, jid: JobId, outcome: &Outcome) {
     let result = tokio::time::timeout(REPORT_TIMEOUT, update(context, minion, jid, outcome)).await;
     if let Err(error) = result.unwrap_or(Err(CallError::Unknown)) {

@@ -222,6 +222,12 @@ impl Subscription<'_> {
             return Ok(());
         }
 
+        // The claim would be refused, and would cost a log entry each time the job is offered.
+        let earlier = context.tables().blocking_given_up_run(job.jid, self.minion.ordinal);
+        if earlier.map_err(|error| unreadable_table_error(&error))?.is_some() {
+            return Ok(());
+        }
+
         // An answer needs the claim too, because another master may decide differently.
         let translation = translate(context, self.minion, job).await?;
         let claim = Claim {

@@ -12,6 +12,9 @@
 //!
 //! A minion ignores a jid that is among the last hundred that its process has seen. Queries count
 //! too, so the constants below keep a job well within that memory when it is published again.
+//!
+//! The master also asks about a run that an operator has given up on, because that run pins the
+//! minion's revisions until it has a return. Such a job is never published again.
 
 use super::{Message, Subscription};
 use crate::queries::Query;
@@ -23,7 +26,7 @@ use saltern_wire::JobId;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress};
 use saltern_wire::session::CallError;
 use saltern_wire::stock::StockConfig;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The least time between two inquiries to one minion, each of which takes up to two queries.
@@ -77,18 +80,16 @@ impl Subscription<'_> {
             let answer_time = self.pace.lock().await.answer_time;
             let now = context.io.clock.monotonic();
             let mut known = std::mem::take(&mut jobs);
-            for open in context.tables().open_jobs_for(self.minion.ordinal) {
-                if open.accepted {
-                    // Even the shortest job needs as long as a query, and gets one interval more.
-                    // The limit keeps one slow answer from using up the time to publish it again.
-                    let inquiries = known.remove(&open.jid).unwrap_or_else(|| {
-                        let age = self.time_since_claim(open.jid).ok().flatten();
-                        let age = age.unwrap_or_default();
-                        let start = answer_time.min(REPUBLISH_WITHIN / 2).saturating_sub(age);
-                        Inquiries { due: now + start + INQUIRY_INTERVAL, ..Inquiries::default() }
-                    });
-                    jobs.insert(open.jid, inquiries);
-                }
+            for jid in self.claimed_jobs() {
+                // Even the shortest job needs as long as a query, and gets one interval more.
+                // The limit keeps one slow answer from using up the time to publish it again.
+                let inquiries = known.remove(&jid).unwrap_or_else(|| {
+                    let age = self.time_since_claim(jid).ok().flatten();
+                    let age = age.unwrap_or_default();
+                    let start = answer_time.min(REPUBLISH_WITHIN / 2).saturating_sub(age);
+                    Inquiries { due: now + start + INQUIRY_INTERVAL, ..Inquiries::default() }
+                });
+                jobs.insert(jid, inquiries);
             }
 
             let is_in_charge = || {
@@ -113,6 +114,26 @@ impl Subscription<'_> {
             }
             tokio::time::sleep(pause).await;
         }
+    }
+
+    /// Returns the jobs that were claimed for the minion, and that it may still be running.
+    fn claimed_jobs(&self) -> BTreeSet<JobId> {
+        let tables = self.services.context.tables();
+        let open = tables.open_jobs_for(self.minion.ordinal).into_iter();
+        let accepted = open.filter(|open| open.accepted).map(|open| open.jid);
+        accepted.chain(tables.given_up_runs(self.minion.ordinal).into_keys()).collect()
+    }
+
+    /// Returns whether an operator has given up on the minion's run of job `jid`.
+    fn is_given_up(&self, jid: JobId) -> bool {
+        self.services.context.tables().given_up_runs(self.minion.ordinal).contains_key(&jid)
+    }
+
+    /// Returns whether job `jid` is known to have been sent to an earlier process of the minion.
+    fn has_restarted_since(&self, jid: JobId) -> bool {
+        let claim = self.services.context.tables().recent_claim(jid, self.minion.ordinal);
+        let earlier = claim.ok().flatten().and_then(|claim| claim.process);
+        earlier.zip(self.process).is_some_and(|(earlier, current)| earlier != current)
     }
 
     /// Acts on the minion's answer to whether job `jid` is `running`.
@@ -152,6 +173,8 @@ impl Subscription<'_> {
         let limit = match cached {
             None => MISSING_UNANSWERED_MIN,
             Some(_) if has_cache || is_killed => MISSING_MIN,
+            // A host that was given up for dead must get its next state run before that expires.
+            Some(_) if self.is_given_up(jid) && self.has_restarted_since(jid) => MISSING_MIN,
             Some(_) => MISSING_WITHOUT_CACHE_MIN,
         };
         if missing_for >= limit && self.time_since_claim(jid)?.is_some() {
@@ -183,20 +206,23 @@ impl Subscription<'_> {
             && claim.is_some_and(|claim| claim.process == self.process)
             && self.config.is_some_and(|config| config.minion_jid_queue_hwm >= REMEMBERED_JIDS_MIN)
             && self.time_since_claim(jid)?.is_some_and(|age| age < REPUBLISH_WITHIN)
-            && !context.tables().is_killed(&jid);
+            && !context.tables().is_killed(&jid)
+            && !self.is_given_up(jid);
         if is_safe {
             self.send(Message::of_job(&job, function, arguments, keywords)).await?;
         }
         Ok(is_safe)
     }
 
-    /// Returns the time since job `jid` was claimed, or `None` if it no longer waits for a return.
+    /// Returns the time since job `jid` was claimed, or `None` if its run is known to be over.
     fn time_since_claim(&self, jid: JobId) -> Result<Option<Duration>, CallError> {
         let context = &self.services.context;
         let progress = context.tables().progress_of(&jid, self.minion.ordinal);
         let progress = progress.map_err(|error| unreadable_table_error(&error))?;
         let claimed = progress.filter(|(progress, _)| *progress == Progress::Accepted);
-        Ok(claimed.map(|(_, since)| context.consensus.now().since(since)))
+        let given_up = || context.tables().given_up_runs(self.minion.ordinal).get(&jid).copied();
+        let since = claimed.map(|(_, since)| since).or_else(given_up);
+        Ok(since.map(|since| context.consensus.now().since(since)))
     }
 }
 
@@ -213,8 +239,6 @@ fn find_query(jid: JobId, config: Option<StockConfig>, was_missing: bool) -> Que
 
 /// Returns the outcome of a job that the minion neither runs nor has a return for. `was_found` is
 /// whether the minion is known to have received the job.
-///
-/// Every reason names `salt-minion`, by which `saltern job why` recognises such an outcome.
 fn interrupted(is_killed: bool, was_found: bool, has_cache: bool) -> Outcome {
     let mut reason = String::from(if is_killed {
         "the job was killed, and salt-minion returns nothing for a killed job"
@@ -250,14 +274,6 @@ mod tests {
         assert!(searches(Some(plain), true));
         assert!(!searches(Some(plain), false));
         assert!(!searches(None, true), "the minion has refused the function");
-    }
-
-    #[test]
-    fn every_reason_for_an_interruption_names_salt_minion() {
-        for (is_killed, was_found) in [(true, false), (false, true), (false, false)] {
-            let reason = interrupted(is_killed, was_found, true).value.to_string();
-            assert!(reason.contains("salt-minion"), "{reason}");
-        }
     }
 
     #[test]

@@ -330,6 +330,7 @@ impl MemberAdmin<'_> {
             reachable: self.consensus.reachable(),
             lag: status.members.iter().filter_map(lag).collect(),
             missing_files: BTreeSet::new(),
+            short_of_space: self.consensus.voters_short_of_space(),
             leader: status.quorum.leader,
             minions: minions.collect(),
         }

@@ -369,6 +369,7 @@ pub fn members(
     minions: impl Fn(MasterId) -> u64,
 ) -> Vec<forecast::ForecastMember> {
     let status = consensus.status();
+    let short_of_space = consensus.voters_short_of_space();
     let raft_member = |id: MasterId| status.members.iter().find(|member| member.id == id);
     let member = |record: &saltern_wire::master::MasterRecord| forecast::ForecastMember {
         id: record.id,
@@ -377,6 +378,7 @@ pub fn members(
         zone: record.zone.clone(),
         is_voter: raft_member(record.id).is_some_and(|member| member.voter),
         reachable: raft_member(record.id).is_some_and(|member| member.reachable),
+        is_short_of_space: short_of_space.contains(&record.id),
         minions: minions(record.id),
     };
     master_list.masters.iter().map(member).collect()

@@ -231,10 +231,7 @@ impl Scenario {
 
         let mut browser = Browser::start()?;
         browser.open(&format!("{site}/"))?;
-        browser.tab_to("#token")?;
-        browser.type_in(&self.run("cat master-1/data/api.token")?)?;
-        browser.press("Enter")?;
-        browser.wait_for("Signed in as")?;
+        browser.sign_in(&self.run("cat master-1/data/api.token")?)?;
 
         for (page, text) in [
             ("returners", "pgjsonb"),

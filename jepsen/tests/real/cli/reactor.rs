@@ -174,6 +174,14 @@ impl ReactorScenario {
         let event = self.run("saltern reactor history other | awk 'NR == 1 { print $1 }'")?;
         self.check(&format!("saltern event why {event}"), 0, &["1 of 1 actions failed"])?;
 
+        let mut browser = self.browser()?;
+        browser.open(&format!("{}/ui/automations/other", self.address()))?;
+        for text in ["failing", "failed on minion-"] {
+            let badges = "[...document.querySelectorAll('.state.bad')]";
+            browser
+                .wait(text, &format!("{badges}.some(one => one.innerText.includes('{text}'))"))?;
+        }
+
         let retry = format!("saltern reactor retry other {event}");
         self.check(&format!("touch fixed; {retry}"), 0, &["and was retried"])?;
         self.shell.retry("saltern reactor history other | grep ', which succeeded'")?;
@@ -231,13 +239,7 @@ impl ReactorScenario {
     }
 
     fn the_web_ui_leads_from_a_job_to_its_rule(&self, jid: &str) -> anyhow::Result<()> {
-        let mut browser = Browser::start()?;
-        browser.open(&format!("{}/ui/", self.address()))?;
-        browser.tab_to("#token")?;
-        browser.type_in(&self.run("cat master-1/data/api.token")?)?;
-        browser.press("Enter")?;
-        browser.wait_for("Signed in as")?;
-
+        let mut browser = self.browser()?;
         browser.open(&format!("{}/ui/jobs/{jid}", self.address()))?;
         for (control, next_page) in [
             ("main a[href^='/ui/events/']", "What each rule did"),
@@ -259,6 +261,14 @@ impl ReactorScenario {
         browser.tab_to("main form button")?;
         browser.press("Enter")?;
         self.shell.retry("grep -x shop/absent/web $LAB/ran").map(drop)
+    }
+
+    /// Starts a browser that is signed in as the admin.
+    fn browser(&self) -> anyhow::Result<Browser> {
+        let mut browser = Browser::start()?;
+        browser.open(&format!("{}/ui/", self.address()))?;
+        browser.sign_in(&self.run("cat master-1/data/api.token")?)?;
+        Ok(browser)
     }
 
     fn push_reaction(&self, text: &str) -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 use crate::support::shell::Shell;
 use anyhow::Context;
 use saltern_jepsen::real::RealCluster;
+use saltern_jepsen::real::browser::Browser;
 
 /// The files of the test. `LAB` stands for its directory.
 ///
@@ -103,8 +104,27 @@ impl Scenario {
         self.status_lacks("batch is stalled")?;
 
         let dead = self.run(&format!("grep -o 'minion-.' <<< '{line}'"))?;
-        self.run(&format!("touch go; saltern job give-up {jid} {dead} --yes"))?;
+        self.run("touch go")?;
+        self.give_up_in_the_web_ui(&jid, &dead)?;
         self.status_lacks(&format!("job {jid} on {dead}"))
+    }
+
+    fn give_up_in_the_web_ui(&self, jid: &str, minion: &str) -> anyhow::Result<()> {
+        let fleet = &self.test_cluster.cluster.fleet;
+        let site = format!("https://{}:{}/ui", fleet.masters[0].address, fleet.ports().api);
+        let mut browser = Browser::start()?;
+        browser.open(&format!("{site}/"))?;
+        browser.sign_in(&self.run("cat master-1/data/api.token")?)?;
+        browser.wait_for("schedule is stalled")?;
+
+        browser.open(&format!("{site}/jobs/{jid}"))?;
+        let link = format!("a[href$='/give-up?minion={minion}']");
+        for (control, next_page) in [(link.as_str(), "may still be running"), ("#do", "given up")] {
+            browser.tab_to(control)?;
+            browser.press("Enter")?;
+            browser.wait_for(next_page)?;
+        }
+        Ok(())
     }
 
     fn a_returner_without_its_database_is_reported_once(&self) -> anyhow::Result<()> {

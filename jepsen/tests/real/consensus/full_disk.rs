@@ -82,15 +82,15 @@ impl Fixture {
         Ok(())
     }
 
-    /// Checks that a write through `master` fails because its disk is full. The CLI must exit with
-    /// 75 and name the master, its data directory and the remedy.
+    /// Checks that a write through `master` fails because the disk of master-2 is full. The CLI
+    /// must exit with 75 and name master-2, its data directory and the remedy.
     fn expect_disk_full_error(&self, master: usize) -> anyhow::Result<()> {
         let output =
             self.test_cluster.saltern(&[master], &["config", "set", "job_ttl_ms", "70000"])?;
         let printed = describe_output(&output);
         ensure!(output.status.code() == Some(75), "{printed}");
 
-        let member = &self.test_cluster.cluster.fleet.masters[master];
+        let member = &self.test_cluster.cluster.fleet.masters[1];
         for expected in [
             &format!("disk space on {} is exhausted", member.name),
             &member.data().display().to_string(),
@@ -108,6 +108,36 @@ impl Fixture {
         wait.every(Duration::from_millis(200))
             .until_ok(async || self.expect_disk_full_error(master))
             .await
+    }
+
+    /// Waits until `saltern` with `arguments` prints `expected` through `master`.
+    async fn wait_for_output(
+        &self,
+        master: usize,
+        arguments: &str,
+        expected: &str,
+    ) -> anyhow::Result<()> {
+        let arguments: Vec<&str> = arguments.split(' ').collect();
+        let check = async || -> anyhow::Result<()> {
+            let printed = describe_output(&self.test_cluster.saltern(&[master], &arguments)?);
+            ensure!(printed.contains(expected), "it does not say {expected:?}: {printed}");
+            Ok(())
+        };
+        Wait::new("the expected output").within(TIMEOUT).until_ok(check).await
+    }
+
+    /// Waits until `master` names the disk of master-2 first, and counts on no further failure.
+    async fn wait_for_full_disk_to_be_named(&self, master: usize) -> anyhow::Result<()> {
+        let check = async || -> anyhow::Result<()> {
+            let doctor = self.test_cluster.saltern(&[master], &["doctor", "--no-local"])?;
+            let is_first = doctor.stdout.starts_with(b"ERROR  master-2: disk: only ");
+            ensure!(is_first, "{}", describe_output(&doctor));
+            Ok(())
+        };
+        Wait::new("the full disk to be named").within(TIMEOUT).until_ok(check).await?;
+
+        let tolerance = "failure tolerance: 0 (the disk of master-2 is full)";
+        self.wait_for_output(master, "cluster status", tolerance).await
     }
 
     /// Tries to make `candidate` the leader by killing and restarting the current leader, up to
@@ -154,22 +184,11 @@ async fn a_master_below_its_disk_reserve_rejects_writes_while_the_others_continu
     fixture.test_cluster.start_master(1)?;
     fixture.wait_for_disk_full_error(1).await?;
 
-    // Both that master and another one name the disk first, and count on no further failure.
     for master in [0, 1] {
-        let check = async || -> anyhow::Result<()> {
-            let doctor = fixture.test_cluster.saltern(&[master], &["doctor", "--no-local"])?;
-            let is_first = doctor.stdout.starts_with(b"ERROR  master-2: disk: only ");
-            ensure!(is_first, "{}", describe_output(&doctor));
-
-            let status = fixture.test_cluster.saltern(&[master], &["cluster", "status"])?;
-            let status = describe_output(&status);
-            let expected = "failure tolerance: 0 (the disk of master-2 is full)";
-            ensure!(status.contains(expected), "{status}");
-            Ok(())
-        };
-        Wait::new("the full disk to be named").within(TIMEOUT).until_ok(check).await?;
+        fixture.wait_for_full_disk_to_be_named(master).await?;
     }
     fixture.write(&[0, 2], 20).await?;
+    check_stop_of_a_healthy_master(&mut fixture).await?;
     for number in [0, 2] {
         fixture.wait_for_latest_value(number).await?;
     }
@@ -186,6 +205,28 @@ async fn a_master_below_its_disk_reserve_rejects_writes_while_the_others_continu
     std::fs::write(&config, text)?;
     fixture.test_cluster.start_master(1)?;
     fixture.wait_for_latest_value(1).await
+}
+
+/// Checks that an operator is warned against stopping master-3 while the disk of master-2 is full,
+/// and that all messages name that disk once master-3 is stopped anyway.
+async fn check_stop_of_a_healthy_master(fixture: &mut Fixture) -> anyhow::Result<()> {
+    for (arguments, expected) in [
+        ("cluster forecast --lose master-3", "stays available: NO: writes would stop"),
+        ("cluster forecast --lose master-3", "their disk is full: master-2"),
+        ("cluster drain master-3 --dry-run", "would stop writes; free up disk space on master-2"),
+        ("cluster remove master-3 --dry-run", "refused: with master-3 removed, every majority"),
+    ] {
+        fixture.wait_for_output(0, arguments, expected).await?;
+    }
+
+    // A write that is sent before the loss is noticed has an unknown outcome, after a long wait.
+    fixture.test_cluster.kill_master(2)?;
+    fixture.wait_for_output(0, "cluster forecast --lose master-2", "already unreachable").await?;
+    fixture.wait_for_disk_full_error(0).await?;
+    fixture.wait_for_full_disk_to_be_named(0).await?;
+
+    fixture.test_cluster.start_master(2)?;
+    fixture.write(&[0, 2], 5).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

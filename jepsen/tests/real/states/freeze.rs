@@ -112,10 +112,7 @@ impl FreezeScenario {
     fn the_web_ui_freezes_and_unfreezes(&self) -> anyhow::Result<()> {
         let mut browser = Browser::start()?;
         browser.open(&format!("{}/ui/", self.address()))?;
-        browser.tab_to("#token")?;
-        browser.type_in(&self.run("cat master-1/data/api.token")?)?;
-        browser.press("Enter")?;
-        browser.wait_for("Signed in as")?;
+        browser.sign_in(&self.run("cat master-1/data/api.token")?)?;
 
         let page = format!("{}/ui/freezes?target=minion-1", self.address());
         browser.open(&page)?;

@@ -188,10 +188,7 @@ impl ObstacleScenario {
     fn the_web_ui_lists_obstacles_and_unfreezes_an_environment(&self) -> anyhow::Result<()> {
         let mut browser = Browser::start()?;
         browser.open(&format!("{}/ui/", self.address()))?;
-        browser.tab_to("#token")?;
-        browser.type_in(&self.run("cat master-1/data/api.token")?)?;
-        browser.press("Enter")?;
-        browser.wait_for("Signed in as")?;
+        browser.sign_in(&self.run("cat master-1/data/api.token")?)?;
 
         browser.open(&format!("{}/ui/freezes?target=minion-1", self.address()))?;
         browser.wait_for("minion_blackout is set in the grains")?;

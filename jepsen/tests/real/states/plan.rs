@@ -190,10 +190,7 @@ impl PlanScenario {
         // A plan's id begins with the 20 digits of its job id.
         let jid = &plan[..20];
         browser.open(&format!("{base}/ui/"))?;
-        browser.tab_to("#token")?;
-        browser.type_in(&self.run("cat master-1/data/api.token")?)?;
-        browser.press("Enter")?;
-        browser.wait_for("Signed in as")?;
+        browser.sign_in(&self.run("cat master-1/data/api.token")?)?;
 
         let pages = [
             ("plan", format!("jobs/{jid}"), "3 minions: minion-2 minion-3 minion-4"),
@@ -385,10 +382,7 @@ impl PlanScenario {
         let master = self.survivor();
         let base = self.address(master);
         browser.open(&format!("{base}/ui/"))?;
-        browser.tab_to("#token")?;
-        browser.type_in(&self.run(&format!("cat master-{}/data/api.token", master + 1))?)?;
-        browser.press("Enter")?;
-        browser.wait_for("Signed in as")?;
+        browser.sign_in(&self.run(&format!("cat master-{}/data/api.token", master + 1))?)?;
 
         browser.open(&format!("{base}/ui/{path}"))?;
         browser.wait_for(text)

@@ -141,10 +141,7 @@ impl RolloutScenario {
         let (name, address) = self.running_master()?;
         let mut browser = Browser::start()?;
         browser.open(&format!("{address}/ui/"))?;
-        browser.tab_to("#token")?;
-        browser.type_in(&self.run(&format!("cat {name}/data/api.token"))?)?;
-        browser.press("Enter")?;
-        browser.wait_for("Signed in as")?;
+        browser.sign_in(&self.run(&format!("cat {name}/data/api.token"))?)?;
 
         browser.open(&format!("{address}/ui/rollouts/{id}/change?operation=skip"))?;
         browser.wait_for("expected approve, pause, resume, kill or unfreeze")?;

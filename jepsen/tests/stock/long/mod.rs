@@ -1,6 +1,7 @@
 //! Slow tests, which plain `ops/test` leaves out.
 
 mod adopt;
+mod cuts;
 mod drill;
 mod mixed_fleet;
 mod releases;

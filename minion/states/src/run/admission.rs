@@ -14,8 +14,7 @@ use super::time_limit::{Ending, TimeLimit};
 use saltern_modules::ArgumentError;
 use saltern_sls::pillar::blackout_in;
 use saltern_wire::Value;
-use saltern_wire::fetch::EnvironmentStop;
-use saltern_wire::files::TreeKind;
+use saltern_wire::fetch::{EnvironmentStop, environment_parameter};
 use saltern_wire::freeze::RunSource;
 use saltern_wire::plan::{AT_KEYWORD, STAGED_KEYWORD};
 use saltern_wire::state_run::HIGHSTATE_DISABLED;
@@ -229,11 +228,9 @@ impl Engine {
             ))
         })?;
 
-        // A run that names no environment may read any of them.
         let stop = stops.into_iter().find(|stop| {
-            let option = if stop.tree == TreeKind::Pillar { "pillarenv" } else { "saltenv" };
-            let named = self.run_context.option(option);
-            named.as_str().is_none_or(|name| name == stop.environment.as_str())
+            let selected = self.run_context.option(environment_parameter(stop.tree));
+            stop.stops_run(self.host.context.job, &selected)
         });
         let Some(EnvironmentStop { tree, environment, .. }) = stop else { return Ok(()) };
         Err(refuse(format!(

@@ -25,6 +25,7 @@ use saltern_sls::Host;
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::{pairs, python_str, to_json};
 use saltern_sls::run::{Call, FinishedState, Outcome, Run, StateCall, StateRunOptions};
+use saltern_wire::state_run::fails_run;
 use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 use std::sync::Arc;
@@ -227,10 +228,13 @@ impl<'a> Applying<'a> {
         // Build Salt's return, with one entry per state.
         let mut entries: Vec<&FinishedState> = run.finished().iter().collect();
         entries.sort_by_key(|finished| finished.run_number);
-        let mut results: Map = entries
-            .into_iter()
-            .map(|finished| (finished.state.tag(), return_entry(finished, &started_at, test)))
-            .collect();
+        let mut results = Map::new();
+        let mut failed = false;
+        for finished in entries {
+            let entry = return_entry(finished, &started_at, test);
+            failed |= fails_run(&entry);
+            results.insert(finished.state.tag(), entry);
+        }
 
         // Note which engine ran each state, and which revision of the state tree it came from.
         for FinishedState { state, .. } in run.finished() {
@@ -263,7 +267,6 @@ impl<'a> Applying<'a> {
             first[saltern_wire::plan::RUN_WARNINGS_KEY] = json!(run_warnings);
         }
 
-        let failed = run.finished().iter().any(|finished| finished.report.is_failure());
         (
             FunctionOutput {
                 value: results.into(),

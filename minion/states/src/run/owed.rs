@@ -14,8 +14,9 @@
 //! built-in state that needs no change writes nothing. The file has no arguments of states, and its
 //! IDs and names are masked.
 //!
-//! Concurrent runs share the record. A change gets a new random stamp before and after it is made,
-//! and a run clears only the stamps that it has written, or has read when it started.
+//! Concurrent runs share the record. Each occurrence of a change has a random stamp, and stays owed
+//! until that stamp is cleared. A run clears only its own stamps, and those of the changes that
+//! were over when it started. A [`ChangeLock`] tells which changes are still being made.
 
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
@@ -35,12 +36,15 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The name of the record's file in the data directory.
 const FILE: &str = "states.owed";
+
+/// The directory, in the data directory, of the files of [`ChangeLock`].
+const CHANGING_DIR: &str = "states.changing";
 
 /// The option that turns the record off if it is `false`.
 const OPTION: &str = "state_remember_reactions";
@@ -49,8 +53,8 @@ const OPTION: &str = "state_remember_reactions";
 /// would accumulate forever. The oldest entry is dropped first.
 const REACTORS_MAX: usize = 1000;
 
-/// The maximum number of changes that are recorded for one reaction. It exceeds the number of
-/// parallel states, so a full list always has a change that will not be withdrawn.
+/// The maximum number of changes that are recorded for one reaction. Any further change adds
+/// its stamp to one of those.
 const CHANGES_MAX: usize = 100;
 
 /// The number of interrupted attempts after which an owed reaction is not started again. A reaction
@@ -79,14 +83,21 @@ struct Change {
     /// The [`StateLabel::key`] of the state that made the change.
     source: Digest,
     source_id: String,
-    /// The number that tells the latest occurrence of this change from the earlier ones.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    stamp: Option<u64>,
+    /// The stamps of the occurrences of this change that no reaction has followed yet.
+    #[serde(default = "default_stamps")]
+    stamps: BTreeSet<u64>,
 }
 
 /// The stamps of the changes that a run knows of, and so may clear. Its parallel states share them.
 #[derive(Clone, Default)]
 pub(super) struct KnownStamps(Arc<Mutex<BTreeSet<u64>>>);
+
+/// The sign that a change is being made: a locked file that is named by the change's stamp. The
+/// kernel releases the lock if the run is killed.
+struct ChangeLock {
+    path: PathBuf,
+    _file: File,
+}
 
 /// The description by which later runs and operators recognise a state.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -106,16 +117,19 @@ struct StateLabel {
     is_one_of_names: bool,
 }
 
-/// The reactions that one call of a state function may make due.
+/// The reactions that one call of a state function may make due. Its change counts as in progress
+/// until it is dropped.
 pub(super) struct Promise {
     /// One entry for each reaction, with one change.
     entries: Vec<Entry>,
     /// Whether the source reports its output as changes, even if it fails.
     is_command: bool,
+    /// The stamp of the change, or `None` if no state reacts to it.
+    stamp: Option<u64>,
+    known_stamps: KnownStamps,
     /// The outcome of recording the entries, once that has been tried.
     outcome: OnceCell<Result<(), String>>,
-    /// The entries that the record did not have before.
-    added: RefCell<Vec<Entry>>,
+    lock: RefCell<Option<ChangeLock>>,
 }
 
 impl Engine {
@@ -141,7 +155,11 @@ impl Engine {
         for entry in entries {
             let Some(reactor) = entry.find_reactor(run, &labels) else { continue };
             let current = entry.adapted(&labels[reactor], &run.sources_of(reactor));
-            self.known_stamps.lock().extend(entry.changes.iter().filter_map(|change| change.stamp));
+
+            // This run's reaction may come too early for a change that is still being made.
+            for change in &entry.changes {
+                self.known_stamps.lock().extend(change.finished_stamps(&self.data_dir));
+            }
             owed.extend(current.changes.iter().map(|change| OwedReaction {
                 reactor,
                 kind: change.kind,
@@ -191,7 +209,7 @@ impl Engine {
                         kind: *kind,
                         source: source.key,
                         source_id: source.id,
-                        stamp,
+                        stamps: stamp.into_iter().collect(),
                     }],
                 });
             }
@@ -200,8 +218,14 @@ impl Engine {
         // `check_cmd` can still turn the failure of a command into a success.
         let is_command = matches!(source.module.as_str(), "cmd" | "module")
             && source.list("check_cmd").is_empty();
-        let added = RefCell::default();
-        Rc::new(Promise { entries, is_command, outcome: OnceCell::new(), added })
+        Rc::new(Promise {
+            entries,
+            is_command,
+            stamp,
+            known_stamps: self.known_stamps.clone(),
+            outcome: OnceCell::new(),
+            lock: RefCell::default(),
+        })
     }
 
     /// Runs `work`, and records `promises` before it first changes the host. If they cannot be
@@ -223,9 +247,6 @@ impl Engine {
 
     /// Withdraws the reactions of `promise` that the source's `report` does not call for. A state
     /// that was stopped may have changed more than it reports, so its reactions stay.
-    ///
-    /// Records the other reactions again, because a concurrent run may have reacted while the
-    /// change was still being made.
     pub(super) fn review_promise(&self, promise: &Promise, report: &StateResult) {
         if !promise.outcome.get().is_some_and(Result::is_ok) {
             return;
@@ -238,26 +259,18 @@ impl Engine {
             !was_stopped
                 && (!report.has_changes() || (is_hidden && change.kind != ReactionKind::Listen))
         };
-        let mut needless = promise.added.take();
+        let mut needless = promise.entries.clone();
         needless.retain(|entry| entry.changes.iter().all(is_needless));
-        let mut due = promise.entries.clone();
-        due.retain(|entry| !entry.changes.iter().all(is_needless));
-        if needless.is_empty() && due.is_empty() {
+        if needless.is_empty() {
             return;
-        }
-
-        let stamp = Some(self.known_stamps.create());
-        for change in due.iter_mut().flat_map(|entry| &mut entry.changes) {
-            change.stamp = stamp;
         }
 
         self.update_or_warn(|entries| {
             for withdrawn in &needless {
-                let key = withdrawn.reactor.key;
-                remove(entries, key, |change| withdrawn.changes.contains(change));
-            }
-            for entry in &due {
-                add(entries, entry);
+                remove(entries, withdrawn.reactor.key, |kind, stamp| {
+                    Some(stamp) == promise.stamp
+                        && withdrawn.changes.iter().any(|change| change.kind == kind)
+                });
             }
         });
     }
@@ -310,8 +323,8 @@ impl Engine {
             fault_point!("state.clear.before");
             let key = self.label(&finished.state).key;
             self.update_or_warn(|entries| {
-                remove(entries, key, |change| {
-                    finished.settled.contains(&change.kind) && self.known_stamps.covers(change)
+                remove(entries, key, |kind, stamp| {
+                    finished.settled.contains(&kind) && self.known_stamps.lock().contains(&stamp)
                 });
             });
             fault_point!("state.clear.after");
@@ -322,7 +335,7 @@ impl Engine {
     pub(super) fn forget_owed_reactions(&self, state: &State) {
         if self.remembers_reactions() {
             let key = self.label(state).key;
-            self.update_or_warn(|entries| remove(entries, key, |_| true));
+            self.update_or_warn(|entries| remove(entries, key, |_, _| true));
         }
     }
 
@@ -414,11 +427,6 @@ impl KnownStamps {
         stamp
     }
 
-    /// Returns whether the run knows of the latest occurrence of `change`.
-    fn covers(&self, change: &Change) -> bool {
-        change.stamp.is_none_or(|stamp| self.lock().contains(&stamp))
-    }
-
     fn lock(&self) -> MutexGuard<'_, BTreeSet<u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -432,22 +440,85 @@ impl Promise {
             fault_point!("state.record.before", cause => {
                 return Err(record_error(data_dir, &io::Error::other(cause)));
             });
-            update(data_dir, |entries| {
-                for entry in &self.entries {
-                    if add(entries, entry) {
-                        self.added.borrow_mut().push(entry.clone());
-                    }
-                }
-            })
-            .map_err(|error| record_error(data_dir, &error))?;
+            self.write(data_dir).map_err(|error| record_error(data_dir, &error))?;
             fault_point!("state.record.after");
             Ok(())
         });
         outcome.clone().map_err(FunctionError::Failed)
     }
+
+    /// Marks the change as in progress, and then writes its reactions to the record in `data_dir`.
+    fn write(&self, data_dir: &Path) -> io::Result<()> {
+        let Some(stamp) = self.stamp else { return Ok(()) };
+        self.lock.replace(Some(ChangeLock::acquire(data_dir, stamp)?));
+
+        update(data_dir, |entries| {
+            for entry in &self.entries {
+                add(entries, entry);
+            }
+
+            // Stamps must not accumulate while a reaction keeps failing. One new stamp can stand
+            // for all occurrences that are over, because this run has yet to react.
+            let changes = entries.iter_mut().flat_map(|entry| &mut entry.changes);
+            for change in changes.filter(|change| change.stamps.contains(&stamp)) {
+                let finished = change.finished_stamps(data_dir);
+                if finished.len() > 1 {
+                    change.stamps.retain(|other| !finished.contains(other));
+                    change.stamps.insert(self.known_stamps.create());
+                }
+            }
+        })
+    }
+}
+
+impl ChangeLock {
+    /// Marks the change with `stamp` as in progress, and removes the files of killed runs.
+    fn acquire(data_dir: &Path, stamp: u64) -> io::Result<Self> {
+        // Another run must not remove the new file before it is locked.
+        let _record = lock_record(data_dir)?;
+
+        let dir = data_dir.join(CHANGING_DIR);
+        std::fs::create_dir_all(&dir)?;
+        for other in std::fs::read_dir(&dir)?.flatten() {
+            if !Self::is_held(&other.path()) {
+                let _ = std::fs::remove_file(other.path());
+            }
+        }
+
+        let path = Self::path_of(data_dir, stamp);
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+        file.lock()?;
+        Ok(Self { path, _file: file })
+    }
+
+    /// Returns the path of the file for the change with `stamp`.
+    fn path_of(data_dir: &Path, stamp: u64) -> PathBuf {
+        data_dir.join(CHANGING_DIR).join(stamp.to_string())
+    }
+
+    /// Returns whether a run holds the lock at `path`. If that cannot be told, it counts as held.
+    fn is_held(path: &Path) -> bool {
+        match File::open(path) {
+            Ok(file) => file.try_lock_shared().is_err(),
+            Err(error) => error.kind() != ErrorKind::NotFound,
+        }
+    }
+}
+
+impl Drop for ChangeLock {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.path);
+    }
 }
 
 impl Change {
+    /// Returns the stamps of the occurrences that are over, because their state has ended or their
+    /// run was killed.
+    fn finished_stamps(&self, data_dir: &Path) -> Vec<u64> {
+        let is_over = |stamp: &u64| !ChangeLock::is_held(&ChangeLock::path_of(data_dir, *stamp));
+        self.stamps.iter().copied().filter(is_over).collect()
+    }
+
     /// Returns the position of the state that made the change among `labels`. Its name may have
     /// been edited since.
     fn find_source(&self, labels: &[StateLabel]) -> Option<usize> {
@@ -520,9 +591,14 @@ impl Entry {
     }
 }
 
-/// Adds the changes of `new` to `entries`. Returns whether one of them was not there before. A
-/// change that was there gets the new stamp.
-fn add(entries: &mut Vec<Entry>, new: &Entry) -> bool {
+/// Returns the stamps of a change that was stored without any. It counts as one finished
+/// occurrence, because [`remove`] takes a change without stamps for a cleared one.
+fn default_stamps() -> BTreeSet<u64> {
+    BTreeSet::from([0])
+}
+
+/// Adds the changes of `new` to `entries`. A change that was there gets the new stamps too.
+fn add(entries: &mut Vec<Entry>, new: &Entry) {
     let Some(entry) = entries.iter_mut().find(|entry| entry.reactor.key == new.reactor.key) else {
         if entries.len() >= REACTORS_MAX {
             let id = entries.remove(0).reactor.id;
@@ -532,10 +608,9 @@ fn add(entries: &mut Vec<Entry>, new: &Entry) -> bool {
             );
         }
         entries.push(new.clone());
-        return true;
+        return;
     };
 
-    let count_before = entry.changes.len();
     for change in &new.changes {
         let count = entry.changes.iter().filter(|other| other.kind == change.kind).count();
 
@@ -544,19 +619,21 @@ fn add(entries: &mut Vec<Entry>, new: &Entry) -> bool {
             other.kind == change.kind && (other.source == change.source || count >= CHANGES_MAX)
         });
         if let Some(carrier) = carrier {
-            carrier.stamp = change.stamp;
+            carrier.stamps.extend(&change.stamps);
         } else {
             entry.changes.push(change.clone());
         }
     }
-    entry.changes.len() > count_before
 }
 
-/// Removes the changes for which `is_done` holds from the entry of the state `reactor`, and the
-/// entry if that leaves it empty.
-fn remove(entries: &mut Vec<Entry>, reactor: Digest, is_done: impl Fn(&Change) -> bool) {
+/// Removes the stamps for which `is_done` holds from the entry of the state `reactor`. A change
+/// goes with its last stamp, and the entry with its last change.
+fn remove(entries: &mut Vec<Entry>, reactor: Digest, is_done: impl Fn(ReactionKind, u64) -> bool) {
     for entry in entries.iter_mut().filter(|entry| entry.reactor.key == reactor) {
-        entry.changes.retain(|change| !is_done(change));
+        for Change { kind, stamps, .. } in &mut entry.changes {
+            stamps.retain(|stamp| !is_done(*kind, *stamp));
+        }
+        entry.changes.retain(|change| !change.stamps.is_empty());
     }
     entries.retain(|entry| !entry.changes.is_empty());
 }
@@ -570,14 +647,20 @@ fn load(data_dir: &Path) -> io::Result<Vec<Entry>> {
     }
 }
 
-/// Applies `edit` to the record in `data_dir`, and returns once the result is synced.
-fn update(data_dir: &Path, edit: impl FnOnce(&mut Vec<Entry>)) -> io::Result<()> {
-    // Parallel states and concurrent runs share the record.
+/// Locks the record in `data_dir`, which parallel states and concurrent runs share, until the
+/// returned file is closed.
+fn lock_record(data_dir: &Path) -> io::Result<File> {
     std::fs::create_dir_all(data_dir)?;
     let mut options = File::options();
     options.write(true).create(true).truncate(true).mode(0o600);
     let lock = options.open(data_dir.join(format!("{FILE}.lock")))?;
     lock.lock()?;
+    Ok(lock)
+}
+
+/// Applies `edit` to the record in `data_dir`, and returns once the result is synced.
+fn update(data_dir: &Path, edit: impl FnOnce(&mut Vec<Entry>)) -> io::Result<()> {
+    let _record = lock_record(data_dir)?;
 
     let before = load(data_dir)?;
     let mut entries = before.clone();
@@ -627,9 +710,50 @@ mod tests {
                 kind: ReactionKind::Watch,
                 source,
                 source_id: text(),
-                stamp: None,
+                stamps: BTreeSet::new(),
             }],
         }
+    }
+
+    #[test]
+    fn the_stamps_of_finished_changes_are_merged_and_the_others_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let record = |stamp: u64| {
+            let mut owing = entry(1, 2);
+            owing.changes[0].stamps.insert(stamp);
+            let promise = Promise {
+                entries: vec![owing],
+                is_command: false,
+                stamp: Some(stamp),
+                known_stamps: KnownStamps::default(),
+                outcome: OnceCell::new(),
+                lock: RefCell::default(),
+            };
+            promise.write(dir.path()).unwrap();
+            promise
+        };
+
+        let _in_progress = record(0);
+        for stamp in 1..10 {
+            drop(record(stamp));
+        }
+
+        let change = load(dir.path()).unwrap().remove(0).changes.remove(0);
+        assert!(change.stamps.len() == 3 && change.stamps.contains(&0));
+        assert_eq!(change.finished_stamps(dir.path()).len(), 2);
+    }
+
+    #[test]
+    fn a_change_without_stamps_outlasts_the_withdrawal_of_another() {
+        let mut stored = json!([entry(1, 2)]);
+        stored[0]["changes"][0].as_object_mut().unwrap().retain(|key, _| key != "stamps");
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(FILE), stored.to_string()).unwrap();
+        let mut entries = load(dir.path()).unwrap();
+
+        remove(&mut entries, 1, |_, stamp| stamp == 7);
+
+        assert_eq!(entries.len(), 1);
     }
 
     #[test]

@@ -230,6 +230,29 @@ use: {{cmd.run: [{{name: 'test ! -e TMP/gate'}}, {{onchanges: [slow]}}]}}"
 }
 
 #[test]
+fn a_run_that_is_killed_during_its_change_still_owes_after_the_reaction_of_a_concurrent_run() {
+    // The concurrent run either skips the change or makes it too.
+    for condition in ["{creates: TMP/waits}", "{creates: TMP/gate}"] {
+        let sls = format!(
+            "slow: {{cmd.run: [{{name: '{BLOCK_ONCE}'}}, {condition}]}}
+use: {{cmd.run: [{{name: 'echo used >> TMP/log'}}, {{onchanges: [slow]}}]}}"
+        );
+        let sandbox = StateSandbox::new(&[("salt/gated.sls", sls.as_str())]);
+        let mut first = sandbox.start_gated();
+
+        sandbox.call("state.apply gated concurrent=True");
+        first.kill().expect("killed");
+        sandbox.write("gate", "");
+        first.wait().expect("ended");
+        assert_eq!(owed(&sandbox), json!(["use"]), "{condition}");
+
+        sandbox.call("state.apply gated");
+        assert_eq!(sandbox.read("log"), "used\nused\n", "{condition}");
+        assert_eq!(owed(&sandbox), json!([]), "{condition}");
+    }
+}
+
+#[test]
 fn a_reaction_is_recognised_after_its_state_was_edited() {
     let original = format!("{CONF}]}}\n{}", restart("cmd.run", "{onchanges: [conf]}"));
     for edited in [

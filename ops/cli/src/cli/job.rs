@@ -98,8 +98,7 @@ pub enum JobCommand {
     ///
     /// The command stops nothing, so the job may still be running on these minions. Their slots in
     /// a batch go to the next minions, and they count as failed for --failhard, an orchestration or
-    /// a rollout. A return that arrives later is still stored. A run on a stock minion continues
-    /// with the current files and pillar instead of the job's. To stop a run, use `job kill`.
+    /// a rollout. A return that arrives later is still stored. To stop a run, use `job kill`.
     #[command(after_help = "Example:\n  saltern job give-up 20261123000630290107 web-3")]
     GiveUp {
         /// The job id, as shown by `saltern job list`
@@ -161,8 +160,7 @@ async fn give_up(
     if !is_confirmed {
         session.confirm(&format!(
             "Job {jid} may still be running on {}. The next minions and steps will start \
-             nevertheless. A run on a stock minion will continue with the current files and \
-             pillar.",
+             nevertheless.",
             name_some(&minions)
         ))?;
     }

@@ -72,7 +72,8 @@ impl Definition {
         }
     }
 
-    /// Returns whether each minion runs the automation's jobs one at a time, in their order.
+    /// Returns whether each minion runs the automation's jobs one at a time, in the order in which
+    /// they were opened.
     pub fn orders_jobs(&self) -> bool {
         match &self.kind {
             DefinitionKind::Rule(rule) => !rule.unordered,

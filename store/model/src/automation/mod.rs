@@ -43,8 +43,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The time for which an automation counts as failing after its last failure, unless that has been
-/// resolved. It is long enough for an alert to fire and for an operator to look.
+/// The time for which an automation counts as failing after its last failure, unless its jobs
+/// succeed again before that. It is long enough for an alert to fire and for an operator to look.
 pub const FAILING_PERIOD: Duration = Duration::from_secs(15 * 60);
 
 /// The user name of the jobs and runner calls that rules cause, as in Salt.
@@ -110,8 +110,8 @@ pub enum PauseReason {
 pub struct Counts {
     /// The number of actions that were carried out.
     pub acted: u64,
-    /// The number of actions and reaction files that failed. It includes each job that did not
-    /// succeed on one of its minions, which also counts as an action that was carried out.
+    /// The number of actions and reaction files that failed. A job that did not succeed on one or
+    /// more of its minions counts once here, and also in `acted`.
     pub failed: u64,
     /// The number of matching events that were skipped, by reason.
     pub skipped: BTreeMap<SkipReason, u64>,
@@ -126,16 +126,17 @@ pub struct LastError {
     pub event: Cursor,
     /// The error message.
     pub message: Message,
-    /// The job, if the failure is that of a job on one of its minions.
+    /// The id of the job, if the failure is that a job did not succeed on a minion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobId>,
-    /// Whether the automation's jobs have since succeeded where they had failed.
+    /// Whether later jobs of the automation have succeeded on the minions on which its jobs had
+    /// failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_resolved: bool,
 }
 
 impl LastError {
-    /// Creates the record of a failure that is not that of a job on a minion.
+    /// Creates the record of an unresolved failure that names no job.
     pub fn new(time: LogicalTime, event: Cursor, message: Message) -> Self {
         Self { time, event, message, job: None, is_resolved: false }
     }

@@ -25,8 +25,8 @@ pub struct ActionSource {
 }
 
 impl ActionSource {
-    /// Returns whether `other` is the same call of the same file. Its function may have been
-    /// corrected in between.
+    /// Returns whether `other` has the same reaction file and the same ID in it. The functions are
+    /// not compared, because the file may have been corrected before a retry.
     pub fn is_same_call(&self, other: &Self) -> bool {
         self.file == other.file && self.id == other.id
     }
@@ -91,8 +91,9 @@ pub struct ActionRecord {
     pub source: ActionSource,
     /// The outcome of the action.
     pub outcome: ActionOutcome,
-    /// What has come of the job that the action opened. Absent if it opened none, or if the job is
-    /// no longer kept. It is looked up when the record is read.
+    /// The outcome so far of the job that the action opened. Absent if it opened none, or if the
+    /// job is no longer kept. It is not stored with the record, but looked up when the record is
+    /// read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobEffect>,
 }
@@ -105,7 +106,7 @@ impl ActionRecord {
     }
 }
 
-/// What has come of a job of a rule or a schedule on its minions.
+/// The outcome so far of a job that a rule or a schedule has opened, over all of its minions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JobEffect {
@@ -115,12 +116,14 @@ pub enum JobEffect {
     Succeeded,
     /// The job was killed before it had succeeded on all its minions.
     Withdrawn,
-    /// The job has not failed, but was cancelled or superseded on some minions, or is that of a
-    /// schedule and has met a freeze.
+    /// The job has ended without a failure, but did not run on all its minions. It was cancelled or
+    /// superseded on some, or it belongs to a schedule and a freeze kept it from some.
     Incomplete,
-    /// The job did not succeed on this minion, which was the first. Others may still be running it.
+    /// The job has failed. The value names the first minion on which it did not succeed. Other
+    /// minions may still be running it.
     Failed(JobFailure),
-    /// The job did not succeed on this minion, and an operator has retried it wherever it failed.
+    /// The job has failed, and an operator has retried it on every minion on which it failed. The
+    /// value names the first minion on which it did not succeed.
     Retried(JobFailure),
 }
 
@@ -129,12 +132,12 @@ pub enum JobEffect {
 pub struct JobFailure {
     /// The minion.
     pub minion: MinionId,
-    /// The minion's progress in the job at the time.
+    /// The minion's progress in the job when the failure was counted, such as failed or expired.
     pub progress: Progress,
 }
 
 impl fmt::Display for JobFailure {
-    /// Writes the words that continue "the job", as in `expired for web-1`.
+    /// Writes text that completes a sentence beginning with "the job", such as `expired for web-1`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let words = if self.progress == Progress::Cancelled {
             "was cancelled by a restore or recovery, but may have run on"

@@ -19,7 +19,7 @@ pub use workflow::Interruption;
 use crate::automation::orchestration::describe_step;
 use crate::automation::reaction::JobFailure;
 use crate::refusal::CommandError;
-use saltern_wire::JobId;
+use saltern_wire::{JobId, MinionId};
 use serde::{Deserialize, Serialize};
 
 /// The reason why something failed, stopped or was left out, as the state machine records it.
@@ -90,6 +90,11 @@ pub enum Reason {
     TooManyUnavailable,
     #[error("job {jid} {failure}; see `saltern job why {jid}`")]
     JobFailed { jid: JobId, failure: JobFailure },
+    #[error(
+        "job {jid} applied no state on {minion}, because its highstate is disabled; run `salt \
+         {minion} state.enable highstate`, and use `saltern freeze` to exempt a host on purpose"
+    )]
+    HighstateDisabled { jid: JobId, minion: MinionId },
 }
 
 impl<T: Into<CommandError>> From<T> for Reason {

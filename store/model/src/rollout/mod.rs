@@ -42,8 +42,8 @@ pub const WAVES_MAX: usize = 32;
 /// of a minion.
 pub const TIMEOUT_MS_DEFAULT: u64 = 120_000;
 
-/// The default of [`RolloutRequest::time_limit_ms`] (one hour). It outlasts a large upgrade of
-/// packages with a reboot.
+/// The default of [`RolloutRequest::time_limit_ms`] (one hour). That is long enough for a large
+/// upgrade of packages, followed by a reboot.
 pub const TIME_LIMIT_MS_DEFAULT: u64 = 3_600_000;
 
 /// The maximum of each of a rollout's durations, in milliseconds (one day).
@@ -297,7 +297,8 @@ impl RolloutRequest {
     }
 }
 
-/// Parses a rollout's time limit, which is a duration or `none`. The latter gives zero.
+/// Parses a rollout's time limit, which is a duration or `none`. For `none` it returns zero, which
+/// means no limit.
 ///
 /// Fails if `text` is neither.
 pub fn parse_time_limit(text: &str) -> Result<Duration, DurationError> {

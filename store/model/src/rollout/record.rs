@@ -650,8 +650,8 @@ impl Rollout {
         counting.fold(RoaringBitmap::new(), |all, job| all | &job.failed)
     }
 
-    /// Returns the minions that may still be running a job in which the rollout stopped waiting for
-    /// them, at the time limit or at an operator's request.
+    /// Returns the minions for which the rollout has stopped waiting, because they exceeded the
+    /// time limit or an operator gave up on them. They may still be running their job.
     pub fn abandoned(&self) -> RoaringBitmap {
         self.jobs.iter().fold(RoaringBitmap::new(), |all, job| all | &job.overdue | &job.given_up)
     }

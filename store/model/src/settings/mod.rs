@@ -331,9 +331,9 @@ pub struct Settings {
     /// A change applies to jobs that are submitted afterwards.
     pub env_order: Vec<String>,
 
-    /// The renderers for a state or pillar file that names none in its first line.
-    /// `saltern config set` accepts only Salt's own renderers. Name one of your tree's
-    /// `_renderers` in `master.yaml`.
+    /// The renderers for a state or pillar file that names none in its first line. `saltern config
+    /// set` accepts only Salt's own renderers. To use a custom renderer from your tree's
+    /// `_renderers`, set this in `master.yaml` instead.
     ///
     /// A change applies to jobs that are submitted afterwards.
     pub renderer: String,

@@ -1,10 +1,12 @@
 //! Judges rules and schedules by the effect of their jobs on minions (ADR 132).
 //!
-//! A job counts as failed once, at the first minion on which it does not succeed. It does not have
-//! to close for that, because one offline minion can keep it open for long. The job's row names
-//! that minion, and the minions on which an operator has retried the job.
+//! A job counts as one failure of its rule or schedule, as soon as it does not succeed on some
+//! minion. That does not wait for the job to close, because one offline minion can keep it open for
+//! a long time. The job's row records the first failed minion, and the minions on which an operator
+//! has retried the job.
 //!
-//! No step depends on the counts, so the automation keeps its version.
+//! Counting a failure does not change the version of the automation's row. The leader's steps do
+//! not depend on the counts, so a step that it has already proposed stays valid.
 
 use crate::error::StoreError;
 use crate::index::{Index, OpenJob};
@@ -37,12 +39,28 @@ pub(in crate::machine) fn count_failure(
     if progress.effect().failure().is_none() {
         return Ok(());
     }
-    record_failure(tx, jid, ordinal, progress)
+    let is_disabled = false;
+    record_failure(tx, jid, ordinal, progress, is_disabled)
+}
+
+/// Counts the open job `jid` as a failure of its rule or schedule, because the highstate is
+/// disabled on the minion `ordinal`. Unlike a freeze, that has no end and is easily forgotten.
+///
+/// Fails only on a storage error.
+pub(in crate::machine) fn count_disabled_highstate(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+) -> Result<(), StoreError> {
+    let is_disabled = true;
+    record_failure(tx, jid, ordinal, Progress::LeftOut, is_disabled)
 }
 
 /// Counts the open job `jid` as a failure of its rule, if a restore or a recovery is about to
-/// cancel it for a minion that has not accepted it. That minion cannot be retried, because this
-/// copy of the state may be older than its run.
+/// cancel it for a minion that has not accepted it.
+///
+/// The job cannot be retried on that minion. The restored state may be out of date, so the minion
+/// may in fact have run the job.
 ///
 /// Fails only on a storage error.
 pub(in crate::machine) fn count_cancellation(
@@ -51,21 +69,35 @@ pub(in crate::machine) fn count_cancellation(
 ) -> Result<(), StoreError> {
     let unstarted = tx.index.open.get(&jid).and_then(|open| (&open.queued | &open.waiting).min());
     let Some(minion) = unstarted else { return Ok(()) };
-    record_failure(tx, jid, Ordinal(minion), Progress::Cancelled)
+    let is_disabled = false;
+    record_failure(tx, jid, Ordinal(minion), Progress::Cancelled, is_disabled)
 }
 
 /// Records that the open job `jid` has not succeeded on the minion `ordinal`, unless the job has
-/// been counted already or does not count.
+/// been counted already or does not count. `is_disabled` is whether the cause is a disabled
+/// highstate.
 fn record_failure(
     tx: &mut Transaction<'_>,
     jid: JobId,
     ordinal: Ordinal,
     progress: Progress,
+    is_disabled: bool,
 ) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get(&jid) else { return Ok(()) };
     if open.is_counted_as_failed || open.status.end_reason == Some(EndReason::Killed) {
         return Ok(());
     }
+
+    // A disabled highstate hides a freeze, because the minion checks it first.
+    let is_excused = || {
+        if is_disabled {
+            [Blocks::AutomaticRuns, Blocks::AllRuns]
+                .into_iter()
+                .any(|blocks| freeze::minions(&tx.index.freezes, blocks).contains(ordinal.0))
+        } else {
+            is_kept_from(tx.index, open, ordinal, progress)
+        }
+    };
 
     // An orchestration judges the jobs of its steps itself, and reports to its rule when it ends.
     let row = open.rule.as_ref().and_then(|id| tx.index.automations.rows.get(id));
@@ -74,14 +106,14 @@ fn record_failure(
 
         // The next occurrence of a schedule repeats the work, but nothing repeats a reaction.
         matches!(kind, DefinitionKind::Rule(_) | DefinitionKind::Phases(_))
-            || (matches!(kind, DefinitionKind::Schedule(_))
-                && !is_kept_from(tx.index, open, ordinal, progress))
+            || (matches!(kind, DefinitionKind::Schedule(_)) && !is_excused())
     });
     let Some(mut row) = row.cloned() else { return Ok(()) };
     let Some(minion) = tx.minion_id(ordinal) else { return Ok(()) };
     let failure = JobFailure { minion, progress };
 
-    // A bad row of the job must not keep the minion from being settled, and is tried only once.
+    // Set the flag first, and write in a part of its own. If the job's row is corrupt, the caller
+    // can then still record the minion's progress, and the count is not attempted again.
     if let Some(open) = tx.index.open.get_mut(&jid) {
         open.is_counted_as_failed = true;
     }
@@ -93,13 +125,19 @@ fn record_failure(
         job_row.first_failure = Some(failure.clone());
         job::replace(&mut tx.overlay, jid, &job_row);
 
-        // A failure that is no longer reported must not prolong the report of this one.
+        // Forget the minions of earlier failures that are no longer reported. This failure could
+        // otherwise not be resolved until jobs had succeeded on those minions too.
         if !row.automation.last_error.as_ref().is_some_and(|error| error.is_current(tx.time)) {
             row.failing_minions.clear();
         }
         row.failing_minions.insert(ordinal.0);
 
-        let error = LastError::new(tx.time, event, Reason::JobFailed { jid, failure }.into());
+        let reason = if is_disabled {
+            Reason::HighstateDisabled { jid, minion: failure.minion }
+        } else {
+            Reason::JobFailed { jid, failure }
+        };
+        let error = LastError::new(tx.time, event, reason.into());
         row.automation.last_error = Some(LastError { job: Some(jid), ..error });
         row.automation.counts.failed += 1;
         automation::put(&mut tx.overlay, &mut tx.index.automations, row);
@@ -108,16 +146,22 @@ fn record_failure(
     counted.map(drop)
 }
 
-/// Returns whether the job `open` was kept from the minion `ordinal` on purpose. Under a freeze of
-/// all runs, a run is not left out but fails, and the host may be switched off for its repair.
+/// Returns whether the job `open` was kept from running on the minion `ordinal` on purpose.
+///
+/// That is so if the run was left out or cancelled. It is also so for any job that applies states
+/// while a freeze blocks all runs on the host. Such a run is reported as failed instead of left
+/// out, or it expires because the host is switched off for repair.
 fn is_kept_from(index: &Index, open: &OpenJob, ordinal: Ordinal, progress: Progress) -> bool {
     let applies_states = open.state_call.as_ref().is_some_and(|call| call.mode == RunMode::Apply);
     matches!(progress, Progress::LeftOut | Progress::Cancelled)
         || (applies_states && freeze::minions(&index.freezes, Blocks::AllRuns).contains(ordinal.0))
 }
 
-/// Notes the minions on which the job `jid`, which was `closed`, has succeeded since the last
-/// failure of its rule or schedule. Resolves that failure if no failing minion remains.
+/// Updates the `failing_minions` of a rule or schedule after its job `jid` has closed. `closed` is
+/// the job's last entry in the index.
+///
+/// Removes the minions on which the job has succeeded since the automation's last failure, and
+/// marks that failure as resolved if none remains. A job that has itself failed changes nothing.
 ///
 /// Fails only on a storage error.
 pub(in crate::machine) fn resolve_failures(
@@ -136,7 +180,8 @@ pub(in crate::machine) fn resolve_failures(
     };
 
     let resolved = tx.part(|tx| {
-        // A slow minion keeps a job open while later jobs of the rule fail on the other minions.
+        // Only a success after the last failure counts. One slow minion can keep this job open
+        // while later jobs fail on minions on which this one succeeded long ago.
         for number in &row.failing_minions & &closed.expected {
             let stored = job::progress(&tx.overlay, jid, Ordinal(number))?;
             if stored.is_some_and(|it| it.progress == Progress::Returned && it.since >= failed_at) {
@@ -156,14 +201,17 @@ pub(in crate::machine) fn resolve_failures(
     resolved.map(drop)
 }
 
-/// Returns what has come of the job `jid` of a rule or a schedule, or `None` if it is not stored.
+/// Returns the outcome so far of the job `jid` of a rule or a schedule, or `None` if the job is not
+/// stored.
 ///
 /// Fails if the job's rows cannot be read.
 pub(crate) fn of_job(read: &impl Read, jid: JobId) -> Result<Option<JobEffect>, StoreError> {
     let Some(row) = job::get(read, jid)? else { return Ok(None) };
     let end = job::get_end(read, jid)?;
 
-    // A late return may have made up for a failure, unless later jobs were let past the run.
+    // A job that was counted as failed has succeeded after all if late returns say so. The
+    // exception is an ordered job in which an operator gave up on a minion. Later jobs were then
+    // allowed to start there, so they may have run in the wrong order.
     let is_overtaken = row.batch_policy.is_some_and(|policy| policy.ordered)
         && row.first_failure.as_ref().is_some_and(|first| first.progress == Progress::GivenUp);
     if !is_overtaken
@@ -185,7 +233,8 @@ pub(crate) fn of_job(read: &impl Read, jid: JobId) -> Result<Option<JobEffect>, 
 }
 
 /// Returns the ordinals of the minions on which a retry may run the call `source` of `record`
-/// again. Returns `None` if the call has never opened a job, so that no minion has to be spared.
+/// again. Returns `None` if the call has never opened a job, in which case a retry may run it on
+/// any minion.
 ///
 /// Fails if the rows of a job cannot be read.
 pub(crate) fn retry_targets(

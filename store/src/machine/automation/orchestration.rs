@@ -372,8 +372,8 @@ pub(super) fn set_paused(
     store(tx, &mut record)
 }
 
-/// Resumes an orchestration on behalf of the operator `by`. If no operator has paused it, this
-/// resumes the batches that hold it up instead.
+/// Resumes an orchestration on behalf of the operator `by`. If the orchestration itself is not
+/// paused, this resumes the paused batch jobs of its steps instead.
 pub(super) fn resume(
     tx: &mut Transaction<'_>,
     workflow: &Workflow,

@@ -70,7 +70,8 @@ pub(super) fn run(
     let id = &decision.cause.rule;
     let mut row = schedule_row(tx, id)?;
 
-    // The proposing master has not seen a run that was committed while it planned this one.
+    // Check `maxrunning` again. Another run may have been committed while the proposing master was
+    // planning this one.
     if decision.actions.iter().any(|(_, action)| exceeds_max_running(tx.index, id, action)) {
         return Err(AutomationRefusal::ScheduleBusy { name: id.0.clone() }.into());
     }
@@ -137,8 +138,7 @@ pub(crate) fn minions_at_limit(index: &Index, id: &AutomationId, jobs_max: u32) 
     at_limit.map(|(minion, _)| minion).collect()
 }
 
-/// Returns whether at least `jobs_max` batches of the automation `id` have minions that wait for
-/// their turn.
+/// Returns whether at least `jobs_max` batches of the automation `id` still have queued minions.
 pub(crate) fn has_unfinished_batches(index: &Index, id: &AutomationId, jobs_max: u32) -> bool {
     let batches = index.open.values().filter(|job| {
         job.rule.as_ref() == Some(id)
@@ -150,7 +150,7 @@ pub(crate) fn has_unfinished_batches(index: &Index, id: &AutomationId, jobs_max:
 }
 
 /// Returns the number of slots that the job `jid` cannot use, because the other batches of its
-/// schedule have taken them. It is 0 for a job that is no batch of a schedule.
+/// schedule have taken them. Returns 0 unless the job is a batch of a schedule.
 pub(in crate::machine) fn slots_of_other_runs(index: &Index, jid: JobId) -> u64 {
     let Some(job) = index.open.get(&jid).filter(|job| !job.queued.is_empty()) else { return 0 };
     let (Some(own), Some(id)) = (&job.batch, &job.rule) else { return 0 };
@@ -164,7 +164,8 @@ pub(in crate::machine) fn slots_of_other_runs(index: &Index, jid: JobId) -> u64 
         let is_other_run = *other_jid != jid && other.rule.as_ref() == Some(id);
         let Some(batch) = other.batch.as_ref().filter(|_| is_other_run) else { continue };
 
-        // No minion can claim its slot in a suspended batch.
+        // In a suspended batch, only the running minions take slots, because no other minion can
+        // claim one.
         targets |= &other.accepted;
         taken += if index.is_suspended(other) {
             other.accepted.len()
@@ -174,7 +175,9 @@ pub(in crate::machine) fn slots_of_other_runs(index: &Index, jid: JobId) -> u64 
         };
     }
 
-    // A run leaves busy minions out, so a percentage gives it fewer slots than the schedule has.
+    // A run does not target the minions that are busy with other runs. If the batch size is a
+    // percentage, the run thus has fewer slots than the schedule as a whole. The other runs use up
+    // that difference first.
     let shared = own.policy.size.slot_count(targets.len());
     taken.saturating_sub(shared.saturating_sub(own.size))
 }

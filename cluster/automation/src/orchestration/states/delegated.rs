@@ -34,7 +34,8 @@ const HANDLED_HERE: [&str; 12] = [
     "aggregate",
 ];
 
-/// The number of leading parameters that `cmd.run_all` shares with `cmd.run` and its relatives.
+/// The number of leading positional parameters that are the same in `cmd.run_all` and in the
+/// functions that [`with_full_result`] replaces. A call with more cannot be converted.
 const SHARED_PARAMETERS: usize = 5;
 
 /// The ID of the state whose pretended change makes the minion run a reaction to `watch`.
@@ -71,8 +72,9 @@ pub(super) fn command(line: &str, options: &Map) -> Invocation {
     Invocation { function: "cmd.retcode".into(), arguments: vec![line.into()], keywords }
 }
 
-/// Returns the field of `cmd.run_all` that `function` returns as text, also if its command has
-/// failed. Returns `None` for any other function.
+/// Returns the field in the result of `cmd.run_all` that corresponds to the return value of
+/// `function`, such as `stdout` for `cmd.run`. These functions return their command's output as
+/// text even if the command fails. Returns `None` for any other function.
 fn output_field(function: &str) -> Option<&'static str> {
     match function {
         "cmd.exec_code" | "cmd.run" | "cmd.run_stdout" | "cmd.shell" => Some("stdout"),
@@ -81,8 +83,12 @@ fn output_field(function: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns the call to send instead of a condition that returns a command's output as text. It
-/// runs the same command but returns a mapping, so that text is always an error.
+/// Returns a replacement for a condition (`onlyif` or `unless`) that calls a function like
+/// `cmd.run`.
+///
+/// Such a function returns text both for the output of a failed command and for an error, such as a
+/// missing `cwd`. The replacement runs the same command with `cmd.run_all` or `cmd.exec_code_all`.
+/// These return a mapping if the command has run, so any text is an error.
 ///
 /// Returns `None` for any other call, if the arguments have no equivalent, or unless `grant` allows
 /// both calls on the orchestration minion `minion`.
@@ -105,7 +111,7 @@ pub(crate) fn with_full_result(
     full.function =
         if function == "cmd.exec_code" { "cmd.exec_code_all" } else { "cmd.run_all" }.into();
 
-    // Keep the defaults in which the two functions differ.
+    // These options are on by default in the original function, but not in `cmd.run_all`.
     if matches!(function, "cmd.run" | "cmd.shell") {
         for name in ["python_shell", "redirect_stderr"] {
             if full.keywords.get(name).is_none_or(Value::is_null) {
@@ -230,13 +236,15 @@ pub(super) fn value_of(
     answer.ok_or_else(|| failure(jid, &value))
 }
 
-/// Returns whether `value`, which a failed call of `function` has returned with `retcode`, may be
-/// an error message. Otherwise the function has answered with an exit code other than 0.
+/// Returns whether a condition could not be evaluated, as opposed to being false. Its call of
+/// `function` has failed with `retcode`, and returned `value`. Text that could be either an error
+/// message or a command's output counts as an error.
 fn is_error(function: &str, retcode: i32, value: &Value) -> bool {
     let Some(text) = value.as_str() else { return false };
 
-    // The condition may have been sent unchanged. An error always has a message, and the exit code
-    // 1, or that of a missing function or a killed job.
+    // If `with_full_result` could not replace the call, the text may be the command's output. That
+    // is certain only if the text is empty or the exit code is from 2 to 127. An error always has a
+    // message, and its exit code is 1, or that of a missing function or a killed job.
     let is_output = text.is_empty() || (2..=127).contains(&retcode);
     output_field(function).is_none() || !is_output
 }

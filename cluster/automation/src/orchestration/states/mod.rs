@@ -336,7 +336,8 @@ fn parse(call: &StateCall, surroundings: &Surroundings<'_>) -> Result<Task, Argu
             let args = bind_salt(call, function.parameters)?;
             let mut task = (function.parse)(&args, call)?;
 
-            // No operator would repeat an automatic step that has found its host busy.
+            // If a rule or a schedule has started the orchestration, no operator is there to repeat
+            // a step that fails because its host is busy. So the step waits instead.
             if let Task::Job(step) = &mut task
                 && surroundings.is_automatic
             {

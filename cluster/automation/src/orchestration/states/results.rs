@@ -80,7 +80,8 @@ impl JobResults {
         let mut results = Self::new(jid);
         let Some(record) = tables.job(&jid)? else { return Ok(results) };
 
-        // Only a freeze is tolerated. As in Salt, a disabled highstate fails its minion.
+        // A run that was left out because of a freeze is not a failure of its minion. A run that
+        // was left out because the highstate is disabled is one, as in Salt.
         let is_held = |outcome: &Outcome| {
             outcome.is_left_out(&record.job.function) && !is_disabled_highstate(&outcome.value)
         };

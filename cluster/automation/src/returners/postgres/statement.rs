@@ -122,7 +122,8 @@ fn json_text(value: &Value, columns: Columns) -> String {
     match columns {
         Columns::Text => json,
         Columns::Jsonb => {
-            // After an escaped backslash, `u0000` is ordinary text.
+            // JSON writes a NUL as `\u0000`. Split at escaped backslashes first, because `\\u0000`
+            // is a backslash followed by ordinary text.
             let pieces = json.split(r"\\").map(|piece| piece.replace(r"\u0000", REPLACEMENT));
             pieces.collect::<Vec<_>>().join(r"\\")
         }

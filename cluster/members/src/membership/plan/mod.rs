@@ -20,6 +20,8 @@ pub struct ClusterSituation<'a> {
     pub lag: BTreeMap<MasterId, u64>,
     /// The reachable masters that lack a revision of files or pillar that another master has.
     pub missing_files: BTreeSet<MasterId>,
+    /// The reachable voters that have less than their disk reserve free.
+    pub short_of_space: BTreeSet<MasterId>,
     /// The current leader, if there is one.
     pub leader: Option<MasterId>,
     /// The number of minions attached to each reachable master.
@@ -95,11 +97,17 @@ impl ClusterSituation<'_> {
         self.voters.iter().filter(stays).copied().collect()
     }
 
-    /// Returns how many more of `voters` can fail before the reachable ones are no longer a
+    /// Returns those of `voters` that are reachable and have their disk reserve free.
+    fn writers(&self, voters: &BTreeSet<MasterId>) -> BTreeSet<MasterId> {
+        let reachable = voters.intersection(&self.reachable).copied();
+        reachable.filter(|id| !self.short_of_space.contains(id)).collect()
+    }
+
+    /// Returns how many more of `voters` can fail before those that can write are no longer a
     /// majority.
     fn tolerance(&self, voters: &BTreeSet<MasterId>) -> u32 {
-        let reachable_count = voters.intersection(&self.reachable).count();
-        u32::try_from(reachable_count.saturating_sub(majority(voters.len()))).unwrap_or(0)
+        let spare = self.writers(voters).len().saturating_sub(majority(voters.len()));
+        u32::try_from(spare).unwrap_or(0)
     }
 
     /// Returns the names of the masters `ids`. A master that is not in the master list is called
@@ -332,6 +340,14 @@ impl<'a> PlanBuilder<'a> {
     fn drain(&mut self) {
         let subject = self.subject;
         let name = &self.subject.name;
+
+        // A master that is draining already is about to be stopped too.
+        if let Some(full) = self.full_disks_in_the_way() {
+            self.warnings.push(format!(
+                "stopping {name} now would stop writes; free up disk space on {full} first"
+            ));
+        }
+
         match subject.state {
             MasterState::Draining => return,
             MasterState::Joining => {
@@ -387,7 +403,8 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// Checks that the voters which remain after the change can keep the cluster working. A
-    /// majority of them must be reachable, and enough of them must have all revisions of files.
+    /// majority of them must be reachable and have disk space, and enough of them must have all
+    /// revisions of files.
     ///
     /// Returns `false` and marks the plan as refused if not. Adds a warning if the fault tolerance
     /// drops. `action` is the word for the change in messages, such as "removed".
@@ -414,6 +431,14 @@ impl<'a> PlanBuilder<'a> {
                 "with {name} {action}, only {reachable_count} of {total} voters would be \
                  reachable and a quorum needs {needed}, so writes would stop; bring {dead_names} \
                  back online first, or {remedy} {dead_names} instead"
+            ));
+            return false;
+        }
+
+        if let Some(full) = self.full_disks_in_the_way() {
+            self.refuse(format!(
+                "with {name} {action}, every majority would depend on a full disk, so writes \
+                 would stop; free up disk space on {full} first"
             ));
             return false;
         }
@@ -448,6 +473,18 @@ impl<'a> PlanBuilder<'a> {
         }
 
         true
+    }
+
+    /// Returns the names of the voters with a full disk, if a majority of the voters after the
+    /// change can write only with the affected master. A master that cannot write may always leave.
+    fn full_disks_in_the_way(&self) -> Option<String> {
+        let situation = self.situation;
+        let mut writers = situation.writers(&situation.remaining_voters());
+        let was_writer = writers.remove(&self.subject.id);
+        let is_needed = was_writer && writers.len() < majority(self.voters_after.len());
+
+        let full = situation.names(situation.short_of_space.iter().copied());
+        (is_needed && !full.is_empty()).then(|| full.join(", "))
     }
 
     /// Adds a step for the leadership transfer if the affected master is the leader.

@@ -16,6 +16,7 @@ fn situation<'a>(
         reachable: ids(reachable),
         lag: master_list.masters.iter().map(|master| (master.id, 0)).collect(),
         missing_files: BTreeSet::new(),
+        short_of_space: BTreeSet::new(),
         leader: Some(MasterId(1)),
         minions: BTreeMap::from([(MasterId(2), 40)]),
     }
@@ -156,4 +157,28 @@ fn minions_of_a_draining_master_must_have_somewhere_to_go() {
     assert!(refusal_reason(&plan).contains("nowhere to go"), "{plan:?}");
     let plan = planned(&situation(&desired, &[1, 2], &[1, 2]), MemberChange::Drain, "m2");
     assert!(plan.view.steps[0].contains("40 minions"), "{plan:?}");
+}
+
+#[test]
+fn the_cluster_cannot_do_without_a_healthy_voter_while_the_disk_of_another_is_full() {
+    let three = master_list(&[1, 2, 3], &[]);
+    let mut one_full = situation(&three, &[1, 2, 3], &[1, 2, 3]);
+    one_full.short_of_space = ids(&[2]);
+
+    for change in [MemberChange::Demote, MemberChange::Remove] {
+        let plan = planned(&one_full, change, "m3");
+        assert!(refusal_reason(&plan).contains("free up disk space on m2"), "{plan:?}");
+    }
+    let drain = planned(&one_full, MemberChange::Drain, "m3").view;
+    assert!(drain.warnings[0].contains("free up disk space on m2"), "{drain:?}");
+
+    // The master with the full disk may leave.
+    assert!(planned(&one_full, MemberChange::Drain, "m2").view.warnings.is_empty());
+    let removal = planned(&one_full, MemberChange::Remove, "m2").view;
+    assert_eq!((removal.refused, removal.tolerance), (None, (0, 0)));
+
+    // A repeated drain warns too.
+    let draining = planned(&one_full, MemberChange::Drain, "m3").next.expect("a new list");
+    one_full.master_list = &draining;
+    assert_eq!(planned(&one_full, MemberChange::Drain, "m3").view.warnings, drain.warnings);
 }

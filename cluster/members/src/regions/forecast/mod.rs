@@ -32,6 +32,8 @@ pub struct ForecastMember {
     pub is_voter: bool,
     /// Whether the master responded to its last probe.
     pub reachable: bool,
+    /// Whether the master is a voter with less than its disk reserve free.
+    pub is_short_of_space: bool,
     /// The number of minions attached to the master.
     pub minions: u64,
 }
@@ -176,6 +178,17 @@ pub fn forecast(cluster: &ForecastInput<'_>, losses: &[Loss]) -> Result<Forecast
         Some((0, 0))
     };
 
+    // A full disk comes first, because it may be the reason for the verdict.
+    let full = names_where(&|member| member.is_short_of_space && !is_lost(member));
+    let mut all_notes = Vec::new();
+    if !full.is_empty() {
+        all_notes.push(format!(
+            "Voters that do not count, because their disk is full: {}. Free up space there first.",
+            full.join(", ")
+        ));
+    }
+    all_notes.extend(notes(&before, &after, leader_lost, cluster.preferred_region));
+
     let voters = members.iter().filter(|member| member.is_voter).count();
     Ok(Forecast {
         lost: names_where(&is_lost),
@@ -183,7 +196,7 @@ pub fn forecast(cluster: &ForecastInput<'_>, losses: &[Loss]) -> Result<Forecast
         voters: saturating_u32(voters),
         majority: saturating_u32(voters / 2 + 1),
         write_gap_ms,
-        notes: notes(&before, &after, leader_lost, cluster.preferred_region),
+        notes: all_notes,
         minions_moved: members
             .iter()
             .filter(|member| is_lost(member))
@@ -269,12 +282,12 @@ fn notes(
 
 impl ForecastInput<'_> {
     /// Works out the quorum, the fault tolerance and the possible leaders if only the masters in
-    /// `remaining` are running.
+    /// `remaining` are running. A voter with a full disk does not count.
     fn outlook(&self, remaining: &[&ForecastMember]) -> Outlook {
         let voters = self.members.iter().filter(|member| member.is_voter).count();
         let majority = voters / 2 + 1;
-        let alive: Vec<&ForecastMember> =
-            remaining.iter().copied().filter(|member| member.is_voter).collect();
+        let can_write = |member: &&ForecastMember| member.is_voter && !member.is_short_of_space;
+        let alive: Vec<&ForecastMember> = remaining.iter().copied().filter(can_write).collect();
         let quorum = voters > 0 && alive.len() >= majority;
         let candidate = |member: &ForecastMember| LeaderCandidate {
             name: member.name.clone(),

@@ -4,7 +4,8 @@ use super::*;
 use saltern_model::profile::Profile;
 
 /// Parses a comma-separated list of masters such as `eu1 eu voter 10`: the name, region, role and
-/// number of minions. A `!` after the role marks the master as unreachable.
+/// number of minions. A `!` after the role marks the master as unreachable, and `-full` its disk
+/// as full.
 fn members(text: &str) -> Vec<ForecastMember> {
     let member = |(index, line): (usize, &str)| {
         let fields: Vec<&str> = line.split_whitespace().collect();
@@ -15,6 +16,7 @@ fn members(text: &str) -> Vec<ForecastMember> {
             zone: format!("{}-{}", fields[1], index + 1),
             is_voter: fields[2].starts_with("voter"),
             reachable: !fields[2].ends_with('!'),
+            is_short_of_space: fields[2].ends_with("-full"),
             minions: fields[3].parse().expect("a number"),
         }
     };
@@ -185,4 +187,17 @@ fn a_loss_that_matches_no_master_is_refused_with_the_known_names() {
     assert!(refused("planet:x").contains("invalid choice of masters to lose"));
     assert!(refused("region:").contains("use region:NAME"));
     assert!(refused(" , ").contains("no masters to lose were specified"));
+}
+
+#[test]
+fn a_voter_with_a_full_disk_does_not_count() {
+    let masters = "eu1 eu voter 1, us1 us voter-full 1, ap1 ap voter 1";
+
+    let forecast = forecast_for(masters, "eu1", "", "ap1").expect("the loss matches a master");
+    assert_eq!((forecast.before.quorum, forecast.before.failure_tolerance), (true, 0));
+    assert_eq!((forecast.after.quorum, forecast.write_gap_ms), (false, None));
+    assert!(forecast.notes[0].contains("their disk is full: us1"), "{:?}", forecast.notes);
+
+    let forecast = forecast_for(masters, "eu1", "", "us1").expect("the loss matches a master");
+    assert!(forecast.after.quorum && forecast.notes.is_empty(), "{forecast:?}");
 }

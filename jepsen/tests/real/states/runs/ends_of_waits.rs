@@ -3,6 +3,7 @@
 use super::StateLab;
 use super::kept::push_version;
 use anyhow::Context;
+use saltern_fleet::process::MEMBER_VARIABLE;
 use saltern_lab::schema;
 
 /// An orchestration whose first step runs on minion-2 until the file `gate` exists.
@@ -32,7 +33,8 @@ bad:
 const FIRST_JID: &str = "grep -o '[0-9]\\{20\\}' | head -1";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_host_holds_up_neither_an_orchestration_nor_a_batch() -> anyhow::Result<()> {
+async fn an_orchestration_goes_on_after_an_operator_gives_up_on_a_dead_host() -> anyhow::Result<()>
+{
     let mut lab = StateLab::up(1, 2).await?;
     lab.write("salt/steps.sls", ORCHESTRATION)?;
     lab.push()?;
@@ -55,11 +57,31 @@ async fn a_dead_host_holds_up_neither_an_orchestration_nor_a_batch() -> anyhow::
     schema::validate(&schemas.path().join("job-give-up.json"), &[given_up.parse()?])?;
     lab.shell.retry("test -e $LAB/handled")?;
     lab.shell.check_output("saltern audit --action job.give_up", 0, &["minion-2"])?;
-
-    // The slot of an offline minion lasts for the timeout and 10 seconds more.
-    lab.shell.command("command salt -b 50% -t 3 '*' test.ping").output()?;
-    lab.shell.run("saltern job list -o json | tr -d ' \\n' | grep '\"turn_ms\":13000'")?;
     lab.shell.run("touch $LAB/gate").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_timeout_of_a_batch_bounds_the_wait_for_an_offline_minion() -> anyhow::Result<()> {
+    let mut lab = StateLab::up(1, 2).await?;
+
+    // The minion whose turn comes first goes offline, so that the other one has to wait.
+    let note = format!("echo \\${MEMBER_VARIABLE} >> $LAB/order");
+    lab.shell.run(&format!("salt -b 1 '*' cmd.run \"{note}\""))?;
+    let offline = lab.shell.run("head -1 $LAB/order")?;
+    let online = lab.shell.run("tail -1 $LAB/order")?;
+    let minions = &mut lab.test_cluster.cluster.fleet.minions;
+    let first = minions.iter_mut().find(|minion| minion.id == offline);
+    first.and_then(|minion| minion.process.take()).context("the minion runs")?.kill();
+    lab.shell.retry(&format!("lacks {offline} salt-run manage.present"))?;
+
+    // The slot lasts for the timeout and 10 seconds more. Without `-t`, it lasts for 70 seconds.
+    let waits = format!("{offline}: not connected; the batch keeps its slot for up to 13 s");
+    let printed = [waits.as_str(), "Minion did not return. [Not connected]", "Why: expired"];
+    lab.shell.check_output("timeout 60 salt -b 50% -t 3 '*' test.ping", 3, &printed)?;
+
+    // On a busy machine, the other minion's return can take longer than the command waits.
+    let jid = lab.shell.run(&format!("saltern job list --function test.ping | {FIRST_JID}"))?;
+    lab.shell.retry(&format!("saltern job why {jid} {online} | grep 'return code 0'")).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

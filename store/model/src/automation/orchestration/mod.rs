@@ -38,7 +38,8 @@ pub enum OrchestrationStatus {
     /// The steps are running.
     Running,
     /// An operator has paused the orchestration, so running steps finish and no other step starts.
-    /// Without `paused_by`, only the batch of a step is paused.
+    /// The status is also shown if only the batch job of a step is paused. `paused_by` is then not
+    /// set.
     Paused,
     /// All steps have finished, and none has failed.
     Succeeded,

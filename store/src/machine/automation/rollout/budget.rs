@@ -41,8 +41,9 @@ pub(crate) fn awaited(index: &Index, job: &RolloutJob, open: &OpenJob) -> Roarin
     if job.purpose == JobPurpose::Check { awaited - frozen(index) } else { awaited }
 }
 
-/// Returns whether a rollout has left its open job `jid` after it lost `minion` for being offline.
-/// The job then counts as killed for that minion, which must neither begin nor continue its run.
+/// Returns whether a rollout has counted `minion` as failed in its open job `jid` for being
+/// offline, and has since moved on from that job. The job then counts as killed for that minion,
+/// which must neither begin nor continue its run.
 pub(crate) fn is_dropped(index: &Index, jid: JobId, minion: u32) -> bool {
     let has_left = |rollout: &&Rollout| rollout.current_job().is_none_or(|job| job.jid != jid);
     let Some(rollout) = owner(index, jid).filter(has_left) else { return false };
@@ -75,7 +76,8 @@ pub(in crate::machine) fn admit(index: &Index, jid: JobId) -> Option<(RoaringBit
         candidates &= exempt;
     }
 
-    // A minion that still hangs in an earlier job would keep the others from being rolled back.
+    // Minions that may still be running an earlier job go last. They could otherwise take the
+    // slots, and keep the others from being rolled back.
     let ready = &candidates - rollout.abandoned();
     if !ready.is_empty() {
         candidates = ready;

@@ -103,8 +103,9 @@ pub(in crate::machine) fn lose_unreachable(
     true
 }
 
-/// Counts a minion as lost if it may be running a rollout's current job `jid`, and an operator
-/// gives up on it. A minion that has not started only loses its turn, because it is unchanged.
+/// Counts a minion as lost when an operator gives up on it, if it may be running a rollout's
+/// current job `jid`. A minion that has not started is not counted, because nothing has changed on
+/// it.
 pub(in crate::machine) fn lose_given_up(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
     let Some(mut rollout) = budget::owner(tx.index, jid).cloned() else { return };
     let Some(current) = rollout.current_job().filter(|job| job.jid == jid) else { return };
@@ -119,8 +120,9 @@ pub(in crate::machine) fn lose_given_up(tx: &mut Transaction<'_>, jid: JobId, or
     store(tx, rollout);
 }
 
-/// Returns whether the minion `ordinal`, whose return `job` awaits, may be running that job. A
-/// check is no batch, so a minion may begin it before the cluster knows.
+/// Returns whether the minion `ordinal`, whose return `job` awaits, may be running that job. In a
+/// batch, that needs a confirmed slot. A health check is not a batch, so a minion may begin it
+/// before the cluster knows.
 fn may_be_running(tx: &Transaction<'_>, job: &RolloutJob, ordinal: Ordinal) -> bool {
     job.purpose == JobPurpose::Check
         || tx.index.open.get(&job.jid).is_some_and(|open| open.has_confirmed_slot(ordinal))
@@ -202,9 +204,13 @@ pub(super) fn update(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<
     finish(tx, rollout, purpose)
 }
 
-/// Keeps the lost minions of `jid`, the job that `rollout` is leaving, from beginning it when they
-/// come back. A kill would also cut off the runs of overdue and given-up minions at their next
-/// reboot, so a batch with such minions is not killed. [`budget::is_dropped`] then applies.
+/// Makes sure that no lost minion begins the job `jid` when it reconnects, now that `rollout` is
+/// moving on from that job.
+///
+/// Normally this kills the job. But minions that have exceeded the time limit, or on which an
+/// operator has given up, may still be running it, and a kill would end their runs at their next
+/// reboot. In that case only the unclaimed offers are cancelled, and [`budget::is_dropped`] stops
+/// the minions that were lost for being offline.
 fn leave_job(tx: &mut Transaction<'_>, rollout: &Rollout, jid: JobId) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get(&jid).filter(|open| open.running() > 0) else {
         return Ok(());
