@@ -436,7 +436,8 @@ fn judge_round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
             "{advice}; a profile is a set of timeouts, see how-to/multi-region.md in the \
              documentation"
         );
-        return Finding::error("round_trips", "cluster", problem.to_owned(), remedy);
+        // This is no error, because a short burst of load is enough to exceed the limit.
+        return Finding::warning("round_trips", "cluster", problem.to_owned(), remedy);
     }
 
     if timing.mismatched_masters.is_empty() {
@@ -862,7 +863,7 @@ pub(super) mod tests {
         assert_finding(
             &judged(|s| s["timing"]["latency_warning"] = json!("too far")),
             "round_trips",
-            Verdict::Error,
+            Verdict::Warning,
             "too far",
         );
 
