@@ -22,6 +22,9 @@ pub struct AutomationStatus {
     /// Whether the automation waits for `saltern unfreeze --restore`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_frozen: bool,
+    /// Whether the rule or schedule is stalled. The warnings of the cluster's status say why.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
     /// The number of matching events that the automation has not handled yet.
     pub lag_events: u64,
     /// Whether too many events follow the cursor to read them all. `lag_events` is then a lower

@@ -175,6 +175,8 @@ impl AutomationView {
             "ended"
         } else if progress.is_some_and(|progress| progress.is_ahead) {
             "ahead of the clock"
+        } else if self.status.is_stalled {
+            "stalled"
         } else if self.is_window_closed() {
             "outside its window"
         } else if self.status.waiting_for.is_some() {

@@ -5,7 +5,7 @@ use crate::driver::{Supervisor, Waiting};
 use crate::senders::OpenInput;
 use crate::{explain, loops, retry, stalls, status, trial};
 use saltern_api_types::automation::{AutomationStatus, Explanation, Trial};
-use saltern_api_types::stall::{RuleLoop, Stall};
+use saltern_api_types::stall::{RuleLoop, Stall, StallKind};
 use saltern_api_types::{ApiError, ApiErrorCode, ClusterWarning};
 use saltern_model::access::{Actor, ReadScope};
 use saltern_model::automation::reaction::ReactionRecord;
@@ -13,6 +13,7 @@ use saltern_model::automation::{Automation, AutomationId, Definition, Definition
 use saltern_model::rollout::{RolloutPreview, RolloutRequest};
 use saltern_wire::event::Cursor;
 use saltern_wire::{JobId, LogIndex, RequestId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -48,19 +49,33 @@ impl Automations {
     /// knows every reason for waiting. If the tables cannot be read, that is given as the reason.
     pub async fn status(&self, automation: &Automation) -> AutomationStatus {
         let waiting_for = self.waiting.lock().get(&automation.definition.id).cloned();
-        status::status(&self.context, automation, waiting_for).await
+        let status = status::status(&self.context, automation, waiting_for).await;
+        let is_stalled = self.stalled_names().contains(&automation.definition.id);
+        AutomationStatus { is_stalled, ..status }
     }
 
     /// Returns the same as [`Self::status`] for each of `automations`, without the values. It may
     /// read many events, so call it on a blocking thread.
     pub fn progress(&self, automations: &[Automation]) -> Vec<AutomationStatus> {
         let starts = status::backlog_starts(self.context.tables(), automations);
+        let stalled = self.stalled_names();
         let progress = |row: &Automation| {
             let id = &row.definition.id;
             let waiting_for = self.waiting.lock().get(id).cloned();
-            status::progress(&self.context, row, starts.get(id).copied(), waiting_for)
+            let status = status::progress(&self.context, row, starts.get(id).copied(), waiting_for);
+            AutomationStatus { is_stalled: stalled.contains(id), ..status }
         };
         automations.iter().map(progress).collect()
+    }
+
+    /// Returns the names of the rules and schedules that are stalled. The status of a stalled
+    /// returner says already that it waits for its destination.
+    fn stalled_names(&self) -> BTreeSet<AutomationId> {
+        let stalls = self.stalls(&ReadScope::default()).into_iter();
+        stalls
+            .filter(|stall| matches!(stall.kind, StallKind::Rule | StallKind::Schedule))
+            .map(|stall| AutomationId(stall.subject))
+            .collect()
     }
 
     /// Returns the stalled work (ADR 134), longest stall first. A minion outside of `scope` is

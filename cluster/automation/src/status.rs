@@ -149,6 +149,7 @@ pub(crate) fn progress(
     let now = context.replica.now();
     AutomationStatus {
         is_frozen: tables.is_automation_frozen(&row.definition),
+        is_stalled: false,
         lag_events: backlog.count,
         is_lag_partial: backlog.is_partial,
         lag_ms: backlog.first.map_or(0, |time| cast::millis(now.since(time))),

@@ -11,7 +11,7 @@ use saltern_api::http::{HttpError, Query};
 use saltern_api::routes::extract::Fresh;
 use saltern_api::routes::{Api, cluster, forecast};
 use saltern_api_types::query::ForecastQuery;
-use saltern_api_types::{ClusterStatus, Forecast, MemberStatus, Presence};
+use saltern_api_types::{ClusterStatus, ClusterWarning, Forecast, MemberStatus, Presence};
 use saltern_model::access::{ReadScope, Role};
 use saltern_wire::master::MasterState;
 use saltern_wire::text::plural;
@@ -103,7 +103,8 @@ pub(super) fn sections(masters: &Masters) -> Markup {
     }
 }
 
-/// Describes the problems that stop writes or put them at risk.
+/// Describes the problems that stop writes or put them at risk, and then those of the status's
+/// warnings that are errors, such as stalled work.
 pub(super) fn errors(status: &ClusterStatus) -> Vec<String> {
     let mut errors = Vec::new();
 
@@ -142,6 +143,7 @@ pub(super) fn errors(status: &ClusterStatus) -> Vec<String> {
         );
     }
 
+    errors.extend(status.warnings.iter().filter(|warning| warning.is_error).map(warning_text));
     errors
 }
 
@@ -150,8 +152,13 @@ fn has_lost_redundancy(status: &ClusterStatus) -> bool {
     status.failure_tolerance == 0 && voters(status).count() >= 3
 }
 
-/// Describes the problems that do not affect writes. `shown` has the subjects about which the page
-/// already warns. Those are repeated only for an error.
+/// Returns the sentence for one of the status's warnings, with its remedy.
+fn warning_text(warning: &ClusterWarning) -> String {
+    format!("{}: {}; {}.", warning.subject, warning.text, warning.remedy)
+}
+
+/// Describes the problems that are no errors. `shown` has the subjects about which the page already
+/// warns, which are not repeated.
 pub(super) fn warnings(status: &ClusterStatus, pending_keys: u64, shown: &[String]) -> Vec<Markup> {
     let mut warnings = Vec::new();
 
@@ -177,11 +184,9 @@ pub(super) fn warnings(status: &ClusterStatus, pending_keys: u64, shown: &[Strin
         warnings.push(html! { "The last scheduled backup failed: " (failure) });
     }
 
-    for warning in
-        status.warnings.iter().filter(|one| one.is_error || !shown.contains(&one.subject))
-    {
-        warnings.push(html! { (warning.subject) ": " (warning.text) "; " (warning.remedy) "." });
-    }
+    let others =
+        status.warnings.iter().filter(|one| !one.is_error && !shown.contains(&one.subject));
+    warnings.extend(others.map(|warning| html! { (warning_text(warning)) }));
 
     if pending_keys > 0 {
         warnings.push(html! {
@@ -448,6 +453,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_named_instead_of_the_quorum_that_it_has_cost() {
         let mut status = cluster_status("east");
+        status.warnings.clear();
         status.quorum = false;
         status.members[0].reachable = true;
         status.members[0].quarantined = None;

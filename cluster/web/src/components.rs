@@ -181,6 +181,8 @@ pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
     let tone =
         if view.automation.paused.is_some() || schedule.is_some_and(|schedule| schedule.is_ahead) {
             Tone::Warn
+        } else if view.status.is_stalled {
+            Tone::Bad
         } else if view.status.waiting_for.is_some() {
             Tone::Busy
         } else if schedule.is_some_and(|schedule| schedule.next_run_ms.is_none())

@@ -261,12 +261,16 @@ fn the_home_page_reports_no_problems_only_if_there_are_none() {
 fn the_home_page_repeats_a_subject_only_for_an_error() {
     let mut status = cluster_status("x");
     let shown = [status.warnings[0].subject.clone()];
-    let total = super::cluster::warnings(&status, 0, &[]).len();
+    let counts = |status: &_, shown: &[String]| {
+        (super::cluster::errors(status).len(), super::cluster::warnings(status, 0, shown).len())
+    };
 
-    for (is_error, expected) in [(false, total - 1), (true, total)] {
-        status.warnings[0].is_error = is_error;
-        assert_eq!(super::cluster::warnings(&status, 0, &shown).len(), expected);
-    }
+    status.warnings[0].is_error = false;
+    let (errors, warnings) = counts(&status, &[]);
+    assert_eq!(counts(&status, &shown), (errors, warnings - 1));
+
+    status.warnings[0].is_error = true;
+    assert_eq!(counts(&status, &shown), (errors + 1, warnings - 1));
 }
 
 #[test]

@@ -102,6 +102,7 @@ impl Scenario {
         let labels = format!("kind=\"schedule\",subject=\"rolling\",waits_for=\"{cause}\"");
         self.run(&format!("{} | grep '{labels}'", self.metrics_command()))?;
         self.status_lacks("batch is stalled")?;
+        self.run("saltern schedule list | grep '^rolling .* stalled '")?;
 
         let dead = self.run(&format!("grep -o 'minion-.' <<< '{line}'"))?;
         self.run("touch go")?;
