@@ -7,7 +7,7 @@ use crate::clients::{MasterClients, with_request_timeout};
 use crate::note::Note;
 use crate::probe::execution_log_path;
 use saltern_api_types::endpoints::{Endpoint, ShowJob};
-use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_api_types::{ApiError, ApiErrorCode, JobState};
 use saltern_client::{Client, ClientError};
 use saltern_fleet::jobs;
 use saltern_wire::target::TargetKind;
@@ -25,6 +25,12 @@ const EXECUTION_LOG_TIMEOUT: Duration = Duration::from_secs(40);
 /// The number of attempts to read one job's record from one master.
 const ATTEMPTS: u32 = 3;
 
+/// The pause between two checks of the test jobs that are still open.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of checks in a row that may find no further job ended, before the wait is given up.
+const IDLE_POLLS_MAX: u32 = 15;
+
 /// Collects the final results of a drill's test jobs. Returns each master's record of every
 /// acknowledged job in `notes`, followed by the log of executed jobs from each of `canaries`, the
 /// minions that received them. `drill` is the drill's id.
@@ -41,6 +47,8 @@ pub async fn collect_job_results(
             jid.as_ref()
         })
         .collect();
+
+    await_open_jobs(clients, &jids).await;
 
     // Query the masters concurrently, each for one job after another.
     let by_master = clients.names().into_iter().map(|master| {
@@ -61,6 +69,31 @@ pub async fn collect_job_results(
     }
 
     records
+}
+
+/// Waits for those of the jobs `jids` that are still open, as long as some of them keep ending. A
+/// slow canary may have a backlog, whose returns would otherwise count as lost.
+async fn await_open_jobs(clients: &MasterClients, jids: &[&String]) {
+    let mut client = clients.any();
+    let mut awaited: Vec<JobId> = jids.iter().filter_map(|jid| jid.parse().ok()).collect();
+
+    let mut idle_polls = 0;
+    while idle_polls < IDLE_POLLS_MAX {
+        let mut open = Vec::new();
+        for &jid in &awaited {
+            let view = with_request_timeout(REQUEST_TIMEOUT, jobs::look_up(&mut client, jid)).await;
+            if view.is_ok_and(|view| view.summary.state != JobState::Done) {
+                open.push(jid);
+            }
+        }
+        if open.is_empty() {
+            return;
+        }
+
+        idle_polls = if open.len() < awaited.len() { 0 } else { idle_polls + 1 };
+        awaited = open;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Reads the record of the job `jid` from `master` with a consistent read. An unknown job gives a
