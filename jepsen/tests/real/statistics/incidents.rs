@@ -20,7 +20,7 @@ const MACHINE_ALERTS: [&str; 3] =
 
 /// The time for which an incident is watched after its alert has fired. Any other alert with the
 /// same cause fires within that time.
-const WATCH: Duration = Duration::from_secs(5);
+const WATCH: Duration = Duration::from_secs(7);
 
 /// A filter that prints the first jid of its input.
 const FIRST_JID: &str = "grep -oE '[0-9]{20}' | head -1";

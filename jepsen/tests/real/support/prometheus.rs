@@ -26,13 +26,16 @@ pub fn start_impatient_prometheus(
     start(test_cluster, shell, address, shorten_durations)
 }
 
-/// Returns `rules` with each group evaluated every second, each `for` at 3 s, and each range at
-/// 20 s.
+/// Returns `rules` with each group evaluated every second, each `for` at a few seconds, and each
+/// range at 20 s. The shortest durations keep their order, because an alert can silence only those
+/// that fire after it.
 fn shorten_durations(rules: &str) -> String {
     let mut shortened = String::new();
     for line in rules.lines() {
         let line = match line.split_once(": ") {
-            Some((key, _)) if key.trim() == "for" => format!("{key}: 3s"),
+            Some((key, "30s")) if key.trim() == "for" => format!("{key}: 3s"),
+            Some((key, "1m")) if key.trim() == "for" => format!("{key}: 5s"),
+            Some((key, _)) if key.trim() == "for" => format!("{key}: 8s"),
             Some((key, _)) if key.trim() == "interval" => continue,
             Some(("  - name", _)) => format!("{line}\n    interval: 1s"),
             Some(_) | None => line.to_owned(),
