@@ -16,9 +16,9 @@ use crate::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use anyhow::{Context, ensure};
 use saltern_api_types::SubmitJobRequest;
 use saltern_api_types::endpoints::{
-    ALL, BeginDeviceLogin, CallRunner, DownloadSnapshot, Endpoint, JoinCluster, ListAudit,
-    ListLoginMethods, ListSecrets, ListTokens, MONITORING, Method, PollDeviceLogin, ShowAccess,
-    ShowOpenApi, StartMachineOperation, SubmitJob,
+    ALL, BeginDeviceLogin, CallRunner, DownloadSnapshot, Endpoint, GiveUpMinions, JoinCluster,
+    ListAudit, ListLoginMethods, ListSecrets, ListTokens, MONITORING, Method, PollDeviceLogin,
+    ShowAccess, ShowOpenApi, StartMachineOperation, SubmitJob,
 };
 use saltern_fleet::jobs;
 use saltern_wire::catalog;
@@ -280,6 +280,7 @@ impl PermissionAttack<'_> {
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
         let delete_key = json!({"function": "key.delete", "arguments": [VICTIM]}).to_string();
         let destroy = json!({"destroy": [VICTIM]}).to_string();
+        let give_up = json!({"minions": [VICTIM]}).to_string();
         let destroy_fields = format!("operation=destroy&names={VICTIM}");
         let mut revealing_requests = 0;
 
@@ -301,6 +302,7 @@ impl PermissionAttack<'_> {
             let body = if route.starts_with("/ui") { &form } else { &submit };
             let body = if route == RUNNERS_ROUTE { &delete_key } else { body };
             let body = if route == StartMachineOperation::PATH { &destroy } else { body };
+            let body = if route == GiveUpMinions::PATH { &give_up } else { body };
             let query = accepted_query(&document["paths"][route]["get"], &query);
             for (method, query, body) in [
                 ("GET", "", ""),
