@@ -122,7 +122,7 @@ struct DecryptedSecrets {
     values: Vec<(SecretRecord, Zeroizing<String>)>,
     /// The entries that `values` had earlier, newest first.
     former: Vec<(SecretRecord, Zeroizing<String>)>,
-    /// The reason why the last attempt to read the secrets has failed, which has been logged.
+    /// The error of the last attempt to read the secrets. It is kept so that it is logged once.
     failure: Option<String>,
 }
 

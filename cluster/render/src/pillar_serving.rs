@@ -387,8 +387,10 @@ impl Pillars {
         Ok(plan.map_or(LogicalTime::ZERO, |plan| plan.opened))
     }
 
-    /// Returns the job `jid` if the minion `ordinal` may still be running it, and fails otherwise.
-    /// Catches up with the leader first if this master does not know that yet.
+    /// Returns the job `jid`. Fails unless the minion `ordinal` may still be running it.
+    ///
+    /// This master may lag behind the one that published the job, so it catches up with the leader
+    /// before it fails.
     async fn running_job(&self, jid: JobId, ordinal: Ordinal) -> Result<Job, RenderError> {
         let tables = self.master.tables();
         let may_be_running = || {

@@ -157,8 +157,8 @@ fn warning_text(warning: &ClusterWarning) -> String {
     format!("{}: {}; {}.", warning.subject, warning.text, warning.remedy)
 }
 
-/// Describes the problems that are no errors. `shown` has the subjects about which the page already
-/// warns, which are not repeated.
+/// Describes the problems that are not errors. `shown` has the subjects about which the page
+/// already warns, which are not repeated.
 pub(super) fn warnings(status: &ClusterStatus, pending_keys: u64, shown: &[String]) -> Vec<Markup> {
     let mut warnings = Vec::new();
 

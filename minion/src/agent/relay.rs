@@ -19,8 +19,9 @@ const MINE_GET_TIMEOUT: Duration = Duration::from_secs(20);
 /// question whether the minion has been frozen.
 const OPTIONAL_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time for which a keepalive answers whether the minion is frozen. It is a little more than
-/// the default interval of keepalives, and bounds the delay if the one about a freeze is lost.
+/// The time for which a run relies on a keepalive that says that the minion is not frozen, instead
+/// of asking a master. It is a little more than the default interval of keepalives, so a lost
+/// keepalive delays a freeze by at most this time.
 const UNRESTRICTED_FOR: Duration = Duration::from_secs(6);
 
 /// The time for which masters must report no quorum before that counts as an outage. By then the
@@ -31,7 +32,8 @@ const OUTAGE_MIN: Duration =
 /// The time for which a report of no quorum stays valid. It spans three keepalives.
 const OUTAGE_REPORT_TTL: Duration = Duration::from_secs(15);
 
-/// The time that an operator's call gets during an outage, in which a master may still serve it.
+/// The time after which a call from `salt-call` fails during an outage. It is not zero, because a
+/// master can answer some calls without a quorum.
 const OUTAGE_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A period in which every master that the minion has reached has reported no quorum.

@@ -165,8 +165,9 @@ fn is_in_failover_mode(context: &Context, minion: &Minion) -> bool {
     reports.values().any(|report| report.config.is_some_and(|config| config.failover))
 }
 
-/// Returns the two values that tell a request from others with equal events. Only requests with the
-/// same scope can be copies, and at one master they need the same receipt too.
+/// Returns the scope and the receipt of a request, which decide whether an equal event is a copy.
+/// Requests at different masters are copies if their scopes are equal. Requests at one master are
+/// copies if their receipts are equal too.
 ///
 /// `has_copies` is whether the minion may have sent the request to others than this `master`.
 fn scope_and_receipt(

@@ -211,10 +211,11 @@ impl Engine {
         Some(note)
     }
 
-    /// Checks an automatic run that has waited for the run lock. The masters count such a run as
-    /// started, so a rollback or a freeze of its environment has not ended it.
+    /// Refuses an automatic run if its environment was rolled back or frozen while the run waited
+    /// for the run lock, or if no master can be asked about that.
     ///
-    /// Fails if one of those has overtaken the run, or if no master can tell.
+    /// The masters withdraw only jobs that have not started, and a job that waits for the lock has
+    /// already been accepted. The minion must therefore make this check itself.
     fn refuse_if_stopped(&self) -> Result<(), StateRunError> {
         let is_automatic = self.run_context.location.source == RunSource::Automatic;
         let remote = self.run_context.remote.as_ref().filter(|_| is_automatic);

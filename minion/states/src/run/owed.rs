@@ -92,7 +92,7 @@ struct Change {
 #[derive(Clone, Default)]
 pub(super) struct KnownStamps(Arc<Mutex<BTreeSet<u64>>>);
 
-/// The sign that a change is being made: a locked file that is named by the change's stamp. The
+/// A locked file that exists while a change is being made, and is named by the change's stamp. The
 /// kernel releases the lock if the run is killed.
 struct ChangeLock {
     path: PathBuf,
@@ -627,7 +627,7 @@ fn add(entries: &mut Vec<Entry>, new: &Entry) {
 }
 
 /// Removes the stamps for which `is_done` holds from the entry of the state `reactor`. A change
-/// goes with its last stamp, and the entry with its last change.
+/// without stamps is then removed too, and so is an entry without changes.
 fn remove(entries: &mut Vec<Entry>, reactor: Digest, is_done: impl Fn(ReactionKind, u64) -> bool) {
     for entry in entries.iter_mut().filter(|entry| entry.reactor.key == reactor) {
         for Change { kind, stamps, .. } in &mut entry.changes {
