@@ -6,6 +6,7 @@ use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::Release;
 use saltern_wait::Wait;
 use saltern_wire::Value;
+use saltern_wire::job::Progress;
 use serde_json::json;
 
 /// The commands that create and push both trees.
@@ -39,7 +40,8 @@ cat >app/init.sls <<'END'
     [source: 'salt://app/tree', include_empty: true, keep_symlinks: true, file_mode: keep]
 END
 cat >held.sls <<'END'
-{% do salt['cmd.shell']('touch held; for _ in $(seq 2000); do [ -e released ] || sleep 0.2; done',
+{% do salt['cmd.shell']('echo $PPID >held; ' ~
+                        'for _ in $(seq 2000); do [ -e released ] || sleep 0.2; done',
                         cwd=opts.root_dir) %}
 {{ opts.root_dir }}/editions:
   file.managed:
@@ -101,6 +103,25 @@ async fn a_given_up_run_keeps_its_revisions_and_the_next_run_gets_its_own() -> a
     }
     fleet.shell.check_output("cat $LAB/web/editions", 0, &["first first"])?;
     fleet.shell.check_output("cat $LAB/web/later", 0, &["second second"]).map(drop)
+}
+
+#[tokio::test]
+async fn the_next_run_starts_when_the_process_of_a_given_up_run_has_died() -> anyhow::Result<()> {
+    let mut fleet = StockFleet::start(1).await?;
+    let _minion = fleet.add_minion("web", Release::V3008, json!({"cache_jobs": true})).await?;
+    fleet.shell.run(&format!("set -e; {TREES}"))?;
+    let first = fleet.submit("web", "state.apply", &["held".into()]).await?;
+    fleet.shell.retry("test -s $LAB/web/held")?;
+    fleet.shell.run(&format!("saltern job give-up {first} web --yes"))?;
+
+    fleet.shell.run("kill -KILL $(cat $LAB/web/held) && touch $LAB/web/released")?;
+    let second = fleet.submit("web", "state.apply", &["held".into()]).await?;
+
+    let returned = fleet.wait_for_return(second).await?;
+    ensure!(returned.success, "{returned:?}");
+    let returned = fleet.wait_for_return(first).await?;
+    ensure!(returned.state == Progress::Interrupted, "{returned:?}");
+    Ok(())
 }
 
 #[tokio::test]
