@@ -13,7 +13,7 @@
 //! until the same selection is applied successfully, or until a newer plan takes its place.
 //!
 //! A dry run neither causes nor fixes a failure. A run that the minion did not attempt changes
-//! nothing, and neither does a call that names an SLS which does not exist.
+//! nothing, and neither does a caller's request for an SLS that does not exist.
 //!
 //! Runs count in the order in which they took place. Their returns may be stored in another order,
 //! if one has several parts or its call is repeated.
@@ -25,6 +25,8 @@ use crate::table::health::{self, Failure, HealthRow, PlanFinding, RecentRun};
 use crate::table::{job, meta};
 use saltern_model::host::StateRun;
 use saltern_wire::job::Progress;
+use saltern_wire::plan::STARTUP_USER;
+use saltern_wire::run_report::SALT_CALL;
 use saltern_wire::state_call::{RunMode, Selection, StateCall};
 use saltern_wire::{JobId, Ordinal};
 use std::time::Duration;
@@ -69,9 +71,9 @@ pub(super) fn record_return(
     }
 
     // An SLS name that does not exist is the caller's mistake, and says nothing about the host. In
-    // a highstate, the same error means that the top file is wrong, so there it counts as a
-    // failure.
-    if states.lacks_named_sls && call.selection != Selection::Highstate {
+    // a highstate or in the host's own run, the name comes from the top file or from the host's
+    // configuration, so there it counts as a failure.
+    if states.lacks_named_sls && call.selection != Selection::Highstate && !is_own_run(tx, jid)? {
         return Ok(());
     }
 
@@ -210,6 +212,13 @@ fn state_call_of(tx: &Transaction<'_>, jid: JobId) -> Result<Option<StateCall>, 
     let Some(row) = job::get(&tx.overlay, jid)? else { return Ok(None) };
     let job = job::decode_job(jid, &row.job)?;
     Ok(job.excerpt.state_call)
+}
+
+/// Returns whether the job `jid` is a run of its minion's own schedule or `startup_states`.
+fn is_own_run(tx: &Transaction<'_>, jid: JobId) -> Result<bool, StoreError> {
+    let Some(row) = job::get(&tx.overlay, jid)? else { return Ok(false) };
+    let job = job::decode_job(jid, &row.job)?;
+    Ok(job.user == STARTUP_USER || job.scheduled.is_some_and(|run| run.name != SALT_CALL))
 }
 
 /// Removes from the earlier plans the states that `states` shows to be in order, or reports as

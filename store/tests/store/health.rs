@@ -9,6 +9,7 @@ use saltern_store::quota::Account;
 use saltern_store::view::{FailureTotals, HealthRecord};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome, ReturnPart, ScheduledRun};
+use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::run_report::SALT_CALL;
 use saltern_wire::{JobId, Map, Ordinal, Value};
 use serde_json::json;
@@ -184,6 +185,40 @@ fn a_call_that_names_no_sls_says_nothing_about_the_host() {
 
     let highstate = run(&mut replica, "state.highstate", &missing);
     assert_eq!(failed_job(&replica), Some(highstate));
+}
+
+#[test]
+fn a_host_fails_if_its_own_schedule_or_startup_states_names_a_missing_sls() {
+    for (schedule, has_failed) in [(Some("hourly"), true), (None, true), (Some(SALT_CALL), false)] {
+        let mut replica = enrolled(&TestStorage::memory());
+        let mut own = Job {
+            function: "state.apply".into(),
+            arguments: vec!["app".into()],
+            ..job(replica.now, 1, &[WEB.0], 60_000)
+        };
+        let command = if let Some(name) = schedule {
+            own.scheduled =
+                Some(ScheduledRun { name: name.into(), due_ms: 1, metadata: Map::new() });
+            let run = JobId::local(replica.now, None);
+            let job = sign(&own);
+            Command::Minion(MinionCommand::ScheduledRun {
+                minion: WEB,
+                number: 1,
+                run,
+                job,
+                age_ms: 0,
+            })
+        } else {
+            own.user = STARTUP_USER.into();
+            Command::Job(JobCommand::Open { job: sign(&own) })
+        };
+        replica.run(command).unwrap();
+
+        let missing = error("No matching sls found for 'app' in env 'base'");
+        replica.record(WEB.0, return_parts(own.jid, &missing));
+
+        assert_eq!(failed_job(&replica), has_failed.then_some(own.jid), "{schedule:?}");
+    }
 }
 
 #[test]
