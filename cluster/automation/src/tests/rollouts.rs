@@ -786,6 +786,31 @@ async fn a_hung_minion_fails_at_the_time_limit_and_is_rolled_back_last() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_run_that_is_given_up_after_its_time_limit_is_not_killed_with_that_of_a_lost_minion() {
+    let fleet = Fleet::new().await;
+    let options = json!({
+        "waves": ["100%"], "concurrency": "3", "no_rollback": true,
+        "time_limit_ms": 40_000, "timeout_ms": 30_000,
+    });
+    let run = fleet.start(options).await;
+    let jid = run.job().jid;
+    run.accept(1);
+    run.accept(2);
+    fleet.disconnect(2);
+    fleet.pass(20).await;
+    run.accept(3);
+    fleet.pass(25).await;
+    assert_eq!(run.status(), RolloutStatus::Stopping);
+    assert_eq!(run.states()[..2], [Lost, Lost]);
+
+    fleet.apply(Command::Job(JobCommand::GiveUp { jid, minions: vec![web(1)] })).unwrap();
+    run.answer(3, true);
+
+    let is_killed = |number| run.tables().is_killed_for(&jid, Ordinal(number)).unwrap();
+    assert_eq!((is_killed(1), is_killed(2)), (false, true));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_minion_that_is_given_up_counts_against_the_budget_only_if_it_has_started() {
     let fleet = Fleet::new().await;
     let run = fleet.start(json!({ "waves": ["100%"], "no_rollback": true })).await;

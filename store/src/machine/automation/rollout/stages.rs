@@ -109,7 +109,10 @@ pub(in crate::machine) fn lose_unreachable(
 pub(in crate::machine) fn lose_given_up(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
     let Some(mut rollout) = budget::owner(tx.index, jid).cloned() else { return };
     let Some(current) = rollout.current_job().filter(|job| job.jid == jid) else { return };
-    if current.failed.contains(ordinal.0) || !may_be_running(tx, current, ordinal) {
+
+    // A minion that has failed only by exceeding the time limit must still be allowed to finish.
+    let is_lost = current.failed.contains(ordinal.0) && !current.overdue.contains(ordinal.0);
+    if is_lost || !may_be_running(tx, current, ordinal) {
         return;
     }
 
