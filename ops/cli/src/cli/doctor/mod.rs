@@ -347,7 +347,7 @@ impl Printable for Findings {
     fn table(&self) -> Table {
         let mut table = Table::new(&["VERDICT", "CHECK", "SUBJECT", "FOUND", "REMEDY"]);
         for finding in &self.0 {
-            let Finding { check, subject, text, remedy, verdict, consequences: _, starter: _ } =
+            let Finding { check, subject, text, remedy, verdict, consequences, starter: _ } =
                 finding;
             let word = verdict_label(*verdict).0.trim();
             table.row([
@@ -357,6 +357,11 @@ impl Printable for Findings {
                 text.clone(),
                 remedy.clone().unwrap_or_default(),
             ]);
+
+            for consequence in consequences {
+                let blank = String::new;
+                table.row([blank(), blank(), blank(), format!("also {consequence}"), blank()]);
+            }
         }
         table
     }
@@ -368,5 +373,21 @@ fn verdict_label(verdict: Verdict) -> (&'static str, anstyle::Style) {
         Verdict::Ok => ("ok   ", TEXT),
         Verdict::Warning => ("warn ", WARN),
         Verdict::Error => ("ERROR", BAD),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_list_and_the_table_show_the_consequences_of_a_finding() {
+        let consequences = vec!["dev: sources: is stale".into()];
+        let finding = Finding { consequences, ..Finding::ok("sources", "base", "text") };
+        let findings = Findings(vec![finding]);
+
+        for text in [findings.nested(), findings.table().text()] {
+            assert!(text.contains("also dev: sources: is stale"), "{text}");
+        }
     }
 }
