@@ -55,11 +55,13 @@ groups:
             clocks with `saltern doctor`.
           runbook: ops/docs/runbook/clock.md
 
+      # A full disk explains the lost tolerance only while no other master is missing.
       - alert: SalternNoFailureTolerance
         expr: >-
           max by (job) (saltern_failure_tolerance) == 0 and max by (job) (saltern_raft_voters) >= 3
           unless on (job) ALERTS{alertname="SalternNoQuorum", alertstate="firing"}
-          unless on (job) ALERTS{alertname="SalternDiskFull", alertstate="firing"}
+          unless on (job) (ALERTS{alertname="SalternDiskFull", alertstate="firing"}
+          unless on (job) ALERTS{alertname=~"SalternMaster(Down|Isolated)", alertstate="firing"})
         for: 2m
         labels:
           severity: critical

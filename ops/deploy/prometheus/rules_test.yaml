@@ -205,6 +205,28 @@ tests:
           - labels: '{alertname="SalternDiskFull", severity="critical", job="saltern"}'
             value: 1
 
+  - name: a master dies while the disk of another is full, which pages again
+    interval: 15s
+    input_series:
+      - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
+        values: '1x80'
+      - series: 'saltern_failure_tolerance{job="saltern", instance="m1"}'
+        values: '0x80'
+      - series: 'saltern_raft_voters{job="saltern", instance="m1"}'
+        values: '3x80'
+      - series: 'saltern_disk_level{job="saltern", instance="m2"}'
+        values: '2x80'
+      - series: 'up{job="saltern", instance="m3"}'
+        values: '1x40 0x40'
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 14m
+        exp_samples:
+          - labels: '{alertname="SalternDiskFull"}'
+            value: 1
+          - labels: '{alertname="SalternNoFailureTolerance"}'
+            value: 1
+
   - name: a large disk is low long before its reserve
     interval: 15s
     input_series:
