@@ -17,7 +17,8 @@
 //!
 //! Work is not stalled if an operator has asked it to wait, with a pause, an approval, a
 //! maintenance window or a freeze. Neither are the jobs of a rule that the cluster has paused
-//! because of a loop, which has an alert of its own.
+//! because of a loop, which has an alert of its own. But the pause of one run does not ask its
+//! schedule or rule to wait, so those are stalled if that run holds up their later ones.
 
 use crate::context::Context;
 use crate::kinds::{returner, schedule};
@@ -127,7 +128,7 @@ pub(crate) fn find(context: &Context, scope: &ReadScope) -> Vec<Stall> {
         let (kind, obstacle) = match &row.definition.kind {
             DefinitionKind::Schedule(_) => {
                 let own = jobs.remove(&Some(id.clone())).unwrap_or_default();
-                let obstacle = search.schedule(&row, &own);
+                let obstacle = search.schedule(&row, &own, &open);
                 (StallKind::Schedule, obstacle.or_else(|| search.endless_run(&row, &own)))
             }
             DefinitionKind::Rule(_) | DefinitionKind::Phases(_) => {
@@ -182,16 +183,33 @@ impl Obstacle {
         Self { since, waits_for: "the leader to start its next step".into(), remedy }
     }
 
+    /// Returns the obstacle for a schedule or a rule that waits for its earlier run `jid`, which an
+    /// operator, a freeze or a rollback has paused. `kind` is `job` or `orchestration`.
+    fn paused(kind: &str, jid: JobId, since: LogicalTime) -> Self {
+        let remedy = format!(
+            "end it with `saltern {kind} kill {jid}`, or let it continue at its own revision with \
+             `saltern {kind} resume {jid}`"
+        );
+        Self { since, waits_for: format!("the paused {kind} {jid}"), remedy }
+    }
+
     fn into_stall(self, kind: StallKind, subject: String) -> Stall {
         Stall { kind, subject, since: self.since, waits_for: self.waits_for, remedy: self.remedy }
     }
 }
 
 impl Search<'_> {
-    /// Returns the obstacle for the schedule in `row`, if it is stalled. `jobs` are its open jobs.
-    fn schedule(&self, row: &Automation, jobs: &[UnfinishedJob]) -> Option<Obstacle> {
-        if let Some(obstacle) = self.scheduled_jobs(row, jobs) {
-            return Some(obstacle);
+    /// Returns the obstacle for the schedule in `row`, if it is stalled. `jobs` are its open jobs,
+    /// and `open` holds all open orchestrations.
+    fn schedule(
+        &self,
+        row: &Automation,
+        jobs: &[UnfinishedJob],
+        open: &[OrchestrationSummary],
+    ) -> Option<Obstacle> {
+        let obstacle = self.scheduled_jobs(row, jobs).or_else(|| self.paused_run(row, jobs, open));
+        if obstacle.is_some() {
+            return obstacle;
         }
         if !self.is_active(row) {
             return None;
@@ -216,11 +234,11 @@ impl Search<'_> {
         if jobs.is_empty() {
             return None;
         }
-        if jobs.iter().any(|job| job.is_paused) {
-            return jobs.iter().find_map(|job| self.pause(job));
+        if let Some(obstacle) = jobs.iter().find_map(|job| self.pause(job)) {
+            return Some(obstacle);
         }
 
-        if jobs.iter().any(|job| job.waits_for_time) {
+        if jobs.iter().all(|job| job.is_paused) || jobs.iter().any(|job| job.waits_for_time) {
             return None;
         }
 
@@ -250,6 +268,26 @@ impl Search<'_> {
         oldest
     }
 
+    /// Returns the obstacle for a schedule that keeps skipping its occurrences while one of its
+    /// `jobs`, or one of its orchestrations in `open`, is paused.
+    fn paused_run(
+        &self,
+        row: &Automation,
+        jobs: &[UnfinishedJob],
+        open: &[OrchestrationSummary],
+    ) -> Option<Obstacle> {
+        let obstacle = if let Some(job) = jobs.iter().find(|job| job.is_paused) {
+            Obstacle::paused("job", job.jid, job.opened)
+        } else {
+            let run = open.iter().find(|run| {
+                run.paused_by.is_some()
+                    && run.cause.as_ref().is_some_and(|cause| cause.rule == row.definition.id)
+            })?;
+            Obstacle::paused("orchestration", run.jid, run.started)
+        };
+        self.skip_interval(row).map(|_| obstacle)
+    }
+
     /// Returns the average time between the schedule's last [`INTERVALS`] occurrences, if all of
     /// them were skipped because of `maxrunning`.
     fn skip_interval(&self, row: &Automation) -> Option<Duration> {
@@ -267,8 +305,8 @@ impl Search<'_> {
     }
 
     /// Returns the obstacle for a rule with the open `jobs`, if it is stalled. Each minion runs a
-    /// rule's jobs in order, so one overdue minion stalls the rule if later jobs have long been
-    /// queued for that minion.
+    /// rule's jobs in order, so one overdue minion or one paused job stalls the rule if later jobs
+    /// have long been queued behind it.
     ///
     /// An offline minion does not normally cause this. Its queued jobs expire before they have
     /// waited that long, and count as failures of the rule instead.
@@ -286,12 +324,19 @@ impl Search<'_> {
             later.and_then(|later| self.tables.blocking_job(later.jid, Ordinal(minion)))
                 == Some(job.jid)
         };
+        let blocking_pause = |job: &UnfinishedJob| {
+            let candidates = job.is_paused.then(|| &job.queued & &queued)?;
+            let mut minions = candidates.iter().take(MINIONS_EXAMINED_MAX);
+            minions
+                .any(|minion| blocks(job, minion))
+                .then(|| Obstacle::paused("job", job.jid, job.opened))
+        };
         jobs.iter().find_map(|job| {
             let candidates = &job.active & &queued;
             let overdue = candidates.iter().take(MINIONS_EXAMINED_MAX).find_map(|minion| {
                 self.overdue(job, minion, job.offer_timeout).filter(|_| blocks(job, minion))
             });
-            overdue.or_else(|| self.batch(job))
+            overdue.or_else(|| self.batch(job)).or_else(|| blocking_pause(job))
         })
     }
 
@@ -470,12 +515,19 @@ impl Search<'_> {
         }
 
         let jid = job.jid;
+        let since = job.paused_by_cluster_at?;
+
+        // The batches of a schedule share their slots, so the minion may belong to another one.
+        let owner = job.owner.as_ref().and_then(|id| self.tables.automation(id));
+        let is_scheduled =
+            owner.is_some_and(|row| matches!(row.definition.kind, DefinitionKind::Schedule(_)));
+        let elsewhere = if is_scheduled { " or in the schedule's other jobs" } else { "" };
         Some(Obstacle {
-            since: job.paused_by_cluster_at?,
+            since,
             waits_for: format!("job {jid}, which is paused because a minion became unreachable"),
             remedy: format!(
-                "find the minion with `saltern job why {jid}`, check that it no longer runs the \
-                 job, and run `saltern job resume {jid}`"
+                "find the minion with `saltern job why {jid}`{elsewhere}, check that it no longer \
+                 runs the job, and run `saltern job resume {jid}`"
             ),
         })
     }

@@ -607,7 +607,8 @@ groups:
         expr: >-
           max by (job) (saltern_orchestrations_open{status="paused"}
           and on (job, instance) saltern_quorum_fresh == 1) > 0
-          unless on (job) (saltern_stalled_seconds{waits_for=~".* is paused .*"} > 0
+          unless on (job)
+          (saltern_stalled_seconds{waits_for=~".* is paused .*|the paused orchestration .*"} > 0
           and on (job, instance) saltern_quorum_fresh == 1)
         for: 6h
         labels:

@@ -408,18 +408,27 @@ pub(super) fn stop_after_failure(tx: &mut Transaction<'_>, jid: JobId) -> Result
 /// to start it and so occupies one of the batch's slots.
 ///
 /// That minion may still be running the job, but will never return. Only an operator can find out,
-/// so the slot is not given to another minion until the operator resumes the batch.
+/// so the slot is not given to another minion until the operator resumes the batch. The other
+/// batches of the job's schedule share that slot, so they are paused too. A batch that an operator
+/// has paused is marked in the same way, so that the operator is told before resuming it.
 pub(super) fn pause_if_running(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
-    let Some(open_job) = tx.index.open.get(&jid) else { return };
+    if !tx.index.open.get(&jid).is_some_and(|open_job| open_job.has_confirmed_slot(ordinal)) {
+        return;
+    }
 
-    let gives_out_slots = open_job.limits_concurrency()
-        && !open_job.queued.is_empty()
-        && !open_job.status.paused
-        && open_job.status.end_reason.is_none();
-    if gives_out_slots && open_job.has_confirmed_slot(ordinal) {
-        let status =
-            JobStatus { paused: true, paused_by_cluster_at: Some(tx.time), ..open_job.status };
-        set_status(tx, jid, status, None);
+    let others = super::automation::other_runs(tx.index, jid).map(|(other, _)| *other);
+    let sharing_the_slot: Vec<JobId> = others.chain([jid]).collect();
+    for jid in sharing_the_slot {
+        let Some(open_job) = tx.index.open.get(&jid) else { continue };
+        let gives_out_slots = open_job.limits_concurrency()
+            && !open_job.queued.is_empty()
+            && open_job.status.paused_by_cluster_at.is_none()
+            && open_job.status.end_reason.is_none();
+        if gives_out_slots {
+            let status =
+                JobStatus { paused: true, paused_by_cluster_at: Some(tx.time), ..open_job.status };
+            set_status(tx, jid, status, None);
+        }
     }
 }
 

@@ -860,3 +860,22 @@ async fn an_orchestration_that_waits_for_a_dead_minion_is_stalled_unless_it_is_p
     scene.set_paused(admin("ann"), jid, true).unwrap();
     assert!(stalls().is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_orchestration_stalls_its_schedule_after_three_skipped_occurrences() {
+    let schedule = json!({ "function": "state.orchestrate", "args": ["main"], "seconds": 10 });
+    let world = World::new(&json!({ "schedule": { "shop": schedule } }));
+    let scene = Scene::in_world(world, json!({ "main": { "a": ping("web-1", &[]) } }));
+    let leader = scene.lead();
+    let stalls = || leader.automations.stalls(&saltern_model::access::ReadScope::default());
+    pass(1).await;
+    let jid = scene.world.replica.tables().workflows()[0].definition.workflow().unwrap().jid;
+    scene.set_paused(admin("ann"), jid, true).unwrap();
+
+    pass(24).await;
+    assert!(stalls().is_empty());
+
+    pass(10).await;
+    let found: Vec<_> = stalls().into_iter().map(|each| (each.subject, each.waits_for)).collect();
+    assert_eq!(found, [("shop".into(), format!("the paused orchestration {jid}"))]);
+}

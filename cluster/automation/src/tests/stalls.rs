@@ -41,6 +41,16 @@ fn give_up(world: &World, jid: JobId, name: &str) {
     world.replica.apply(Command::Job(give_up), None).applied.unwrap();
 }
 
+fn set_paused(world: &World, jid: JobId, paused: bool) {
+    let pause = JobCommand::Pause { jid, paused, by: "ann".into() };
+    world.replica.apply(Command::Job(pause), None).applied.unwrap();
+}
+
+fn delete_web_1(world: &World) {
+    let delete = |keys| KeyCommand::Delete { keys, by: "ann".into(), whole_minions: true };
+    world.replica.decide(delete, &minion("web-1"), &Identity::from_seed([11; 32])).unwrap();
+}
+
 /// Opens an operator's batch for one minion at a time, and lets web-1 take the slot. The slot
 /// timeout is 20 s.
 async fn start_batch(world: &World) -> JobId {
@@ -121,15 +131,17 @@ async fn a_batch_waits_three_slot_timeouts_for_an_offline_minion_and_hours_for_a
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_that_the_cluster_has_paused_is_stalled_at_once() {
-    let world = World::new(&json!({}));
-    let driver = world.start();
-    let jid = start_batch(&world).await;
+    for was_paused in [false, true] {
+        let world = World::new(&json!({}));
+        let driver = world.start();
+        let jid = start_batch(&world).await;
+        set_paused(&world, jid, was_paused);
 
-    let delete = |keys| KeyCommand::Delete { keys, by: "ann".into(), whole_minions: true };
-    world.replica.decide(delete, &minion("web-1"), &Identity::from_seed([11; 32])).unwrap();
+        delete_web_1(&world);
 
-    let stall = only_stall(&driver);
-    assert!(stall.remedy.contains(&format!("saltern job resume {jid}")), "{stall:?}");
+        let stall = only_stall(&driver);
+        assert!(stall.remedy.contains(&format!("saltern job resume {jid}")), "{stall:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,18 +150,79 @@ async fn an_operators_pause_of_a_batch_with_an_unreachable_minion_is_no_stall() 
     world.replica.enrol(&minion("web-3"), &Identity::from_seed([13; 32]));
     let driver = world.start();
     let jid = start_batch(&world).await;
-    let set_paused = |paused| {
-        let pause = JobCommand::Pause { jid, paused, by: "ann".into() };
-        world.replica.apply(Command::Job(pause), None).applied.unwrap();
-    };
-    let delete = |keys| KeyCommand::Delete { keys, by: "ann".into(), whole_minions: true };
-    world.replica.decide(delete, &minion("web-1"), &Identity::from_seed([11; 32])).unwrap();
+    delete_web_1(&world);
 
-    set_paused(true);
+    set_paused(&world, jid, true);
     assert_eq!(only_stall(&driver).kind, StallKind::Batch);
 
-    set_paused(false);
-    set_paused(true);
+    set_paused(&world, jid, false);
+    set_paused(&world, jid, true);
+    assert!(stalls(&driver).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_batch_of_a_schedule_pauses_if_the_minion_in_its_slot_loses_its_key() {
+    let world = World::new(&schedule(Some(1)));
+    let driver = world.start();
+    pass(1).await;
+    let first = world.opened()[0].jid;
+    accept(&world, first);
+    give_up(&world, first, "web-2");
+    pass(10).await;
+    let second = world.opened()[1].jid;
+    let offered = || world.replica.tables().waiting_for(&second).unwrap().len();
+
+    delete_web_1(&world);
+    pass(1).await;
+    world.replica.apply(Command::Tick, None).applied.unwrap();
+
+    assert_eq!(offered(), 0);
+    assert!(only_stall(&driver).remedy.contains(&format!("saltern job resume {second}")));
+    set_paused(&world, second, false);
+    assert_eq!(offered(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_batch_stalls_its_schedule_after_three_skipped_occurrences() {
+    let world = World::new(&schedule(Some(1)));
+    let driver = world.start();
+    pass(1).await;
+    let jid = world.opened()[0].jid;
+    set_paused(&world, jid, true);
+
+    pass(24).await;
+    assert!(stalls(&driver).is_empty());
+
+    pass(10).await;
+    let stall = only_stall(&driver);
+    assert_eq!((stall.kind, stall.subject.as_str()), (StallKind::Schedule, "shop"));
+    assert_eq!(stall.waits_for, format!("the paused job {jid}"));
+
+    world.apply(AutomationCommand::SetPaused { id: id("shop"), paused: true });
+    assert!(stalls(&driver).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_job_stalls_its_rule_once_a_later_job_has_waited_for_it() {
+    let world = World::new(&shop("shop/*", json!({ "files": "command.sls" })));
+    let driver = start_with_web_1(&world);
+    world.send("shop/order");
+    world.send("shop/order");
+    pass(1).await;
+    let paused = world.opened()[1].jid;
+    set_paused(&world, paused, true);
+    give_up(&world, world.opened()[0].jid, "web-1");
+
+    pass(600).await;
+    assert!(stalls(&driver).is_empty());
+
+    world.send("shop/order");
+    pass(220).await;
+    let stall = only_stall(&driver);
+    assert_eq!((stall.kind, stall.subject.as_str()), (StallKind::Rule, "shop"));
+    assert_eq!(stall.waits_for, format!("the paused job {paused}"));
+
+    set_paused(&world, paused, false);
     assert!(stalls(&driver).is_empty());
 }
 

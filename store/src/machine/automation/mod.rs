@@ -65,7 +65,7 @@ pub(crate) use orchestration::paused_batches;
 pub(super) use orchestration::postpone_waits as postpone_orchestrations;
 pub(crate) use schedule::{has_unfinished_batches, minions_at_limit, runner_calls_of};
 pub(super) use schedule::{
-    reset_all as reset_schedules, slots_of_other_runs, supersede_suspended_runs,
+    other_runs, reset_all as reset_schedules, slots_of_other_runs, supersede_suspended_runs,
     waits_for_earlier_batches,
 };
 

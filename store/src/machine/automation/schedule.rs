@@ -6,7 +6,7 @@
 use super::{history, step, workflow};
 use crate::command::CommandError;
 use crate::error::StoreError;
-use crate::index::Index;
+use crate::index::{Index, OpenJob};
 use crate::machine::{ApplyError, Transaction, job};
 use crate::table::automation::AutomationRow;
 use roaring::RoaringBitmap;
@@ -149,20 +149,39 @@ pub(crate) fn has_unfinished_batches(index: &Index, id: &AutomationId, jobs_max:
     batches.count() as u64 >= u64::from(jobs_max)
 }
 
+/// Returns the other open jobs of the schedule that has opened the job `jid`, or nothing if no
+/// schedule has opened it.
+pub(in crate::machine) fn other_runs(
+    index: &Index,
+    jid: JobId,
+) -> impl Iterator<Item = (&JobId, &OpenJob)> {
+    let owner = index.open.get(&jid).and_then(|job| job.rule.as_ref());
+
+    // The count spares nearly every run a pass over all open jobs.
+    let schedule = owner
+        .filter(|id| max_running(index, id).is_some() && index.open_jobs_by_rule.held_by(id) > 1);
+    schedule.into_iter().flat_map(move |id| {
+        index
+            .open
+            .iter()
+            .filter(move |(other, job)| **other != jid && job.rule.as_ref() == Some(id))
+    })
+}
+
 /// Returns the number of slots that the job `jid` cannot use, because the other batches of its
 /// schedule have taken them. Returns 0 unless the job is a batch of a schedule.
 pub(in crate::machine) fn slots_of_other_runs(index: &Index, jid: JobId) -> u64 {
     let Some(job) = index.open.get(&jid).filter(|job| !job.queued.is_empty()) else { return 0 };
-    let (Some(own), Some(id)) = (&job.batch, &job.rule) else { return 0 };
-    if max_running(index, id).is_none() || index.open_jobs_by_rule.held_by(id) <= 1 {
+    let Some(own) = &job.batch else { return 0 };
+    let mut others = other_runs(index, jid).peekable();
+    if others.peek().is_none() {
         return 0;
     }
 
     let mut taken: u64 = 0;
     let mut targets = job.expected.clone();
-    for (other_jid, other) in &index.open {
-        let is_other_run = *other_jid != jid && other.rule.as_ref() == Some(id);
-        let Some(batch) = other.batch.as_ref().filter(|_| is_other_run) else { continue };
+    for (_, other) in others {
+        let Some(batch) = &other.batch else { continue };
 
         // In a suspended batch, only the running minions take slots, because no other minion can
         // claim one.
