@@ -31,11 +31,11 @@ async fn twenty_thousand_unchanged_files_cost_a_job_one_scan() -> anyhow::Result
     let scans =
         || runner.test_cluster.metric(0, r#"saltern_files_requested_scans_total{tree="files"}"#);
 
-    // Submit through a master that does not watch. No minion matches, so only the check remains.
+    // Submit through a master that does not watch. With --async, the run itself is not timed.
     let submit = |function: &str, count: usize| {
         runner.run(&format!(
             "export SALTERN_SERVER=unix://${{SOCKET[2]}}; exec 2>&1; TIMEFORMAT=%R; \
-             time {{ for _ in $(seq {count}); do salt absent {function} > /dev/null 2>&1 & \
+             time {{ for _ in $(seq {count}); do salt --async minion-1 {function} > /dev/null & \
              done; wait; }}"
         ))
     };
