@@ -99,6 +99,8 @@ QUICK = Stage(
         "real minions::peers::a_state_waits_*",
         "real minions::upgrade::with_a_real_binary_the_upgrade_keeps_*",
         "stock jobs::a_stock_minion_runs_jobs_*",
+        "stock plans::a_mixed_fleet_is_planned_*",
+        "real cli::imported::*",
         "real ssh::call::a_highstate_*",
         "real machines::life_cycle::salt_cloud_*",
         # Files and states.

@@ -37,12 +37,24 @@ pub struct JobChanges {
     pub applied_before: Vec<MinionId>,
     /// The errors that prevented any state from running, each with the affected minions.
     pub errors: BTreeMap<String, Vec<MinionId>>,
+    /// The states of a plan that cannot succeed as they are written, each with the affected
+    /// minions. A rollout refuses a plan that has any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub faulty: BTreeMap<String, Vec<MinionId>>,
     /// The commands that the state tree executed even though the job was a dry run, each with the
     /// minions that ran it.
     pub commands: BTreeMap<String, Vec<MinionId>>,
+    /// The stock minions among those with results for a plan. Their guarantees are weaker.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stock: Vec<MinionId>,
+    /// The test files with health checks that stock minions cannot run, each with those minions.
+    /// A plan that has any cannot be rolled out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unsupported_checks: BTreeMap<String, Vec<MinionId>>,
     /// The minions that have not returned.
     pub missing: Vec<MissingMinion>,
-    /// Conditions that affect the job or its plan, such as minions that are frozen now.
+    /// Conditions that affect the job or its plan, such as minions that are frozen now, and the
+    /// distinct warnings of the minions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<String>,
 }
@@ -100,7 +112,7 @@ pub struct StateSummary {
     pub function: String,
     /// The state's `name` argument, which identifies the managed resource.
     pub name: String,
-    /// The location of the state's declaration, as `FILE:LINE`.
+    /// The location of the state's declaration, as `FILE:LINE`. A stock minion names only the SLS.
     pub source: String,
     /// The outcome of the state.
     pub status: StateStatus,

@@ -1,6 +1,6 @@
 //! The API types for pushing and reading the state tree and the pillar tree.
 
-use saltern_model::environment::{FileRevision, HiddenFile};
+use saltern_model::environment::{FileRevision, FileWarning, HiddenFile};
 use saltern_model::freeze::FreezeView;
 use saltern_model::open_work::OpenWorkList;
 use saltern_model::rollback::{RollbackRule, files_command};
@@ -35,6 +35,9 @@ pub struct EnvironmentView {
     /// Up to 20 files that are not served because another source has the same path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden: Vec<HiddenFile>,
+    /// Up to 20 files that were left out, or that were published although they are broken.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<FileWarning>,
     /// The freeze that keeps the environment from following its sources, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub freeze: Option<saltern_wire::freeze::Freeze>,

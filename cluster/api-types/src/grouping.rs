@@ -6,13 +6,17 @@
 
 use super::MissingMinion;
 use super::changes::{GroupedChange, GroupedLeftover, JobChanges, StateSummary};
+use saltern_model::freeze::name_some;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::job::Outcome;
 use saltern_wire::plan::Leftover;
-use saltern_wire::plan::{APPLIED_BY_KEY, ChangeCause, LEFTOVERS_KEY, RUN_WARNINGS_KEY};
+use saltern_wire::plan::{
+    APPLIED_BY_KEY, ChangeCause, FAULTY_KEY, LEFTOVERS_KEY, RUN_WARNINGS_KEY,
+};
 use saltern_wire::stale::{STALE_KEY, Staleness};
 use saltern_wire::state_run::{HIGHSTATE_DISABLED, StateRunVerdict, StateStatus};
+use saltern_wire::stock::STOCK_KEY;
 use saltern_wire::{JobId, LEFT_OUT, MinionId, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +32,7 @@ const ERROR_CHARS_MAX: usize = 4000;
 const STATES_MAX: usize = 50_000;
 
 /// The maximum number of distinct warnings of minions that a summary shows.
-const WARNINGS_MAX: usize = 20;
+const WARNINGS_MAX: usize = 200;
 
 /// An accumulator that groups equal state results from many minions into one summary.
 #[derive(Debug)]
@@ -41,8 +45,11 @@ pub struct ChangesBuilder {
     used_stale: BTreeSet<(TreeKind, Environment)>,
     /// The minions that have each distinct leftover.
     leftovers: BTreeMap<Leftover, Vec<MinionId>>,
-    /// The distinct warnings about whole runs, each with the first minion that reported it.
-    warnings: BTreeMap<String, MinionId>,
+    /// The distinct warnings of the minions, each with the first minion that reported it and the
+    /// number of the others.
+    warnings: BTreeMap<String, (MinionId, usize)>,
+    /// Whether there were more than [`WARNINGS_MAX`] distinct warnings.
+    has_more_warnings: bool,
     /// The approximate size of the summary so far.
     bytes: usize,
 }
@@ -89,7 +96,10 @@ impl ChangesBuilder {
             unchanged: Default::default(),
             applied_before: Default::default(),
             errors: Default::default(),
+            faulty: Default::default(),
             commands: Default::default(),
+            stock: Default::default(),
+            unsupported_checks: Default::default(),
             missing: Default::default(),
         };
         Self {
@@ -98,6 +108,7 @@ impl ChangesBuilder {
             leftovers: BTreeMap::new(),
             used_stale: BTreeSet::new(),
             warnings: BTreeMap::new(),
+            has_more_warnings: false,
             bytes: 0,
         }
     }
@@ -150,15 +161,7 @@ impl ChangesBuilder {
             self.used_stale.extend(environments.into_iter().map(|name| (tree, name)));
         }
 
-        let mut entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
-        let warnings = entries.find_map(|entry| entry[RUN_WARNINGS_KEY].as_array());
-        for warning in warnings.into_iter().flatten().filter_map(Value::as_str) {
-            if self.warnings.len() >= WARNINGS_MAX {
-                break;
-            }
-            let truncated = format!("{warning:.ERROR_CHARS_MAX$}");
-            self.warnings.entry(truncated).or_insert_with(|| minion.clone());
-        }
+        self.add_problems(minion, &outcome.value);
 
         // Collect the commands that the minion's templates and states ran.
         let entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
@@ -166,6 +169,14 @@ impl ChangesBuilder {
             entries.flat_map(|entry| [&entry["__template_commands__"], &entry["__commands__"]]);
         for command in lists.filter_map(Value::as_array).flatten().take(STATES_MAX) {
             self.bytes += list_under(&mut self.changes.commands, value_to_text(command), minion);
+        }
+
+        let mut entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
+        if let Some(checks) = entries.find_map(|entry| entry[STOCK_KEY].as_array()) {
+            self.changes.stock.push(minion.clone());
+            for path in checks.iter().take(STATES_MAX).map(value_to_text) {
+                self.bytes += list_under(&mut self.changes.unsupported_checks, path, minion);
+            }
         }
 
         for leftover in parse_leftovers(&outcome.value) {
@@ -214,14 +225,54 @@ impl ChangesBuilder {
         }
     }
 
+    /// Adds the warnings and the faulty states in the state results `value` of `minion`.
+    fn add_problems(&mut self, minion: &MinionId, value: &Value) {
+        let entries = || value.as_object().into_iter().flat_map(|states| states.values());
+        let warnings = entries().find_map(|entry| entry[RUN_WARNINGS_KEY].as_array());
+        let warnings = warnings.into_iter().flatten().filter_map(Value::as_str).take(STATES_MAX);
+        for warning in BTreeSet::from_iter(warnings.map(|text| format!("{text:.ERROR_CHARS_MAX$}")))
+        {
+            if let Some((_, others)) = self.warnings.get_mut(&warning) {
+                *others += 1;
+            } else if self.warnings.len() < WARNINGS_MAX {
+                self.warnings.insert(warning, (minion.clone(), 0));
+            } else {
+                self.has_more_warnings = true;
+            }
+        }
+
+        for entry in entries().filter(|entry| entry[FAULTY_KEY] == true) {
+            let [id, source] = ["__id__", "__source__"].map(|key| value_to_text(&entry[key]));
+            let state = format!("'{id:.ERROR_CHARS_MAX$}' ({source:.ERROR_CHARS_MAX$})");
+            self.bytes += list_under(&mut self.changes.faulty, state, minion);
+        }
+    }
+
     /// Returns the summary, with its entries in run order. At equal positions, the entry with more
     /// minions comes first.
     pub fn finish(mut self) -> JobChanges {
-        for (warning, minion) in &self.warnings {
-            self.changes.notices.push(format!("{warning} (first reported by {minion})"));
+        for (warning, (first, others)) in &self.warnings {
+            let more = if *others > 0 { format!(" and {others} more") } else { String::new() };
+            self.changes.notices.push(format!("{warning} (on {first}{more})"));
+        }
+        if self.has_more_warnings {
+            let jid = self.changes.jid;
+            self.changes
+                .notices
+                .push(format!("there are more warnings; see the returns of job {jid}"));
         }
 
         let mut distinct: Vec<_> = self.distinct.into_values().collect();
+        if !self.changes.stock.is_empty() {
+            distinct = join_stock_changes(distinct, &self.changes.stock);
+            self.changes.notices.push(format!(
+                "stock minions have weaker guarantees: {}; they are not limited to the planned \
+                 changes, cannot tell drift from intended changes, report no leftovers and run no \
+                 health checks",
+                name_some(&self.changes.stock)
+            ));
+        }
+
         distinct
             .sort_by_key(|(position, change)| (*position, std::cmp::Reverse(change.minions.len())));
         let stale = Staleness::of_used(&self.changes.revisions.stale, |tree, name| {
@@ -237,6 +288,41 @@ impl ChangesBuilder {
             ..self.changes
         }
     }
+}
+
+/// Moves the minions of each change that only `stock` minions have to the largest group of native
+/// minions with the same change. Salt knows neither lines nor causes, and has other comments.
+fn join_stock_changes(
+    changes: Vec<(usize, GroupedChange)>,
+    stock: &[MinionId],
+) -> Vec<(usize, GroupedChange)> {
+    let key = |state: &StateSummary| {
+        let needs_comment = state.status.is_failure() || state.changes == json!({});
+        let comment = needs_comment.then_some(&state.comment);
+        let mut changes = state.changes.clone();
+        changes.sort_all_objects();
+        json!([state.id, state.function, state.name, state.status, changes, comment]).to_string()
+    };
+
+    let stock: BTreeSet<&MinionId> = stock.iter().collect();
+    let (of_stock, mut joined): (Vec<_>, Vec<_>) = changes
+        .into_iter()
+        .partition(|(_, change)| change.minions.iter().all(|minion| stock.contains(minion)));
+
+    joined.sort_by_key(|(_, change)| change.minions.len());
+    let largest: BTreeMap<String, usize> =
+        joined.iter().enumerate().map(|(index, (_, change))| (key(&change.state), index)).collect();
+    for (position, change) in of_stock {
+        match largest.get(&key(&change.state)) {
+            Some(index) => joined[*index].1.minions.extend(change.minions),
+            None => joined.push((position, change)),
+        }
+    }
+
+    for (_, change) in &mut joined {
+        change.minions.sort();
+    }
+    joined
 }
 
 /// Adds `minion` to the list stored under the key `text`, and returns the approximate number of
@@ -298,6 +384,34 @@ fn value_to_text(value: &Value) -> String {
 mod tests {
     use super::*;
     use saltern_wire::job::OutcomeKind;
+
+    /// Returns the notices of a plan in which each of 800 minions has the given warning.
+    fn notices(warning_of: fn(usize) -> String) -> Vec<String> {
+        let jid = "20260101000000000001".parse().unwrap();
+        let mut builder = ChangesBuilder::new(jid, Revisions::default(), Vec::new());
+        for number in 1..=800 {
+            let entry =
+                json!({"result": true, "changes": {}, RUN_WARNINGS_KEY: [warning_of(number)]});
+            let value = json!({"test_|-a_|-a_|-nop": entry});
+            let kind = OutcomeKind::Finished;
+            let outcome = Outcome { kind, success: true, retcode: 0, value, duration_ms: 0 };
+            builder.add(&format!("web-{number}").parse().unwrap(), &outcome);
+        }
+        builder.finish().notices
+    }
+
+    #[test]
+    fn a_warning_of_many_minions_is_one_line() {
+        assert_eq!(notices(|_| "a.sls:1: odd".into()), ["a.sls:1: odd (on web-1 and 799 more)"]);
+    }
+
+    #[test]
+    fn a_summary_says_that_it_leaves_out_warnings() {
+        let notices = notices(|number| number.to_string());
+
+        assert_eq!(notices.len(), WARNINGS_MAX + 1);
+        assert!(notices[WARNINGS_MAX].starts_with("there are more warnings"));
+    }
 
     #[test]
     fn a_run_that_has_failed_is_not_listed_as_unchanged() {

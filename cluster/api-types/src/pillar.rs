@@ -37,6 +37,9 @@ pub struct PillarView {
     /// The places that set the requested key, in merge order, so later ones take precedence. Empty
     /// if the whole pillar was requested.
     pub origins: Vec<PillarOrigin>,
+    /// The mistakes in the pillar's files that were tolerated, as Salt does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A place in the pillar sources that set a pillar key.
@@ -65,6 +68,9 @@ pub struct PillarReport {
     pub skipped: u64,
     /// The distinct rendering errors, each with the affected minions.
     pub errors: Vec<String>,
+    /// The mistakes in the pillar's files that were tolerated, as Salt does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The top file entries whose pillar a minion could obtain by faking a grain.
     pub exposed: Vec<String>,
     /// The secrets that were set before the current cluster encryption key (the state secret) was

@@ -22,7 +22,8 @@ pub struct Preview {
     pub uncertain: Vec<MinionId>,
     /// The minions whose states and pillar stay the same.
     pub unchanged: Vec<MinionId>,
-    /// The minions for which the branch does not render, grouped by error.
+    /// The minions for which the branch does not render or makes a state fail, grouped by error.
+    /// If only a state fails, `groups` has the other changes of the minion.
     pub failed: Vec<PreviewReason>,
     /// The minions for which the effect cannot be determined, grouped by reason.
     pub unknown: Vec<PreviewReason>,

@@ -60,7 +60,8 @@ pub fn event_data<'a>(
     ]))
 }
 
-fn is_credential(name: &str) -> bool {
+/// Returns whether the header or URL parameter `name` may hold a credential, which no event has.
+pub fn is_credential(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let mut words = name.split(['-', '_']);
     words.any(|word| CREDENTIAL_WORDS.iter().any(|ending| word.ends_with(ending)))

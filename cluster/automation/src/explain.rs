@@ -68,7 +68,7 @@ fn describe_skip(reason: SkipReason, event: &Event) -> String {
         SkipReason::Sender => format!("the sender, {sender}, does not match `from`"),
         SkipReason::OnceWithin => format!("it had reacted to {sender} within `once_within`"),
         SkipReason::MaxAge => "the event was older than `max_age`".into(),
-        SkipReason::OwnCause => "the rule caused the event itself, and is not `recursive`".into(),
+        SkipReason::OwnCause => "its calls had led to the event, and it is not `recursive`".into(),
         SkipReason::ChainTooLong => format!("the event ends a chain of {CHAIN_MAX} reactions"),
         SkipReason::Gap => {
             "the event was deleted before the rule had read it, or lost in a restore".into()

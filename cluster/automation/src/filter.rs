@@ -209,6 +209,7 @@ pub(crate) fn cause_of(rule: &AutomationId, event: &Event) -> Cause {
         event: event.cursor(),
         tag: event.tag.clone(),
         earlier_rules: chain(event).cloned().collect(),
+        calls: event.cause.as_ref().map(|cause| cause.calls.clone()).unwrap_or_default(),
         due_ms: None,
         metadata: None,
         step: None,
@@ -274,11 +275,10 @@ pub(crate) fn exceeded_limit(
     (age > age_max).then_some(SkipReason::MaxAge)
 }
 
-/// Returns why the rule `id` skips `event`, whose tag it matches, at the time `now`. This covers
-/// every reason except `once_within` and the quota, which depend on earlier reactions.
+/// Returns why `rule` skips `event`, whose tag it matches, at the time `now`. This covers
+/// every reason except `once_within`, the quota and cycles, which depend on earlier reactions.
 pub(crate) fn skip_reason(
     tables: &Tables,
-    id: &AutomationId,
     rule: &Rule,
     filter: &EventFilter,
     event: &Event,
@@ -286,9 +286,6 @@ pub(crate) fn skip_reason(
 ) -> Result<Option<SkipReason>, Blocked> {
     if !filter.allows_sender(tables, event)? {
         return Ok(Some(SkipReason::Sender));
-    }
-    if !rule.recursive && chain(event).any(|earlier| earlier == id) {
-        return Ok(Some(SkipReason::OwnCause));
     }
     Ok(exceeded_limit(event, rule.max_age_ms, tables.clock().age(event.time, now)))
 }

@@ -11,14 +11,15 @@ use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_delivery::submit::{JobOrigin, JobSpec};
 use saltern_fileserver::EditsWaiter;
-use saltern_model::automation::Definition;
 use saltern_model::automation::reaction::ActionSource;
 use saltern_model::automation::runner::StartedRunner;
 use saltern_model::automation::step::Action;
+use saltern_model::automation::{Definition, DefinitionKind};
 use saltern_model::event::Event;
 use saltern_render::reactions::PYTHON_REACTION;
 use saltern_sls::reactor::{Trigger, parse_returned};
 use saltern_wire::crypto::Fingerprint;
+use saltern_wire::event::Cause;
 use saltern_wire::io::draw;
 use saltern_wire::job::Job;
 use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
@@ -110,6 +111,18 @@ pub(crate) fn function_name(request: &Request) -> String {
     format!("{client}.{function:.128}")
 }
 
+/// Removes the `calls` that have led to `event` themselves, and returns whether there were any
+/// (ADR 138). A `recursive` rule and a rule with phases keep all calls.
+pub(crate) fn remove_cycles(definition: &Definition, event: &Event, calls: &mut Vec<Call>) -> bool {
+    let count = calls.len();
+    if matches!(&definition.kind, DefinitionKind::Rule(rule) if !rule.recursive)
+        && let Some(cause) = &event.cause
+    {
+        calls.retain(|call| !call.source.has_led_to(&definition.id, cause));
+    }
+    calls.len() < count
+}
+
 /// Plans the actions for all `calls` of the reaction to `event`. They fit into one step.
 pub(crate) async fn plan(
     context: &Context,
@@ -125,7 +138,8 @@ pub(crate) async fn plan(
         let mut action = match (request, confinement.as_ref()) {
             (Err(message), _) => fail(message),
             (Ok(Request::Job(job)), confinement) => {
-                plan_job(context, definition, event, *job, only_on, confinement).await?
+                let cause = source.extend(cause_of(&definition.id, event));
+                plan_job(context, definition, cause, *job, only_on, confinement).await?
             }
             (Ok(Request::Runner(_)), Some(confinement)) => {
                 fail(confinement.refusal(source.function.as_deref().unwrap_or_default()))
@@ -192,7 +206,8 @@ pub(crate) async fn plan_returned(
         }
     }
 
-    let calls = calls_of(vec![RenderedFile { file: file.into(), calls: Ok(rendered) }]);
+    let mut calls = calls_of(vec![RenderedFile { file: file.into(), calls: Ok(rendered) }]);
+    remove_cycles(&rule.definition, &event, &mut calls);
     plan(context, &rule.definition, &event, calls).await.map(Ok)
 }
 
@@ -200,12 +215,11 @@ pub(crate) async fn plan_returned(
 async fn plan_job(
     context: &Context,
     definition: &Definition,
-    event: &Event,
+    cause: Cause,
     request: SubmitJobRequest,
     only_on: Option<RoaringBitmap>,
     confinement: Option<&Confinement<'_>>,
 ) -> Result<Action, Blocked> {
-    let cause = cause_of(&definition.id, event);
     let seed = RequestId::from_bytes(draw(&*context.io.entropy));
     let target = request.target.expression.clone();
 

@@ -72,6 +72,7 @@ pub(crate) async fn retry(
     }
 
     let mut calls = render_again(context, &row, &event, &failed).await?;
+    reaction::remove_cycles(&row.definition, &event, &mut calls);
     for call in &mut calls {
         call.only_on = tables.retry_targets(&record, &call.source)?;
     }

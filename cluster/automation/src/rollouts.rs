@@ -98,14 +98,11 @@ async fn draft(
         return Err(no_minions(&request));
     };
 
-    // Stock minions would use up the failure budget in the last waves.
-    if !tables.stock_minions_among(&plan.expected).is_empty() {
-        return Err(invalid(format!(
-            "plan {} includes stock minions, which do not support rollouts; make a plan for only \
-             the native minions, which -G 'saltern_version:*' selects",
-            request.plan.jid
-        )));
-    }
+    let accepted = &plan.expected & tables.accepted_ordinals();
+    let stock = tables.stock_minions_among(&accepted);
+    check_stock_minions(&request, &report, &tables.sorted_names(&accepted), &stock)?;
+
+    refuse_faulty_states(&report)?;
 
     // The checks use the plan's pillar too. Newer grains must not select from it.
     revisions.chosen.get_or_insert(plan.job.opened);
@@ -198,6 +195,65 @@ async fn draft(
         ));
     }
     Ok(Draft { spec, waves, notices })
+}
+
+/// Fails if the plan `report` has a state that cannot succeed. Its minions would apply their other
+/// states, and then fail the rollout.
+fn refuse_faulty_states(report: &JobChanges) -> Result<(), ApiError> {
+    if report.faulty.is_empty() {
+        return Ok(());
+    }
+
+    let minions: BTreeSet<&MinionId> = report.faulty.values().flatten().collect();
+    Err(invalid(format!(
+        "plan {} has states that cannot succeed on {}: {}; fix or exclude them, and plan again",
+        report.jid,
+        name_some(&Vec::from_iter(minions)),
+        name_some(&Vec::from_iter(report.faulty.keys())),
+    )))
+}
+
+/// Fails if the rollout would fail on minions of the plan `report` because they are or were stock
+/// minions. `accepted` has the plan's minions that still have keys, and `stock` those of them that
+/// run Salt now.
+fn check_stock_minions(
+    request: &RolloutRequest,
+    report: &JobChanges,
+    accepted: &[MinionId],
+    stock: &[MinionId],
+) -> Result<(), ApiError> {
+    const ONLY_NATIVE: &str = "plan for only the native minions with -G 'saltern_version:*'";
+
+    let was_stock: BTreeSet<&MinionId> = report.stock.iter().collect();
+    let is_stock: BTreeSet<&MinionId> = stock.iter().collect();
+    let mut planned = report.changed_minions();
+    planned.extend(&report.unchanged);
+    let has_switched =
+        |id: &&MinionId| planned.contains(id) && was_stock.contains(id) != is_stock.contains(id);
+    let switched: Vec<&MinionId> = accepted.iter().filter(has_switched).collect();
+    if !switched.is_empty() {
+        return Err(invalid(format!(
+            "hosts have been adopted or given back since the plan was made: {}; make a new plan",
+            name_some(&switched)
+        )));
+    }
+
+    if !report.unsupported_checks.is_empty() {
+        let minions: BTreeSet<&MinionId> = report.unsupported_checks.values().flatten().collect();
+        return Err(invalid(format!(
+            "stock minions cannot run the health checks in {}: {}; adopt those hosts, turn the \
+             checks into states, or {ONLY_NATIVE}",
+            name_some(&Vec::from_iter(report.unsupported_checks.keys())),
+            name_some(&Vec::from_iter(minions))
+        )));
+    }
+    if request.healthy_for_ms > 0 && !report.stock.is_empty() {
+        return Err(invalid(format!(
+            "stock minions do not support --healthy-for: {}; use --soak, or {ONLY_NATIVE}",
+            name_some(&report.stock)
+        )));
+    }
+    Ok(())
 }
 
 /// Reads the returns of the plan in `request`, which may be many and large, on a worker thread.

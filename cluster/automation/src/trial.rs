@@ -95,7 +95,7 @@ async fn try_plain(
         let is_repeated = last_reactions
             .get(&sender)
             .is_some_and(|last| is_within(rule, event.time.since(*last)));
-        let skipped = skip_reason(tables, &definition.id, rule, &filter, &event, event.time)?
+        let mut skipped = skip_reason(tables, rule, &filter, &event, event.time)?
             .or(is_repeated.then_some(SkipReason::OnceWithin));
 
         let mut actions = Vec::new();
@@ -103,7 +103,10 @@ async fn try_plain(
             let shown = [filter.tag.for_template(&event)];
             let mut rendered =
                 reaction::render(context, definition, &rule.files, &shown, &Map::new()).await?;
-            let calls = rendered.pop().unwrap_or_default();
+            let mut calls = rendered.pop().unwrap_or_default();
+            if reaction::remove_cycles(definition, &event, &mut calls) && calls.is_empty() {
+                skipped = Some(SkipReason::OwnCause);
+            }
             actions = try_calls(context, definition, &event, calls).await?;
         }
 

@@ -745,7 +745,7 @@ saltern_config_loader::keys! {
             )]
             renderer: String,
 
-            /// The Jinja options `trim_blocks` and `lstrip_blocks` for top files and for the
+            /// The options of Jinja, such as `trim_blocks`, for top files and for the
             /// templates of managed files. This is a cluster setting.
             #[key(
                 Mapping,
@@ -755,7 +755,7 @@ saltern_config_loader::keys! {
             )]
             jinja_env: Map,
 
-            /// The Jinja options `trim_blocks` and `lstrip_blocks` for state and pillar files other
+            /// The options of Jinja, such as `trim_blocks`, for state and pillar files other
             /// than top files. This is a cluster setting.
             #[key(
                 Mapping,
@@ -795,6 +795,26 @@ saltern_config_loader::keys! {
             /// setting.
             #[key(Boolean, default = "false", change = ClusterSetting)]
             state_events: bool,
+
+            /// The release of Salt to follow where 3006 and 3008 give conflicting results, such as
+            /// in the order of states. `saltern import` sets it. This is a cluster setting.
+            #[key(Integer, default = "3008", change = ClusterSetting)]
+            salt_compatibility: u64,
+
+            /// Whether the mistakes in states and pillar that Salt tolerates are errors instead of
+            /// warnings. This is a cluster setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
+            strict: bool,
+
+            /// The defaults for the flags of `salt` and `salt-run`, under the names that they have
+            /// in Salt's configuration. This is a cluster setting.
+            #[key(
+                Mapping,
+                default = "{}",
+                example = "{state_output: changes, batch_safe_limit: 100}",
+                change = ClusterSetting
+            )]
+            cli_defaults: Map,
 
             /// The pillar environment of the minions and jobs that name none. It does not apply if
             /// `pillarenv_from_saltenv` is on. This is a cluster setting.
@@ -900,6 +920,9 @@ impl MasterKeys {
             ("failhard", json!(self.failhard)),
             ("state_aggregate", json!(self.state_aggregate)),
             ("state_events", json!(self.state_events)),
+            ("salt_compatibility", json!(self.salt_compatibility)),
+            ("strict", json!(self.strict)),
+            ("cli_defaults", json!(self.cli_defaults)),
             ("pillarenv", json!(self.pillarenv)),
             ("pillarenv_from_saltenv", json!(self.pillarenv_from_saltenv)),
             ("pillar_source_merging_strategy", json!(self.pillar_source_merging_strategy)),

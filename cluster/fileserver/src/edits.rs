@@ -195,6 +195,7 @@ impl EditChecks {
             reason: "they could not be checked for edits in time, so the latest edits may be \
                      missing; check that master with `saltern doctor`, and run the job again"
                 .into(),
+            missing: None,
         })
     }
 

@@ -16,7 +16,7 @@ use saltern_model::refusal::FilesRefusal;
 use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
-use saltern_wire::stale::{REASON_CHARS_MAX, Staleness};
+use saltern_wire::stale::{MissingSource, REASON_CHARS_MAX, Staleness};
 use saltern_wire::{LogIndex, MasterId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -150,6 +150,7 @@ impl Files {
             source: "the masters' configuration".into(),
             since: self.consensus.now(),
             reason: format!("{reason:.REASON_CHARS_MAX$}"),
+            missing: None,
         })
     }
 
@@ -292,7 +293,8 @@ impl Files {
     }
 
     /// Replaces the stale sources of `kind` in an environment. `reasons` says why each is stale, by
-    /// the source's name. Returns the index of the log entry.
+    /// the source's name, and `missing` has those that the pillar lacks.
+    /// Returns the index of the log entry.
     ///
     /// Fails if the command cannot be committed.
     pub async fn set_stale(
@@ -301,8 +303,10 @@ impl Files {
         environment: Environment,
         kind: SourceKind,
         reasons: BTreeMap<String, String>,
+        missing: BTreeMap<String, MissingSource>,
     ) -> Result<LogIndex, ApiError> {
-        self.propose(None, FilesCommand::SetStale { tree, environment, kind, reasons }, None).await
+        let command = FilesCommand::SetStale { tree, environment, kind, reasons, missing };
+        self.propose(None, command, None).await
     }
 
     /// Checks that `commit` is a usable revision and that this master holds all of it. Waits

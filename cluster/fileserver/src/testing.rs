@@ -100,6 +100,7 @@ impl TestCluster {
             subject: "test".into(),
             forced: false,
             hidden: Vec::new(),
+            warnings: Vec::new(),
             restores: None,
             replaces: None,
         }

@@ -6,14 +6,17 @@
 //! current revisions, but no files while the freeze of a restore stands.
 //!
 //! A run that an operator has given up on counts until it has returned or the minion says that it
-//! is gone. The minion gets no other state run in that time, because none can be claimed.
+//! is gone. The minion gets no other state run in that time, because none can be claimed. The same
+//! holds while it runs a job of a plan or a rollout. Unless that job has the current revisions,
+//! the minion then gets no other job that reads files or pillar either.
 
 use crate::context::{Context, Minion, unreadable};
 use saltern_model::batch::EndReason;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
+use saltern_wire::health_check::CHECK;
 use saltern_wire::pillar::MARKS_KEY;
-use saltern_wire::plan::DEPLOY;
+use saltern_wire::plan::{DEPLOY, needs_exact_revisions};
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::CallError;
 use saltern_wire::stock::is_state_run;
@@ -100,7 +103,9 @@ pub(crate) fn running_jobs(
 
     let mut jobs = Vec::new();
     for (jid, sent) in runs {
+        // The check of a rollout is only a ping, which reads no files.
         if let Some(mut job) = tables.decoded_job(&jid).map_err(unreadable)?
+            && job.function != CHECK
             && let Some(revisions) = job.revisions.take()
         {
             let age = tables.time().since(sent);
@@ -140,6 +145,12 @@ pub(crate) fn started_last(mut jobs: Vec<RunningJob>) -> Option<RunningJob> {
     // A run that was queued behind a killed one starts as soon as the kill arrives.
     if jobs.iter().any(|job| job.is_state_run() && !job.is_killed) {
         jobs.retain(|job| !job.is_killed);
+    }
+
+    // Only a call such as `pillar.items` can run beside a plan, and it must not change the plan.
+    let is_exact = |job: &RunningJob| needs_exact_revisions(&job.call.function, &job.call.keywords);
+    if jobs.iter().any(is_exact) {
+        jobs.retain(is_exact);
     }
 
     jobs.sort_by_key(|job| (Reverse(job.age), job.jid));
@@ -227,5 +238,12 @@ mod tests {
         let marked = json!({"pillar": {"role": "db", MARKS_KEY: {"0a1b": "[]"}}});
 
         assert_eq!(age(for_pillar(vec![job(1, "state.sls", marked)], &overrides)), Some(1));
+    }
+
+    #[test]
+    fn a_plan_keeps_its_pillar_beside_a_later_job() {
+        let jobs = vec![job(2, "state.apply_plan", json!({})), job(1, "pillar.items", json!({}))];
+
+        assert_eq!(age(for_pillar(jobs, &Map::new())), Some(2));
     }
 }

@@ -39,6 +39,7 @@ const FIND_JOB_TEMPLATE: &str = include_str!("find_job.jinja");
 const HAS_JOB: &str = "has_job";
 
 const RENDER: &str = "slsutil.renderer";
+const IS_RUNNING: &str = "saltutil.is_running";
 const FIND_JOB: &str = "saltutil.find_job";
 pub(crate) const FIND_CACHED_JOB: &str = "saltutil.find_cached_job";
 pub(crate) const GRAINS: &str = "grains.items";
@@ -56,6 +57,8 @@ pub(crate) enum Query {
     FindQueuedJob(JobId),
     /// Asks for the return of a job that has ended.
     FindCachedJob(JobId),
+    /// Asks whether the minion runs states that no master has sent, such as those of a schedule.
+    FindOwnRun,
     /// Deletes the cached returns that are older than a day, which Salt never does by itself.
     ClearJobCache,
 }
@@ -73,6 +76,7 @@ impl Query {
             Self::Grains => (GRAINS, Vec::new()),
             Self::FindJob(jid) => (FIND_JOB, vec![json!(jid.to_string())]),
             Self::FindCachedJob(jid) => (FIND_CACHED_JOB, vec![json!(jid.to_string())]),
+            Self::FindOwnRun => (IS_RUNNING, vec![json!("state.*")]),
             Self::ClearJobCache => ("saltutil.clear_job_cache", vec![json!(24)]),
         }
     }
@@ -182,6 +186,11 @@ pub(crate) fn finding(function: &str, value: &Value) -> Finding {
             }
             Ok(_) | Err(_) => Finding::Failed,
         },
+        // The gateway addresses each job with a list, and the masters know when those have ended.
+        (IS_RUNNING, Value::Array(jobs)) if jobs.iter().all(|job| job["tgt_type"] == "list") => {
+            Finding::NotFound
+        }
+        (IS_RUNNING, Value::Array(_)) => Finding::Found,
         (FIND_JOB, Value::Object(job)) if job.is_empty() => Finding::NotFound,
         (_, Value::Object(_)) => Finding::Found,
         (FIND_CACHED_JOB, Value::String(text)) if text.contains("not found") => Finding::NotFound,

@@ -291,7 +291,7 @@ async fn dispatch(
         ("_pillar", _) => pillar.pillar(context, minion, fields).await,
         ("_master_tops", _) => pillar.tops(context, minion, fields).await,
         _ if files::COMMANDS.contains(&cmd) => files.handle(context, minion, cmd, fields).await,
-        _ => reports.handle(context, pillar, minion, cmd, fields).await,
+        _ => reports.handle(&reports::Sender { context, files, pillar, minion }, cmd, fields).await,
     }
 }
 
@@ -303,7 +303,7 @@ async fn receive_answer(
     jid: JobId,
     mut fields: Map,
 ) -> Result<(), CallError> {
-    let Services { context, reports, .. } = services;
+    let Services { context, files, pillar, reports, .. } = services;
     let value = fields.remove("return").unwrap_or_default();
     let function = fields.get("fun").and_then(Value::as_str).unwrap_or_default();
     let finding = queries::finding(function, &value);
@@ -313,7 +313,9 @@ async fn receive_answer(
             pillar::report_grains(context, minion, grains).await?;
         }
         (queries::FIND_CACHED_JOB, Value::Object(cached)) => {
-            reports.handle(context, &services.pillar, minion, "_return", cached).await?;
+            reports
+                .handle(&reports::Sender { context, files, pillar, minion }, "_return", cached)
+                .await?;
         }
         _ => {}
     }

@@ -5,16 +5,15 @@
 //! with the master's privileges, so code from a pillar file runs only if `pillar_host_access` is
 //! set.
 
-use saltern_bridge::{Bridge, Peer, PeerCallError, Request};
+use saltern_bridge::{Bridge, NoFiles, Peer, PeerCallError, Request};
 use saltern_config::pillar::BridgeConfig;
 use saltern_sls::data::{from_json, map_of, pairs};
-use saltern_sls::{BASE, Host, Minion, Tree};
+use saltern_sls::{Host, Minion, Tree};
 use saltern_system::lock::Mutex;
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
 /// A pool of Python processes that run stock Salt and are reused between pillar renderings. There
@@ -28,10 +27,6 @@ pub(crate) struct BridgePool {
 /// An adapter that passes Salt's function calls and log messages from Python to the current
 /// rendering.
 struct HostPeer<'a>(&'a dyn Host);
-
-/// A file tree that refuses all reads. A Python process outlives revisions of the pillar tree, so
-/// it gets no access to their files.
-struct NoFiles;
 
 impl BridgePool {
     pub(crate) fn new(config: BridgeConfig, clock: Arc<dyn Clock>) -> Self {
@@ -117,21 +112,5 @@ impl Peer for HostPeer<'_> {
 
     fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
         self.0.call(call.clone()).map_err(|error| PeerCallError::Failed(error.to_string()))
-    }
-}
-
-impl Tree for NoFiles {
-    fn environments(&self) -> Vec<String> {
-        vec![BASE.into()]
-    }
-
-    fn read(&self, environment: &str, _: &str) -> io::Result<Option<Vec<u8>>> {
-        self.list(environment).map(|_| None)
-    }
-
-    fn list(&self, _: &str) -> io::Result<Vec<String>> {
-        Err(io::Error::other(
-            "Python code on a master cannot read salt:// files; import the file with Jinja instead",
-        ))
     }
 }

@@ -3,8 +3,9 @@
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::pki::secrets::SecretError;
 use saltern_fileserver::RevisionUnavailable;
+use saltern_sls::data::to_json;
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{ErrorKind, Feature};
+use saltern_sls::{Error, ErrorKind, Feature, Renderer};
 use saltern_store::StoreError;
 use saltern_wire::MinionId;
 use saltern_wire::sensitive::SensitiveError;
@@ -13,7 +14,11 @@ use serde::{Deserialize, Serialize};
 /// The number of bytes that are kept at each end of a long error message.
 const SHOWN_BYTES: usize = 500;
 
-/// The reason why a pillar could not be rendered. Secrets are masked in all of its messages.
+/// The maximum number of warnings that are reported of one rendering. They are cached or stored.
+pub(crate) const WARNINGS_MAX: usize = 20;
+
+/// The reason why a pillar could not be rendered, or a warning that `strict` would turn into such a
+/// reason. Secrets are masked in all of its messages.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum RenderError {
     /// A temporary failure of this master. A retry, here or on another master, may succeed.
@@ -45,6 +50,20 @@ pub(crate) fn sanitize_message(message: &str, secrets: &Secrets) -> String {
     text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
+/// Takes the warnings of `renderer`. Fails with the first one if its option `strict` is set.
+pub(crate) fn take_warnings(renderer: &Renderer) -> Result<Vec<Error>, Error> {
+    let mut warnings = renderer.warnings().take();
+    warnings.truncate(WARNINGS_MAX);
+    let is_strict = || to_json(&renderer.minion().options)["strict"] == true;
+    if warnings.is_empty() || !is_strict() {
+        return Ok(warnings);
+    }
+
+    let mut first = warnings.swap_remove(0);
+    first.message += " (this is an error because `strict` is set)";
+    Err(first)
+}
+
 /// Returns whether the messages of this kind quote only names, so that a minion may read them.
 ///
 /// Any other message may quote a value that is meant for another minion.
@@ -56,7 +75,10 @@ fn quotes_no_values(kind: ErrorKind) -> bool {
         | ErrorKind::MissingPillarKey
         | ErrorKind::InvalidTarget
         | ErrorKind::NeedsBridge(Feature::Function | Feature::Renderer) => true,
-        ErrorKind::NeedsBridge(Feature::Other) | ErrorKind::Offline | ErrorKind::Other => false,
+        ErrorKind::NeedsBridge(Feature::Other)
+        | ErrorKind::UnknownName
+        | ErrorKind::Offline
+        | ErrorKind::Other => false,
     }
 }
 
@@ -78,7 +100,7 @@ impl RenderError {
 
     /// Creates the error for a template that failed. Its message is public only if this kind of
     /// error never quotes values.
-    pub(crate) fn of_template(error: &saltern_sls::Error, secrets: &Secrets) -> Self {
+    pub(crate) fn of_template(error: &Error, secrets: &Secrets) -> Self {
         let is_public = quotes_no_values(error.kind);
         let place = (!error.location.file.is_empty())
             .then(|| sanitize_message(&error.location.qualified(), secrets));
@@ -114,6 +136,15 @@ impl RenderError {
                 format!("run `saltern pillar show {minion}` to see the error")
             }
             Self::Later(cause) => cause.clone(),
+        }
+    }
+
+    /// Returns the text of this warning for a reader who is not an admin: only its location.
+    pub(crate) fn warning_without_cause(&self, minion: &str) -> String {
+        let advice = format!("run `saltern pillar show {minion}` to see the warning");
+        match self {
+            Self::Broken { place: Some(place), .. } => format!("{place}: {advice}"),
+            Self::Broken { place: None, .. } | Self::Later(_) => advice,
         }
     }
 

@@ -113,14 +113,17 @@ impl Pillars {
     }
 
     /// Returns a digest of the current pillar revisions, node groups and options, without rendering
-    /// anything. Returns `None` if there are neither pillar files nor external sources, so that
-    /// every pillar is empty.
+    /// anything. Returns `None` if there are no pillar files and no missing or external sources, so
+    /// that every pillar is empty.
     pub fn version(&self) -> Option<PillarVersion> {
         let revisions = self.master.tables().revisions();
+        let missing: Vec<_> =
+            revisions.stale.iter().filter(|stale| stale.missing.is_some()).collect();
         let has_pillar = !revisions.pillar.is_empty()
+            || !missing.is_empty()
             || !self.master.config.external.is_empty()
             || self.master.tables().bad_environment().is_some();
-        let inputs = (&revisions.pillar, &revisions.nodegroups, &revisions.options);
+        let inputs = (&revisions.pillar, &revisions.nodegroups, &revisions.options, &missing);
         has_pillar.then(|| PillarVersion::of(&serde_json::to_vec(&inputs).unwrap_or_default()))
     }
 
@@ -150,9 +153,7 @@ impl Pillars {
             // A location without a line number means that the worker died, not that the parser
             // found an error.
             Err(RenderError::Broken { cause, place: Some(place), .. }) if place == path => {
-                Ok(Some(format!(
-                    "{cause}; to skip the syntax check of this file, add it to sls_check_ignore"
-                )))
+                Ok(Some(cause))
             }
             Err(RenderError::Broken { place: Some(place), .. }) if confidential => {
                 Ok(Some(format!("{place}: syntax error")))

@@ -250,6 +250,7 @@ impl Pillars {
             job_pillar: if is_trusted { request.pillar.clone() } else { Map::new() },
             grains: Some(grains),
             options: Some(request.revisions.options.clone()),
+            stale: Some(request.revisions.stale.clone()),
         })
     }
 }
@@ -341,6 +342,8 @@ impl MasterAccess for OrchestrationHost {
             }
             WorkerRequest::Read { .. }
             | WorkerRequest::List { .. }
+            | WorkerRequest::MasterOption(_)
+            | WorkerRequest::RootHas { .. }
             | WorkerRequest::Has(_)
             | WorkerRequest::Call(_)
             | WorkerRequest::Now

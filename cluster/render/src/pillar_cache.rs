@@ -59,6 +59,8 @@ pub(crate) struct EncodedPillar {
     pub digest: blake3::Hash,
     /// The pillar's [`saltern_wire::pillar::PillarControls`] as JSON.
     pub controls: Vec<u8>,
+    /// The mistakes that were tolerated, with the full text that only admins may see.
+    pub warnings: Vec<RenderError>,
 }
 
 /// The cached result of one pillar rendering.
@@ -123,7 +125,10 @@ impl CacheEntry {
     /// Estimates the memory that this entry uses, in bytes.
     fn bytes(&self) -> usize {
         let result_bytes = match &self.result {
-            Ok(pillar) => pillar.encoded.len() + pillar.controls.len(),
+            Ok(pillar) => {
+                let warnings: usize = pillar.warnings.iter().map(|one| one.cause().len()).sum();
+                pillar.encoded.len() + pillar.controls.len() + warnings
+            }
             Err(error) => error.cause().len(),
         };
         let paths = self.reads.files.keys();
@@ -188,6 +193,7 @@ mod tests {
             digest: blake3::hash(&encoded),
             encoded: encoded.into(),
             controls: Vec::new(),
+            warnings: Vec::new(),
         };
         CacheEntry {
             result: Ok(Arc::new(rendered)),

@@ -4,12 +4,12 @@
 //! Templates may run commands or read files on the master only if `pillar_host_access` is set. With
 //! that setting, anyone who may push pillar can also read the master's keys.
 
+use crate::error::RenderError;
 use crate::master::PillarMaster;
 use crate::pillar_cache::{Reads, digest_of};
 use crate::pillar_permit::RenderPermit;
 use crate::pillar_sandbox::Sandbox;
-use crate::programs::{Programs, shell};
-use crate::runners::is_for_pillar;
+use crate::programs::Programs;
 use crate::snapshot::Snapshot;
 use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;
@@ -19,6 +19,7 @@ use saltern_config::pillar::path_keys;
 use saltern_model::access::{Grant, ReadScope};
 use saltern_repository::passes::Pass;
 use saltern_sls::data::{self, from_json, map_of, pack, unpack};
+use saltern_sls::master_calls::{self, is_runner_for_pillar};
 use saltern_sls::pillar::{EXTERNAL_PATH_KEYS, HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::top::{PILLARENV_NARROWS, UNMERGED_PILLAR_TOPS};
@@ -57,6 +58,9 @@ pub(crate) struct RenderInputs {
     /// The run's `saltenv`, if the tree has repositories with the branch `__env__`. It selects
     /// their branch if there is no `pillarenv`.
     pub saltenv: Option<String>,
+    /// The run's `saltenv` in any case. A pillar that reads it is not reused for other runs.
+    #[serde(skip)]
+    pub run_saltenv: Option<String>,
     /// Whether `environment` may only narrow the pillar. If so, external sources see the pillar of
     /// all environments.
     pub only_narrows: bool,
@@ -70,6 +74,8 @@ pub(crate) struct RenderInputs {
     pub nodegroups: NodeGroups,
     /// The cluster's options for rendering that differ from their defaults.
     pub options: Map,
+    /// The error with which the pillar fails, if it needs a source that has never been published.
+    pub missing_source: Option<RenderError>,
 }
 
 /// The master's side of one pillar rendering. It serves the files and functions that templates
@@ -235,14 +241,7 @@ impl RenderHost {
         })?;
         let target = Target::new(kind, argument(call, first, "tgt")?);
         let function = argument(call, first + 1, "fun")?;
-        let exclude_minion = call.keywords.get("exclude_minion").or(call.arguments.get(first + 3));
-        if function.contains(',') || exclude_minion.is_some_and(|value| *value != false) {
-            return Err(
-                "mine.get supports neither several functions nor exclude_minion in pillar \
-                 templates; call it once for each function, and filter its result"
-                    .into(),
-            );
-        }
+        master_calls::check_mine_get(call, first).map_err(error_message)?;
 
         // Find the minions that match the target.
         let tables = self.master.tables();
@@ -266,31 +265,14 @@ impl RenderHost {
     /// Runs a `cmd.*` execution function on the master. The command goes through a shell unless
     /// `python_shell=False` is given.
     fn run_command(&self, call: &Invocation) -> Result<Value, String> {
-        if let Some(other) = call
-            .keywords
-            .keys()
-            .find(|name| !["cmd", "python_shell", "stdin"].contains(&name.as_str()))
-        {
-            return Err(format!(
-                "the argument {other} is not supported for commands in pillar templates; use only \
-                 cmd, python_shell and stdin"
-            ));
-        }
+        let is_own_user = |user: &str| {
+            let own = self.master.programs.stdout(Command::new("id").arg("-un"), &[]);
+            own.is_ok_and(|name| name.trim_ascii_end() == user.as_bytes())
+        };
+        master_calls::check_command(call, is_own_user).map_err(error_message)?;
 
-        let line = argument(call, 0, "cmd")?;
-        let mut command = shell(line);
-        // As in Salt, only `True` selects a shell.
-        let python_shell = call.keywords.get("python_shell").filter(|value| !value.is_null());
-        if python_shell.is_some_and(|value| *value != true) {
-            let arguments = split_command_line(line).unwrap_or_default();
-            let (program, arguments) = arguments
-                .split_first()
-                .ok_or("invalid command: it is empty or has an unclosed quote")?;
-            command = Command::new(program);
-            command.args(arguments);
-        }
-
-        let input = call.keywords.get("stdin").and_then(Value::as_str).unwrap_or_default();
+        let mut command = command_of(call)?;
+        let input = argument(call, 2, "stdin").unwrap_or_default();
         let output =
             self.master.programs.run(&mut command, input.as_bytes()).map_err(error_message)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().into();
@@ -313,7 +295,7 @@ impl RenderHost {
             "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => {
                 self.mine_get(&call, 1, &ReadScope::default())
             }
-            _ if is_for_pillar(&call) => {
+            _ if is_runner_for_pillar(&call) => {
                 let read = self.master.read_runner(call.clone(), Grant::viewer());
                 read.map_err(|error| error.message)
             }
@@ -329,15 +311,9 @@ impl RenderHost {
 
             // All remaining functions access the master's host, which must be enabled.
             function if !HOST_FUNCTIONS.contains(&function) => {
-                Err("this function is not built in for pillar templates, which are rendered on \
-                     masters; remove the call, or move it to a state template"
-                    .into())
+                Err(master_calls::NOT_BUILT_IN.into())
             }
-            _ if !self.master.config.host_access => {
-                Err("templates are not allowed to access the master's host; use ext_pillar or a \
-                 runner, or set `pillar_host_access: true` on all masters"
-                    .into())
-            }
+            _ if !self.master.config.host_access => Err(master_calls::NO_HOST_ACCESS.into()),
             "file.file_exists" => Ok(path()?.is_file().into()),
             "file.directory_exists" => Ok(path()?.is_dir().into()),
             "file.read" => {
@@ -361,7 +337,13 @@ impl MasterAccess for RenderHost {
         }
 
         if let Some(sandbox) = &self.sandbox
-            && !matches!(request, WorkerRequest::Read { .. } | WorkerRequest::List { .. })
+            && !matches!(
+                request,
+                WorkerRequest::Read { .. }
+                    | WorkerRequest::List { .. }
+                    | WorkerRequest::MasterOption(_)
+                    | WorkerRequest::RootHas { .. }
+            )
         {
             return sandbox.handle(request, |call, first, scope| self.mine_get(call, first, scope));
         }
@@ -386,8 +368,14 @@ impl MasterAccess for RenderHost {
                 self.reads.lock().lists.insert(environment, digest_of(&all));
                 MasterResponse::Value(paths.into())
             }
+            WorkerRequest::MasterOption(name) => MasterResponse::Value(self.option(&name)?),
+            WorkerRequest::RootHas { environment, root, path } => MasterResponse::Value(
+                self.root_has(&environment, &root, &path).map_err(error_message)?.into(),
+            ),
             WorkerRequest::Has(function) => {
-                MasterResponse::Value(self.has_function(&function).into())
+                let has_function = self.has_function(&function);
+                let advice = self.advice_for_missing_function(&function).filter(|_| !has_function);
+                MasterResponse::Value(advice.map_or(Value::Bool(has_function), Value::String))
             }
             WorkerRequest::Call(call) => MasterResponse::Value(self.run_function(call)?),
             // An SLS file in a format that only Salt's own Python renderers handle.
@@ -440,6 +428,16 @@ impl saltern_sls::Host for RenderHost {
             || (self.is_bridged(function) && self.salt_has(function))
     }
 
+    fn advice_for_missing_function(&self, function: &str) -> Option<String> {
+        let advice = if needs_daemons(function) {
+            "is not available on masters, because it needs Salt's own daemons; remove the call"
+        } else {
+            "is not built in, and the master's Salt lacks it too; check its name, or put its \
+             module into `extension_modules`, because masters do not load a tree's `_modules`"
+        };
+        self.master.config.bridge.enabled.then(|| advice.into())
+    }
+
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
         self.run_function(call).map_err(saltern_sls::Error::other)
     }
@@ -466,6 +464,46 @@ impl saltern_sls::Host for RenderHost {
             _ => tracing::warn!(minion, says, "log message from a pillar template"),
         }
     }
+}
+
+/// Returns the command that a `cmd.*` `call` describes. Fails if an argument is invalid.
+fn command_of(call: &Invocation) -> Result<Command, String> {
+    let keyword = |name: &str| call.keywords.get(name).filter(|value| !value.is_null());
+    let line = argument(call, 0, "cmd")?;
+
+    // As in Salt, only `True` selects a shell.
+    let words = if keyword("python_shell").is_some_and(|value| *value != true) {
+        split_command_line(line).unwrap_or_default()
+    } else {
+        let shell = keyword("shell").map_or(Some("/bin/sh"), Value::as_str);
+        let shell = shell.ok_or("the argument shell must be the path of a shell")?;
+        vec![shell.to_owned(), "-c".to_owned(), line.to_owned()]
+    };
+    let (program, arguments) =
+        words.split_first().ok_or("invalid command: it is empty or has an unclosed quote")?;
+    let mut command = Command::new(program);
+    command.args(arguments);
+
+    let cwd = call.arguments.get(1).or(keyword("cwd"));
+    if let Some(cwd) = cwd.filter(|cwd| !cwd.is_null() && cwd.as_str() != Some("")) {
+        let dir = cwd.as_str().map(Path::new).filter(|dir| dir.is_absolute() && dir.is_dir());
+        command
+            .current_dir(dir.ok_or("the argument cwd must be the absolute path of a directory")?);
+    }
+
+    let mappings = match keyword("env") {
+        Some(Value::Array(mappings)) => mappings.iter().collect(),
+        other => Vec::from_iter(other),
+    };
+    for mapping in mappings {
+        let variables =
+            mapping.as_object().ok_or("the argument env must be a mapping or a list of them")?;
+        for (name, value) in variables {
+            let text = data::python_str(&from_json(value, /* ordered */ false));
+            command.env(name, if value.is_null() { "" } else { text.as_str() });
+        }
+    }
+    Ok(command)
 }
 
 /// Returns the string argument of `call` that is at position `index` or has the keyword `name`.

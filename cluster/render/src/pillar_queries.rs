@@ -126,7 +126,7 @@ impl Pillars {
         let mut revisions = self.master.tables().revisions().pillar;
         revisions.insert(environment.clone(), revision);
 
-        let PillarReport { mut errors, rendered, skipped, .. } =
+        let PillarReport { mut errors, warnings, rendered, skipped, .. } =
             self.render_all(&revisions, None, for_admin).await;
         if self.ignored_top_files(&revisions).await.contains(&environment.to_string()) {
             // This environment's top file is not merged, so the run above did not use it. Try it
@@ -144,6 +144,7 @@ impl Pillars {
             ));
         }
 
+        errors.extend(warnings);
         if skipped > 0 {
             errors.push(format!(
                 "the pillar was test-rendered for only {rendered} of {} minions; run `saltern \
@@ -290,7 +291,7 @@ impl Pillars {
         let minions = self.master.tables().accepted();
         let mut report = PillarReport { skipped: minions.len() as u64, ..PillarReport::default() };
 
-        // Each rendering yields the minion and its error, if any, or `None` if the minion has no
+        // Each rendering yields the minion and its warnings or its error, or `None` if it has no
         // pillar. It holds its permit until it finishes, even after the timeout.
         let render = |(_, minion)| async move {
             if !self.has_pillar(&minion) {
@@ -302,7 +303,7 @@ impl Pillars {
                 let _permit = permit;
                 rendering.cached_or_render(None)
             });
-            Some((rendered.await.err(), minion))
+            Some((rendered.await.map(|pillar| pillar.warnings.clone()), minion))
         };
 
         let results = stream::iter(minions)
@@ -312,13 +313,36 @@ impl Pillars {
 
         // Count the results, and group the failed minions by error message.
         let mut by_message: BTreeMap<String, BTreeMap<MinionId, RenderError>> = BTreeMap::new();
+        let mut warnings = BTreeMap::new();
         for result in results.collect::<Vec<_>>().await {
             report.skipped -= 1;
             report.rendered += u64::from(result.is_some());
-            if let Some((Some(error), minion)) = result {
-                by_message.entry(error.cause().into()).or_default().insert(minion, error);
+            match result {
+                Some((Err(error), minion)) => {
+                    by_message.entry(error.cause().into()).or_default().insert(minion, error);
+                }
+                Some((Ok(found), minion)) => {
+                    // An author could spell out a secret with the lines of many warnings.
+                    let shown = if for_admin { found.len() } else { 1 };
+                    for warning in found.into_iter().take(shown) {
+                        warnings
+                            .entry(warning.cause().to_owned())
+                            .or_insert((minion.clone(), warning));
+                    }
+                }
+                None => {}
             }
         }
+
+        for (cause, (minion, warning)) in warnings.into_iter().take(ERRORS_MAX) {
+            let text =
+                if for_admin { cause } else { warning.warning_without_cause(minion.as_str()) };
+            report.warnings.push(text);
+        }
+
+        // The order of the hidden texts could tell their author something about a secret.
+        report.warnings.sort();
+        report.warnings.dedup();
 
         // Report each distinct error once, with its first minion.
         for (message, mut minions) in by_message.into_iter().take(ERRORS_MAX) {
@@ -421,7 +445,7 @@ fn masked_pillar(
 /// Renders the pillar, or only its `key`, with secrets masked and with the locations that set the
 /// value. Returns `None` if there is no such key.
 fn view(rendering: &Rendering, key: Option<&str>) -> Result<Option<PillarView>, RenderError> {
-    let PillarBuilder { data, mut origins, .. } = rendering.render(key)?;
+    let PillarBuilder { data, mut origins, warnings, .. } = rendering.render(key)?;
     let found = match key {
         Some(key) => lookup_path(&unpack(&data), &key.into(), ":").as_ref().map(to_json),
         None => Some(unpack_to_json(data)),
@@ -430,5 +454,6 @@ fn view(rendering: &Rendering, key: Option<&str>) -> Result<Option<PillarView>, 
     for shown in origins.iter_mut().map(|origin| &mut origin.value).chain([&mut value]) {
         rendering.host.secrets.mask_json(shown);
     }
-    Ok(Some(PillarView { value, origins }))
+    let warnings = warnings.iter().map(|one| rendering.host.secrets.mask(one.cause())).collect();
+    Ok(Some(PillarView { value, origins, warnings }))
 }

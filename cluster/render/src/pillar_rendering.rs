@@ -1,7 +1,7 @@
 //! One rendering of a minion's pillar, which merges the pillar tree with the external sources.
 //! Every function here may block.
 
-use crate::error::RenderError;
+use crate::error::{RenderError, WARNINGS_MAX};
 use crate::ext_pillar;
 use crate::large_pillars::SMALL_WEIGHT_BYTES;
 use crate::master::PillarMaster;
@@ -21,6 +21,7 @@ use saltern_system::lock::PrivateMutex;
 use saltern_wire::files::{Environment, TopFileRule};
 use saltern_wire::limits::{PILLAR_BYTES_MAX, SECRET_CHARS_MIN};
 use saltern_wire::pillar::{LABELS_GRAIN, Pillar, set_labels};
+use saltern_wire::stale::Staleness;
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, Value as Json, encode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +62,8 @@ pub(crate) struct RenderRequest {
     pub grains: Option<Map>,
     /// The cluster's options that a job has pinned. `None` uses the current ones.
     pub options: Option<Map>,
+    /// The stale sources at the time when `revisions` were chosen. `None` uses the current ones.
+    pub stale: Option<Vec<Staleness>>,
 }
 
 impl RenderRequest {
@@ -75,6 +78,7 @@ impl RenderRequest {
             job_pillar: Map::new(),
             grains: None,
             options: None,
+            stale: None,
         }
     }
 
@@ -121,6 +125,7 @@ impl Rendering {
             job_pillar,
             grains,
             options,
+            stale,
         } = request;
 
         // The setting `pillarenv` is the default environment, which an admin has chosen.
@@ -156,12 +161,18 @@ impl Rendering {
         let only_narrows =
             environment.is_some() && !is_admin_environment && !master.config.trusts_pillarenv;
 
+        let stale = stale.unwrap_or_else(|| master.missing_sources());
+        let missing_source =
+            master.missing_source_error(&stale, environment.as_deref(), saltenv.as_deref());
+
         // Leave out a `saltenv` that changes nothing, so that runs share their cached pillar.
         let snapshot = master.snapshot(&revisions)?;
         let follows_saltenv = pillar_passes::of_repositories(&snapshot)
             .iter()
             .any(|(_, _, rule)| *rule == TopFileRule::WhenSelected);
         let inputs = RenderInputs {
+            missing_source,
+            run_saltenv: saltenv.clone(),
             saltenv: saltenv.filter(|_| follows_saltenv),
             secrets: master.secrets_of(&minion, &labels)?,
             minion,
@@ -239,11 +250,12 @@ impl Rendering {
             let environments = Vec::from_iter(merged.environments);
             self.record_files_read(merged.files)?;
             let controls = self.encode_controls(&merged.data);
-            let encoded = self.encode(merged.data, environments)?;
+            let encoded = self.encode(merged.data, environments, &merged.warnings)?;
             Ok(Arc::new(EncodedPillar {
                 digest: blake3::hash(&encoded),
                 encoded: encoded.into(),
                 controls,
+                warnings: merged.warnings,
             }))
         });
 
@@ -273,6 +285,10 @@ impl Rendering {
         &'a self,
         key: Option<&'a str>,
     ) -> Result<PillarBuilder<'a>, RenderError> {
+        if let Some(error) = &self.host.inputs.missing_source {
+            return Err(error.clone());
+        }
+
         self.host.master.renderings.fetch_add(1, Ordering::Relaxed);
         self.host.secrets.set_named(self.host.inputs.secrets.clone());
 
@@ -403,7 +419,12 @@ impl Rendering {
 
     /// Encodes the pillar `data` for the minion, together with its labels, secrets and
     /// `master_tops`. Fails if the result is too deep or too large.
-    fn encode(&self, data: Json, environments: Vec<String>) -> Result<Vec<u8>, RenderError> {
+    fn encode(
+        &self,
+        data: Json,
+        environments: Vec<String>,
+        warnings: &[RenderError],
+    ) -> Result<Vec<u8>, RenderError> {
         let RenderInputs { labels, secrets, .. } = &self.host.inputs;
 
         // The minion must also mask the decrypted, the external and the derived values.
@@ -412,6 +433,16 @@ impl Rendering {
 
         let config = &self.host.master.config;
         let has_decrypted = self.host.reads.lock().has_decrypted;
+
+        // A warning does not name the minion, so that a plan shows it once for all of them.
+        let for_minion = |warning: &RenderError| {
+            if config.tells_causes || matches!(warning, RenderError::Broken { is_public: true, .. })
+            {
+                format!("pillar: {}", warning.cause())
+            } else {
+                format!("pillar: {}", warning.warning_without_cause("MINION"))
+            }
+        };
         let pillar = Pillar {
             tops: self.tops(&data)?,
             environments,
@@ -419,6 +450,7 @@ impl Rendering {
             labels: labels.clone(),
             secrets: secrets.clone(),
             derived,
+            warnings: warnings.iter().map(for_minion).collect(),
             is_confidential: has_decrypted || config.host_access || !config.external.is_empty(),
         };
 
@@ -460,6 +492,8 @@ pub(crate) struct PillarBuilder<'a> {
     pub origins: Vec<PillarOrigin>,
     /// The paths that templates have read or looked for, by environment.
     pub files: BTreeMap<String, BTreeSet<String>>,
+    /// The mistakes in the files that were tolerated.
+    pub warnings: Vec<RenderError>,
     /// The data of each external source that has been read.
     pub external: Vec<Value>,
     /// The environments in which templates have found a file.
@@ -484,6 +518,7 @@ impl<'a> PillarBuilder<'a> {
             unnarrowed: None,
             data: Map::new().into(),
             origins: Vec::new(),
+            warnings: Vec::new(),
             files: BTreeMap::new(),
             external: Vec::new(),
             environments: BTreeSet::new(),
@@ -492,14 +527,14 @@ impl<'a> PillarBuilder<'a> {
 
     /// Renders the local top files and then the repositories of `git_pillar`.
     fn add_whole_tree(&mut self) -> Result<(), RenderError> {
-        let (local, repositories) = self.passes()?;
+        let (local, repositories) = self.passes();
         let all: Vec<_> = local.into_iter().chain(repositories).collect();
         self.add_passes(&all, true)
     }
 
     /// Reads the repositories of `git_pillar`, the external sources, and then the local top files.
     fn add_external_first(&mut self) -> Result<(), RenderError> {
-        let (local, repositories) = self.passes()?;
+        let (local, repositories) = self.passes();
         self.add_passes(&repositories, local.is_none())?;
         self.add_external()?;
         self.add_passes(local.as_slice(), true)
@@ -507,16 +542,14 @@ impl<'a> PillarBuilder<'a> {
 
     /// Returns the local pass and those of the repositories. Passes without a top file are left
     /// out, but one always remains, in order to check the `pillarenv`.
-    fn passes(&self) -> Result<(Option<Pass>, Vec<Pass>), RenderError> {
+    fn passes(&self) -> (Option<Pass>, Vec<Pass>) {
         let host = &self.rendering.host;
-        let has_top = |pass: &Pass| -> Result<bool, RenderError> {
-            for environment in host.snapshot.revisions.keys() {
-                let top = host.find(pass, environment.as_str(), host.top_file());
-                if top.map_err(|error| RenderError::Later(error.to_string()))?.is_some() {
-                    return Ok(true);
-                }
-            }
-            Ok(false)
+
+        // A top file that cannot be read counts, and then fails its pass.
+        let has_top = |pass: &Pass| {
+            let mut environments = host.snapshot.revisions.keys();
+            environments
+                .any(|name| !matches!(host.find(pass, name.as_str(), host.top_file()), Ok(None)))
         };
 
         let pillarenv = self.environment.as_deref();
@@ -524,13 +557,13 @@ impl<'a> PillarBuilder<'a> {
         for pass in
             pillar_passes::selected(&host.snapshot, &host.master.config, &host.inputs, pillarenv)
         {
-            if has_top(&pass)? {
+            if has_top(&pass) {
                 repositories.push(pass);
             }
         }
 
-        let needs_local = repositories.is_empty() || has_top(&Pass::Local)?;
-        Ok((needs_local.then_some(Pass::Local), repositories))
+        let needs_local = repositories.is_empty() || has_top(&Pass::Local);
+        (needs_local.then_some(Pass::Local), repositories)
     }
 
     /// Renders `passes` in order. `is_end` says whether no further pass follows them.
@@ -570,6 +603,9 @@ impl<'a> PillarBuilder<'a> {
         // Keep the large-pillar permit only for a large result. The `hold` above has then pinned
         // the render permit, so this rendering never waits for one while it blocks large pillars.
         *host.large_permit.lock() = tree.large_permit.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
+        for warning in tree.warnings.into_iter().take(WARNINGS_MAX - self.warnings.len()) {
+            self.warnings.push(self.naming_repository(pass, warning));
+        }
         for mut origin in tree.origins {
             let path = origin.location.rsplit_once(':').map_or("", |(path, _)| path);
             let found = host.find(pass, &origin.environment, path).ok().flatten();

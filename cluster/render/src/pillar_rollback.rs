@@ -160,6 +160,7 @@ mod tests {
             tops: Default::default(),
             environments: Vec::new(),
             is_confidential: true,
+            warnings: Vec::new(),
         }
     }
 

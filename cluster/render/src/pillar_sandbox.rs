@@ -1,6 +1,6 @@
 //! Restricts a pillar rendering whose result a preview may show (ADR 101).
 //!
-//! Apart from the pillar files, its templates get only what [`Sandbox::handle`] returns. This
+//! Apart from files and options, its templates get only what [`Sandbox::handle`] returns. This
 //! module has no access to the master, so it cannot run a program, decrypt or read a secret.
 
 use crate::placeholder::{self, Frozen};
@@ -83,6 +83,8 @@ impl Sandbox {
             | WorkerRequest::Hide(_)
             | WorkerRequest::Read { .. }
             | WorkerRequest::List { .. }
+            | WorkerRequest::MasterOption(_)
+            | WorkerRequest::RootHas { .. }
             | WorkerRequest::Preview(_) => Value::Null,
         };
         Ok(MasterResponse::Value(value))

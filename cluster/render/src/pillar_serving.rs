@@ -220,13 +220,10 @@ impl Pillars {
         // Read the grains before the revisions. A revision that is current afterwards cannot have
         // been replaced before the minion reported these grains.
         let grains = Some(self.master.tables().grains(minion)?);
-        let revisions = match job_revisions {
-            Some(job_revisions) => self.require(job_revisions.pillar.clone()).await?,
-            None => self.current_revisions().await?,
-        };
+        let chosen = job_revisions.cloned().unwrap_or_else(|| self.master.tables().revisions());
+        let revisions = self.require(chosen.pillar).await?;
 
-        let options = job_revisions
-            .map_or_else(|| self.master.tables().master_options(), |job| job.options.clone());
+        let options = chosen.options;
         let follows_saltenv = options.contains_key("pillarenv_from_saltenv");
         let environment = environment
             .or(saltenv.clone().filter(|_| follows_saltenv))
@@ -255,6 +252,7 @@ impl Pillars {
             job_pillar,
             grains,
             options: Some(options),
+            stale: Some(chosen.stale),
         })
     }
 
@@ -366,6 +364,7 @@ impl Pillars {
             digest: blake3::hash(&encoded),
             encoded: encoded.into(),
             controls: current.controls.clone(),
+            warnings: rendered.warnings.clone(),
         }))
     }
 

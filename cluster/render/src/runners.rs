@@ -11,10 +11,6 @@ use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
-/// The starts of the names of the functions that pillar templates may call. The others read jobs or
-/// pillars, which the author of a pillar may not be allowed to see.
-const FOR_PILLAR: [&str; 4] = ["manage.", "test.", "cache.grains", "key.list"];
-
 /// The runner and wheel functions that only read.
 pub trait ReadingRunners: Send + Sync {
     /// Runs `call`, and returns the part of its result that `grant` may see.
@@ -22,13 +18,6 @@ pub trait ReadingRunners: Send + Sync {
     /// Fails with a message for the template's author if the function does more than read, and with
     /// `Busy` or `NoQuorum` if a later attempt may succeed.
     fn read(&self, call: RunnerCall, grant: Grant) -> BoxFuture<'static, Result<Value, ApiError>>;
-}
-
-/// Returns whether a pillar template may make the `saltutil.runner` or `saltutil.wheel` `call`.
-pub(crate) fn is_for_pillar(call: &Invocation) -> bool {
-    let name = call.arguments.first().or(call.keywords.get("name")).and_then(Value::as_str);
-    RUNNER_FUNCTIONS.contains(&call.function.as_str())
-        && name.is_some_and(|name| FOR_PILLAR.iter().any(|start| name.starts_with(start)))
 }
 
 /// Converts a template's call of `saltutil.runner` or `saltutil.wheel` into the call that it asks

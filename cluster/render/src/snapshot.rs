@@ -94,7 +94,8 @@ impl Snapshot {
         })
     }
 
-    /// Returns the git object id of the file at `path`, or `None` if there is no such file.
+    /// Returns the git object id of the file at `path`, or `None` if there is no such file. Fails
+    /// if it was left out.
     pub(crate) fn file_id(&self, environment: &str, path: &str) -> io::Result<Option<ObjectId>> {
         self.views.get(environment).map_or(Ok(None), |view| self.file_in(view, path))
     }
@@ -114,11 +115,10 @@ impl Snapshot {
     ) -> io::Result<Option<(ObjectId, Option<&str>)>> {
         let is_top = path == top_file;
         let Some((parts, views)) = self.layers.get(environment) else {
-            let is_hidden = is_top && *pass != Pass::Local;
-            return Ok(self
-                .file_id(environment, path)?
-                .filter(|_| !is_hidden)
-                .map(|id| (id, None)));
+            if is_top && *pass != Pass::Local {
+                return Ok(None);
+            }
+            return Ok(self.file_id(environment, path)?.map(|id| (id, None)));
         };
 
         for index in pass.search_order(config.isolates_repositories, environment, parts, is_top) {
@@ -154,12 +154,13 @@ impl Snapshot {
         path: &str,
     ) -> io::Result<Option<ObjectId>> {
         let Some((parts, views)) = self.layers.get(environment) else {
-            return self.file_id(environment, path);
+            let view = self.views.get(environment);
+            return view.map_or(Ok(None), |view| self.fingerprint_in(view, path));
         };
 
         let mut text = String::new();
         for (part, view) in parts.iter().zip(views) {
-            let id = self.file_in(view, path)?.map(|id| id.to_string());
+            let id = self.fingerprint_in(view, path)?.map(|id| id.to_string());
             text += &format!("{:?} {} {id:?}\n", part.role, part.rank);
         }
         ObjectId::of(ObjectKind::Blob, text.as_bytes()).map(Some).map_err(io::Error::other)
@@ -207,7 +208,31 @@ impl Snapshot {
         Ok(content)
     }
 
+    /// Returns whether the commit `layer`, a part of this snapshot, has an entry at `path`.
+    pub(crate) fn layer_has(&self, layer: ObjectId, path: &str) -> io::Result<bool> {
+        split_path(path).map_err(io::Error::other)?;
+        let view = self.checked(View::open(Arc::clone(&self.repository), layer))?;
+        Ok(self.checked(view.entry(path))?.is_some())
+    }
+
     fn file_in(&self, view: &View, path: &str) -> io::Result<Option<ObjectId>> {
+        let id = self.published_file_in(view, path)?;
+        if id.is_none() {
+            self.checked(view.left_out())?.check(path)?;
+        }
+        Ok(id)
+    }
+
+    /// Does the same as [`Self::file_in`], but gives a file that was left out an id that no content
+    /// has.
+    fn fingerprint_in(&self, view: &View, path: &str) -> io::Result<Option<ObjectId>> {
+        match self.published_file_in(view, path)? {
+            None => Ok(self.checked(view.left_out())?.find(path).map(|_| ObjectId([0; 20]))),
+            found => Ok(found),
+        }
+    }
+
+    fn published_file_in(&self, view: &View, path: &str) -> io::Result<Option<ObjectId>> {
         if split_path(path).is_err() {
             return Ok(None);
         }
@@ -220,6 +245,7 @@ impl Snapshot {
         let mut paths: Vec<String> = entries
             .map(|(path, entry)| if entry.kind == EntryKind::Directory { path + "/" } else { path })
             .collect();
+        paths.extend(self.checked(view.left_out())?.listed());
         paths.sort_unstable();
         Ok(paths)
     }

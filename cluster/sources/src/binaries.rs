@@ -78,6 +78,7 @@ pub async fn receive(
         subject: truncate_audit_text(description),
         forced: false,
         hidden: Vec::new(),
+        warnings: Vec::new(),
         restores: None,
         replaces: None,
     };

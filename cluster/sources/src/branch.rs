@@ -90,7 +90,10 @@ impl BranchSlot {
             changed,
             current: Some(current),
             unchecked: self.sources.config.sls_check_ignore.clone(),
+            known: Vec::new(),
+            is_strict: changed.is_some_and(|kind| self.sources.is_strict(kind)),
             is_confidential: false,
+            is_by_operator: true,
             pillars: self.sources.pillars.clone(),
             clock: Arc::clone(self.sources.consensus().clock()),
         };
@@ -100,7 +103,7 @@ impl BranchSlot {
         // A file that a push would be refused for is a result of the preview, not an error.
         let checked =
             self.run(&repository, move |repository| match built.check_content(&**repository) {
-                Ok((_, warnings)) => Ok((Vec::new(), warnings)),
+                Ok(findings) => Ok((Vec::new(), findings.warnings)),
                 Err(RepositoryError::Refused(found)) => {
                     Ok((found.lines().map(Into::into).collect(), Vec::new()))
                 }

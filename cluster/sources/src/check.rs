@@ -1,15 +1,17 @@
 //! Builds a new revision from the files of all its sources (one commit, or layer, per source) and
 //! checks it before it is replicated to the other masters. Only files that changed are read.
+//!
+//! A file that is broken or left out is a warning, as long as it comes from a source that Salt
+//! would serve. A push, or the setting `strict`, refuses a new one (ADR 137).
 
-use saltern_model::environment::{HIDDEN_FILES_MAX, HiddenFile};
+use saltern_model::environment::{FILE_WARNINGS_MAX, FileWarning, HIDDEN_FILES_MAX, HiddenFile};
 use saltern_render::Pillars;
+use saltern_repository::content::{ContentCheck, SLS_BYTES_MAX, pointer_error};
 use saltern_repository::layer::{self, Checked};
 use saltern_repository::manifest::{self, Role};
 use saltern_repository::{Listing, Repository, RepositoryError, TreeCache, View, overlay};
 use saltern_wire::files::{ObjectId, Source, SourceKind, TopFileRule};
 use saltern_wire::io::Clock;
-use saltern_wire::target::Glob;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,12 +19,8 @@ use std::time::Duration;
 /// revision.
 pub(crate) const FINDINGS_MAX: usize = 20;
 
-/// The first bytes of a Git LFS pointer file, and the range of its size in bytes.
-const LFS_POINTER: (&[u8], RangeInclusive<u64>) =
-    (b"version https://git-lfs.github.com/spec/", 120..=200);
-
-/// The size in bytes of the largest SLS file whose syntax is checked.
-const SLS_BYTES_MAX: u64 = 128 * 1024;
+/// The maximum length of the texts of a warning, in characters. They are written to the log.
+const WARNING_CHARS_MAX: usize = 1024;
 
 /// The time limit for checking the files of a revision. The remaining files are skipped with a
 /// warning, so that a push cannot occupy a worker for hours.
@@ -37,11 +35,17 @@ pub(crate) struct Candidate {
     pub(crate) changed: Option<SourceKind>,
     /// The environment's current revision, if this master holds it.
     pub(crate) current: Option<ObjectId>,
+    /// The warnings about the files of the current revision.
+    pub(crate) known: Vec<FileWarning>,
+    /// Whether a file that is newly broken or left out refuses the revision.
+    pub(crate) is_strict: bool,
     /// Globs of SLS files whose syntax is not checked.
     pub(crate) unchecked: Vec<String>,
-    /// Whether errors must not quote file content, because they are shown to operators who may not
-    /// read the files.
+    /// Whether warnings must not quote file content, because they are shown to operators who may
+    /// not read the files.
     pub(crate) is_confidential: bool,
+    /// Whether a refusal goes only to the operator who sent the files, and so may quote them.
+    pub(crate) is_by_operator: bool,
     /// The pillar service, whose workers parse the SLS files.
     pub(crate) pillars: Pillars,
     pub(crate) clock: Arc<dyn Clock>,
@@ -52,41 +56,67 @@ pub(crate) struct Candidate {
 pub(crate) struct BuiltRevision {
     candidate: Candidate,
     pub(crate) revision: ObjectId,
-    to_check: Vec<ChangedFile>,
-    warnings: Vec<String>,
-    /// The files that one source hides from another.
-    pub(crate) hidden: Vec<HiddenFile>,
+    to_check: Vec<FileToCheck>,
+    findings: Findings,
 }
 
-/// A changed file whose content must be checked, because it is an SLS file or has the size of a Git
-/// LFS pointer.
-struct ChangedFile {
+/// The results of checking a revision.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// The warnings about this change.
+    pub(crate) warnings: Vec<String>,
+    /// The files that are broken or left out, whether they have changed or not.
+    pub(crate) files: Vec<FileWarning>,
+    /// The files that one source hides from another.
+    pub(crate) hidden: Vec<HiddenFile>,
+    refusals: Vec<String>,
+}
+
+/// A file whose content must be checked, because it is an SLS file or has the size of a Git LFS
+/// pointer.
+struct FileToCheck {
     path: String,
     id: ObjectId,
     is_sls: bool,
+    has_changed: bool,
+}
+
+impl Findings {
+    /// Records the problem `message` of the file at `path`. `is_new` says whether this change
+    /// brings the problem.
+    fn add(&mut self, candidate: &Candidate, path: &str, message: &str, is_new: bool) {
+        let message = format!("{message:.WARNING_CHARS_MAX$}");
+        let news = if candidate.is_strict { &mut self.refusals } else { &mut self.warnings };
+        if is_new && news.len() < FINDINGS_MAX {
+            news.push(message.clone());
+        }
+        if self.files.len() < FILE_WARNINGS_MAX {
+            self.files.push(FileWarning { path: format!("{path:.WARNING_CHARS_MAX$}"), message });
+        }
+    }
 }
 
 impl BuiltRevision {
-    /// Checks the changed files for SLS syntax errors and Git LFS pointers. Returns the revision's
-    /// id and its warnings.
+    /// Checks the files for SLS syntax errors and Git LFS pointers.
     ///
-    /// Fails with `Refused`, listing the problems, if any file fails the check.
+    /// Fails with `Refused`, listing the problems, if the check is strict and there are new ones.
     pub(crate) fn check_content(
         self,
         repository: &dyn Repository,
-    ) -> Result<(ObjectId, Vec<String>), RepositoryError> {
-        let Self { candidate, revision, to_check, mut warnings, .. } = self;
+    ) -> Result<Findings, RepositoryError> {
+        let Self { candidate, to_check, mut findings, .. } = self;
         let deadline = candidate.clock.monotonic() + CHECK_TIMEOUT;
 
-        let mut findings = Vec::new();
-        for ChangedFile { path, id, is_sls } in to_check {
-            if findings.len() >= FINDINGS_MAX {
+        let mut refuses_syntax = false;
+        for FileToCheck { path, id, is_sls, has_changed } in to_check {
+            let has_room = has_changed || findings.files.len() < FILE_WARNINGS_MAX;
+            if findings.refusals.len() >= FINDINGS_MAX || !has_room {
                 break;
             }
 
             if candidate.clock.monotonic() >= deadline {
                 let seconds = CHECK_TIMEOUT.as_secs();
-                warnings.push(format!(
+                findings.warnings.push(format!(
                     "{path} and the remaining files were not checked for errors, because the \
                      check timed out after {seconds} s"
                 ));
@@ -94,14 +124,27 @@ impl BuiltRevision {
             }
 
             let content = repository.read(id).map_err(|error| error.with_path(&path))?.content;
-            findings.extend(candidate.check_file(&path, &content, is_sls)?);
+            let mut problem = pointer_error(&path, &content);
+            if problem.is_none() && is_sls {
+                let would_refuse = has_changed && candidate.is_strict;
+                let may_quote =
+                    !candidate.is_confidential || (would_refuse && candidate.is_by_operator);
+                problem = candidate.pillars.syntax_error(&path, &content, !may_quote)?;
+                refuses_syntax |= would_refuse && problem.is_some();
+            }
+            if let Some(message) = problem {
+                findings.add(&candidate, &path, &message, has_changed);
+            }
         }
 
-        if findings.is_empty() {
-            Ok((revision, warnings))
-        } else {
-            Err(RepositoryError::Refused(findings.join("\n")))
+        if findings.refusals.is_empty() {
+            return Ok(findings);
         }
+        let mut message = findings.refusals.join("\n");
+        if refuses_syntax {
+            message += "; to skip the syntax check of a file, add it to sls_check_ignore";
+        }
+        Err(RepositoryError::Refused(message))
     }
 }
 
@@ -133,12 +176,9 @@ impl Candidate {
         let checked = layer::check(&open(revision)?)?;
 
         // Compare with the current revision to find the files whose content needs checking.
-        let before = self
-            .current
-            .map(|current| open(current)?.list_uncached())
-            .transpose()?
-            .unwrap_or_default();
-        let (to_check, mut warnings) = self.changed_files(&checked, &before);
+        let current = self.current.map(open).transpose()?;
+        let before = current.as_ref().map(View::list_uncached).transpose()?.unwrap_or_default();
+        let (to_check, mut warnings) = self.files_to_check(&checked, &before);
         drop(before);
 
         // Warn about files of the changed sources that another source overrides.
@@ -153,54 +193,49 @@ impl Candidate {
             }
         }
 
-        Ok(BuiltRevision { candidate: self, revision, to_check, warnings, hidden })
+        let mut findings = Findings { warnings, hidden, ..Findings::default() };
+        let left_out_before = current.as_ref().map(View::left_out).transpose()?;
+        for (path, message) in &open(revision)?.left_out()?.0 {
+            let is_new = left_out_before.is_none_or(|before| !before.0.contains_key(path));
+            findings.add(&self, path, message, is_new);
+        }
+
+        Ok(BuiltRevision { candidate: self, revision, to_check, findings })
     }
 
-    /// Compares the new listing with the previous one. Returns the changed files whose content must
-    /// be checked, and warnings for SLS files that are too large to check.
-    fn changed_files(&self, now: &Checked, before: &Listing) -> (Vec<ChangedFile>, Vec<String>) {
+    /// Compares the new listing with the previous one. Returns the files whose content must be
+    /// checked, the changed ones first, and warnings for SLS files that are too large to check.
+    fn files_to_check(&self, now: &Checked, before: &Listing) -> (Vec<FileToCheck>, Vec<String>) {
+        // A full list may lack some of the broken files.
+        let may_be_broken = |path: &str| {
+            self.known.len() >= FILE_WARNINGS_MAX || self.known.iter().any(|one| one.path == path)
+        };
+
         let mut to_check = Vec::new();
         let mut warnings = Vec::new();
-        for (path, entry) in
-            now.listing.iter().filter(|(path, entry)| before.get(*path) != Some(entry))
-        {
-            let Some(size) = now.sizes.get(&entry.id) else { continue };
-            let is_exempt = || self.unchecked.iter().any(|glob| Glob::new(glob).matches(path));
-            let is_sls = path.ends_with(".sls") && !is_exempt();
-            if is_sls && *size > SLS_BYTES_MAX {
-                warnings.push(format!(
-                    "{path} was not checked for syntax errors, because it is larger than {} KiB",
-                    SLS_BYTES_MAX >> 10
-                ));
-                warnings.truncate(FINDINGS_MAX);
-            } else if is_sls || LFS_POINTER.1.contains(size) {
-                to_check.push(ChangedFile { path: path.clone(), id: entry.id, is_sls });
+        for (path, entry) in &now.listing {
+            let has_changed = before.get(path) != Some(entry);
+            let size = now.sizes.get(&entry.id).filter(|_| has_changed || may_be_broken(path));
+            let Some(size) = size else { continue };
+            match ContentCheck::of(path, *size, &self.unchecked) {
+                ContentCheck::TooLarge if has_changed && warnings.len() < FINDINGS_MAX => {
+                    warnings.push(format!(
+                        "{path} was not checked for syntax errors, because it is larger than {} \
+                         KiB",
+                        SLS_BYTES_MAX >> 10
+                    ));
+                }
+                ContentCheck::Unneeded | ContentCheck::TooLarge => {}
+                check @ (ContentCheck::Pointer | ContentCheck::Syntax) => {
+                    let is_sls = check == ContentCheck::Syntax;
+                    let path = path.clone();
+                    to_check.push(FileToCheck { path, id: entry.id, is_sls, has_changed });
+                }
             }
         }
 
+        to_check.sort_by_key(|file| !file.has_changed);
         (to_check, warnings)
-    }
-
-    /// Checks the content of one file. Returns an error message if it is a Git LFS pointer or an
-    /// SLS file with a syntax error, and `None` if it is fine.
-    fn check_file(
-        &self,
-        path: &str,
-        content: &[u8],
-        is_sls: bool,
-    ) -> std::io::Result<Option<String>> {
-        if content.starts_with(LFS_POINTER.0) {
-            return Ok(Some(format!(
-                "{path} is a Git LFS pointer instead of the file's content; run `git lfs pull`, \
-                 then `saltern files push`"
-            )));
-        }
-
-        if is_sls {
-            self.pillars.syntax_error(path, content, self.is_confidential)
-        } else {
-            Ok(None)
-        }
     }
 }
 

@@ -10,7 +10,7 @@ use crate::unwatched::UnwatchedRoots;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::pki::Credentials;
 use saltern_model::environment::EnvironmentRecord;
-use saltern_repository::dir::Directory;
+use saltern_repository::roots::Roots;
 use saltern_system::lock::Exclusive;
 use saltern_wire::MasterId;
 use saltern_wire::files::{SourceKind, TreeKind};
@@ -64,24 +64,28 @@ impl Followers {
         let config = &sources.config;
         let master = credentials.name.clone();
 
-        let dir = |tree, path: &PathBuf| Directory {
-            path: path.clone(),
+        let link_targets = TreeKind::WITH_SOURCES.map(|tree| (tree, config.links(tree).targets));
+        let roots = Arc::new(Roots {
+            files: config.links(TreeKind::Files).roots,
+            pillar: config.links(TreeKind::Pillar).roots,
+            reactor: config.links(TreeKind::Reactor).roots,
+            link_targets: link_targets.into(),
             ignored: config.file_ignore_glob.clone(),
-            links: config.links(tree),
-            private: private.clone(),
-        };
+            unchecked: config.sls_check_ignore.clone(),
+            private,
+        });
 
         // Create a watcher for each environment with directories, and for each tree with remotes.
         let mut watched = Vec::new();
         let mut remotes = Vec::new();
         for tree in TreeKind::WITH_SOURCES {
             for (environment, paths) in config.roots(tree) {
-                let dirs = paths.iter().map(|path| dir(tree, path)).collect();
                 watched.push(Mutex::new(RootsWatcher::new(
                     tree,
                     environment.clone(),
                     master.clone(),
-                    dirs,
+                    Arc::clone(&roots),
+                    paths.clone(),
                     sources.files.register_watcher(tree, environment.clone()),
                 )));
             }
@@ -147,9 +151,9 @@ impl Followers {
             let is_requested = requests.begin_round();
             let scans_before = watched.scan_count;
 
-            // A job is worth waiting for the end of an election.
+            // A job is worth waiting for the end of an election, and so is the first scan.
             let mut is_fresh = self.sources.consensus().quorum().fresh;
-            if !is_fresh && is_requested {
+            if !is_fresh && (is_requested || scans_before == 0) {
                 is_fresh = self.sources.confirm().await.is_ok();
             }
 
@@ -178,9 +182,18 @@ impl Followers {
     async fn poll_remotes(self: Arc<Self>) {
         let consensus = self.sources.consensus();
         let mut due = vec![Duration::ZERO; self.remotes.len()];
+
+        // Minions connect as soon as there is a leader, so the announcement must not wait.
+        let mut has_announced = self.sources.config.remotes(TreeKind::Pillar).is_empty()
+            || (self.sources.confirm().await.is_ok() && self.announce_as_leader().await);
         loop {
             let webhook_called =
                 tokio::time::timeout(POLL_INTERVAL, self.webhook.notified()).await.is_ok();
+            if !has_announced && self.announce_as_leader().await {
+                has_announced = true;
+                due.fill(Duration::ZERO);
+            }
+
             for (index, remotes) in self.remotes.iter().enumerate() {
                 let mut remotes = remotes.lock().await;
                 let is_leader = self.is_leader();
@@ -212,6 +225,12 @@ impl Followers {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
+    }
+
+    /// Records the pillar's new remotes as missing, if this master is the one that will fetch them.
+    /// Returns whether it has done so.
+    async fn announce_as_leader(&self) -> bool {
+        self.is_leader() && self.sources.announce_remotes().await.is_ok()
     }
 
     fn is_leader(&self) -> bool {
@@ -255,6 +274,11 @@ impl Followers {
                 self.report(tree, "configuration", failures);
             }
 
+            if consensus.quorum().fresh {
+                // The next patrol repeats a change that was not committed.
+                let _ = self.sources.forget_unconfigured(self.is_leader()).await;
+            }
+
             // A master counts as gone after two patrols, so that a restart writes nothing.
             let mut unwatched = Vec::new();
             if self.is_leader() {
@@ -276,11 +300,13 @@ impl Followers {
         let kind = SourceKind::Roots;
         let error = invalid(format!("{}; {}", roots.reason(), roots.remedy()));
         let dirs = self.sources.sources_of_kind(roots.tree, &roots.environment, kind).into_iter();
-        let failures: Vec<_> =
-            dirs.map(|dir| SourceFailure { name: dir.name, error: error.clone() }).collect();
+        let names: Vec<_> = dirs.map(|dir| dir.name).collect();
 
         // The next patrol repeats a record that was not committed.
-        let _ = self.sources.record_stale(roots.tree, &roots.environment, kind, &failures).await;
+        let _ = self
+            .sources
+            .record_common_failure(roots.tree, &roots.environment, kind, names, &error)
+            .await;
     }
 
     /// Returns an error for each source in `record` that is still served but that this master's

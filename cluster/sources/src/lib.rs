@@ -26,6 +26,7 @@ mod check;
 mod follow;
 pub mod git_http;
 mod isolate;
+mod missing;
 mod publish;
 mod remote;
 mod rollback;

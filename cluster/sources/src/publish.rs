@@ -2,7 +2,7 @@
 //! file source goes through this module, which also checks permissions and limits concurrent work.
 
 use crate::accounts::Accounts;
-use crate::check::{Candidate, FINDINGS_MAX};
+use crate::check::{Candidate, FINDINGS_MAX, Findings};
 use crate::slots::{WorkSlot, WorkSlots};
 use saltern_api_types::files::{PushResult, RemoveSources};
 use saltern_api_types::{ApiError, ApiErrorCode};
@@ -11,7 +11,7 @@ use saltern_consensus::handle::Consensus;
 use saltern_fileserver::Files;
 use saltern_model::access::{Actor, Grant, Role};
 use saltern_model::environment::{
-    Advance, ENVIRONMENTS_MAX, EnvironmentRecord, FileRevision, HiddenFile, REVISIONS_KEPT,
+    Advance, ENVIRONMENTS_MAX, EnvironmentRecord, FileRevision, REVISIONS_KEPT,
 };
 use saltern_model::refusal::{CommandError, FilesRefusal};
 use saltern_render::Pillars;
@@ -295,10 +295,10 @@ impl Sources {
         }
 
         // Build the revision and check its files.
-        let (commit, warnings, hidden) = self.build(change, sources.clone(), held_newest).await?;
+        let (commit, findings) = self.build(change, sources.clone(), held_newest).await?;
         let mut pushed =
             PushResult { commit: Some(commit), changed: true, ..change.unchanged_outcome() };
-        pushed.warnings.extend(warnings);
+        pushed.warnings.extend(findings.warnings);
 
         // For a pillar that an operator pushed, add the warnings of the pillar service.
         if let (TreeKind::Pillar, Some(actor)) = (tree, &actor) {
@@ -321,7 +321,8 @@ impl Sources {
                     sources,
                     subject,
                     forced,
-                    hidden,
+                    hidden: findings.hidden,
+                    warnings: findings.files,
                     restores: None,
                     replaces: None,
                 },
@@ -334,7 +335,7 @@ impl Sources {
     }
 
     /// Builds a revision from `sources` for `change`, and checks the files in which it differs from
-    /// the commit `newest`. Returns its id, the warnings, and the files that one source hides.
+    /// the commit `newest`. Returns its id and the findings.
     ///
     /// Fails with `Invalid` if a check fails.
     pub(crate) async fn build(
@@ -342,25 +343,35 @@ impl Sources {
         change: &SourceChange,
         sources: Vec<Source>,
         newest: Option<ObjectId>,
-    ) -> Result<(ObjectId, Vec<String>, Vec<HiddenFile>), ApiError> {
+    ) -> Result<(ObjectId, Findings), ApiError> {
         let tree = change.tree;
         let actor = change.actor.as_ref();
+        let record = self.consensus().tables().environment(tree, &change.environment);
         let candidate = Candidate {
             sources,
             changed: Some(change.kind),
             current: newest,
             unchecked: self.config.sls_check_ignore.clone(),
-            is_confidential: tree.is_confidential() && actor.is_none(),
+            known: record.map(|record| record.warnings).unwrap_or_default(),
+            is_strict: self.is_strict(change.kind),
+            is_confidential: tree.is_confidential(),
+            is_by_operator: actor.is_some(),
             pillars: self.pillars.clone(),
             clock: Arc::clone(self.consensus().clock()),
         };
 
         let built = self.walk(tree, actor, move |repository| candidate.build(repository)).await?;
-        let hidden = built.hidden.clone();
-        let (commit, warnings) = self
+        let commit = built.revision;
+        let findings = self
             .with_repository(tree, move |repository| built.check_content(&**repository))
             .await?;
-        Ok((commit, warnings, hidden))
+        Ok((commit, findings))
+    }
+
+    /// Returns whether a file that is newly broken or left out refuses a source of `kind`. A push
+    /// has an author who sees the error at once.
+    pub(crate) fn is_strict(&self, kind: SourceKind) -> bool {
+        !kind.is_configured() || self.consensus().tables().settings().strict
     }
 
     /// Returns whether a majority of the voters still holds `commit`. A committed revision can lose

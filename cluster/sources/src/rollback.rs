@@ -88,6 +88,8 @@ impl Sources {
             subject: format!("rolled back from {}", current.commit.short()),
             forced: false,
             hidden,
+            // The sources still have these files, and the next change checks them again.
+            warnings: record.warnings.clone(),
             restores: Some(restored.version),
             replaces: Some(current.version),
         };

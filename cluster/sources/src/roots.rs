@@ -13,9 +13,11 @@ use crate::publish::{SourceChange, Sources, blocking, invalid, repository_error_
 use crate::spool::SpaceAllowance;
 use saltern_api_types::ApiError;
 use saltern_fileserver::{ScanRequests, member_id};
-use saltern_repository::dir::{Directory, Hashed, Scan};
+use saltern_repository::dir::{Hashed, Scan};
+use saltern_repository::roots::Roots;
 use saltern_repository::{MemoryRepository, layer};
 use saltern_wire::files::{Environment, Source, SourceKind, TreeKind};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,11 +70,15 @@ pub(crate) struct RootsWatcher {
     environment: Environment,
     /// The name of this master.
     master: String,
-    dirs: Vec<Directory>,
+    roots: Arc<Roots>,
+    dirs: Vec<PathBuf>,
     /// The file hashes of each directory from when it was last read, so that unchanged files need
     /// not be hashed again.
     hashed: Vec<Option<Arc<Hashed>>>,
     last: Option<PublishAttempt>,
+    /// The indexes of the pillar's directories that do not exist and have never been published. As
+    /// in Salt, the pillar does without them. They are only reported.
+    absent: Vec<usize>,
     /// The duration of the last scan, which determines the pause until the next.
     scan_took: Duration,
     /// The number of scans so far.
@@ -94,7 +100,8 @@ impl RootsWatcher {
         tree: TreeKind,
         environment: Environment,
         master: String,
-        dirs: Vec<Directory>,
+        roots: Arc<Roots>,
+        dirs: Vec<PathBuf>,
         requests: ScanRequests,
     ) -> Self {
         let hashed = vec![None; dirs.len()];
@@ -102,9 +109,11 @@ impl RootsWatcher {
             tree,
             environment,
             master,
+            roots,
             dirs,
             hashed,
             last: None,
+            absent: Vec::new(),
             scan_took: Duration::ZERO,
             scan_count: 0,
             requests,
@@ -161,10 +170,11 @@ impl RootsWatcher {
             Some(_) | None => {
                 // Wait until the directories stop changing, then publish them.
                 sources.confirm().await?;
+                self.announce(sources, &scans).await?;
                 let scans = self.wait_until_stable(sources, scans).await?;
-                let has_published = !current_sources.is_empty();
+                let is_recorded = self.is_recorded(&current_sources);
                 let outcome = self.publish(sources, &scans, current_sources, is_lost).await;
-                if has_published && let Err(error) = &outcome {
+                if is_recorded && let Err(error) = &outcome {
                     let key = configuration_key(self.tree);
                     let environment = &self.environment;
                     sources.record_unpublished(self.tree, environment, KIND, key, error).await;
@@ -176,11 +186,46 @@ impl RootsWatcher {
             }
         };
 
-        // Before the first publication, no master is responsible for clearing a record.
-        if !outcome.sources.is_empty() {
+        if self.is_recorded(&outcome.sources) {
             sources.record_stale(self.tree, &self.environment, KIND, &outcome.failures).await?;
         }
-        Ok(outcome.failures.into_iter().map(|failure| failure.error).collect())
+
+        let mut errors: Vec<_> =
+            outcome.failures.into_iter().map(|failure| failure.error).collect();
+        if let Some(last) = &self.last {
+            errors.extend(self.absent.iter().filter_map(|index| last.scans[*index].clone().err()));
+        }
+        Ok(errors)
+    }
+
+    /// Returns whether failures are recorded while the environment has the directories `published`.
+    /// Before the first publication, only the pillar's records name a master that would clear them.
+    fn is_recorded(&self, published: &[Source]) -> bool {
+        self.tree == TreeKind::Pillar || !published.is_empty()
+    }
+
+    /// Sorts the pillar's new directories into those that are absent and those that are missing
+    /// until they are published. Fails if the latter cannot be recorded.
+    async fn announce(&mut self, sources: &Sources, scans: &Scans) -> Result<(), ApiError> {
+        let unpublished = sources.never_published(self.tree, &self.environment, KIND);
+        let mut absent = Vec::new();
+        let mut names = Vec::new();
+        for (index, scan) in scans.iter().enumerate() {
+            let dir = self.dirs[index].clone();
+            let name = dir.display().to_string();
+            if !unpublished.contains_key(&name) || scan.as_ref().is_ok_and(Scan::is_empty) {
+                continue;
+            }
+
+            if blocking(move || Ok(matches!(dir.try_exists(), Ok(false)))).await? {
+                absent.push(index);
+            } else {
+                names.push(name);
+            }
+        }
+
+        self.absent = absent;
+        sources.announce(self.tree, &self.environment, KIND, names).await
     }
 
     /// Fails if another member of the cluster watches this environment. If the previous watcher has
@@ -207,8 +252,12 @@ impl RootsWatcher {
         self.scan_count += 1;
         let clock = sources.consensus().clock();
         let dirs = self.dirs.clone();
+        let roots = Arc::clone(&self.roots);
+        let tree = self.tree;
         let began = clock.monotonic();
-        let scan = |dir: &Directory| dir.scan().map_err(repository_error_to_api);
+        let scan = move |dir: &PathBuf| {
+            roots.directory(tree, dir).scan_leaving_out().map_err(repository_error_to_api)
+        };
         let scans = blocking(move || Ok(dirs.iter().map(scan).collect::<Scans>())).await;
 
         // Let the pause at most double, so that one slow scan, as with a cold cache, has little
@@ -263,8 +312,10 @@ impl RootsWatcher {
         // Refuse to replace published files with nothing, because a file system may just be
         // unmounted.
         let empty_layer = layer::from_files(&MemoryRepository::default(), &[]).map_err(invalid)?;
-        let is_empty = |scan: &Result<Scan, ApiError>| scan.as_ref().is_ok_and(Scan::is_empty);
-        let is_all_empty = scans.iter().all(is_empty);
+        let is_all_empty = scans.iter().enumerate().all(|(index, scan)| match scan {
+            Ok(scan) => scan.is_empty(),
+            Err(_) => self.absent.contains(&index),
+        });
         if is_all_empty && current_sources.is_empty() {
             return Ok(PartialOutcome { sources: current_sources, failures: Vec::new() });
         }
@@ -273,7 +324,7 @@ impl RootsWatcher {
         let _writing = sources.files.block_collection(tree).await;
         let mut updates = Vec::new();
         for (index, scan) in scans.iter().enumerate() {
-            let name = self.dirs[index].path.display().to_string();
+            let name = self.dirs[index].display().to_string();
             let rank = sources.config.rank(tree, KIND, index);
             let previous = current_sources.iter().find(|source| source.name == name).cloned();
             let had_files = previous.as_ref().is_some_and(|source| source.layer != empty_layer);
@@ -281,6 +332,7 @@ impl RootsWatcher {
                 Ok(scan) if scan.is_empty() && had_files => Err(emptied(&name)),
                 Ok(_) if is_all_empty => Err(emptied("every configured directory")),
                 Ok(scan) => self.store_layer(sources, index, scan.clone()).await,
+                Err(_) if self.absent.contains(&index) => continue,
                 Err(error) => Err(error.clone()),
             };
 
@@ -314,15 +366,7 @@ impl RootsWatcher {
         let tree = self.tree;
         let kind = SourceKind::Roots;
 
-        let mut dir = self.dirs[index].clone();
-        if tree == TreeKind::Files {
-            // Exclude the pillar and reactor directories, because every minion can read the file
-            // tree. Resolve them each time, because a root may be a symbolic link whose target
-            // changes.
-            dir.private.extend(
-                sources.config.confidential_roots().filter_map(|path| path.canonicalize().ok()),
-            );
-        }
+        let dir = self.roots.directory(tree, &self.dirs[index]);
 
         // Hash the files, reusing the hashes of those that have not changed.
         let reader = dir.clone();

@@ -8,12 +8,13 @@ use crate::publish::Sources;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_model::environment::{SOURCE_NAME_BYTES_MAX, SOURCES_MAX};
 use saltern_wire::files::{Environment, SourceKind, TreeKind};
-use saltern_wire::stale::REASON_CHARS_MAX;
+use saltern_wire::stale::{MissingSource, REASON_CHARS_MAX, StaleSource};
 use std::collections::BTreeMap;
 
 impl Sources {
     /// Makes `failures` the stale sources of `kind` in an environment, unless they already are.
-    /// Does nothing if the environment does not exist or is frozen.
+    /// Does nothing if the environment is frozen. One that does not exist records only the sources
+    /// that the pillar is missing.
     ///
     /// Fails if the change cannot be committed.
     pub(crate) async fn record_stale(
@@ -23,8 +24,23 @@ impl Sources {
         kind: SourceKind,
         failures: &[SourceFailure],
     ) -> Result<(), ApiError> {
-        let record = self.consensus().tables().environment(tree, environment);
-        let Some(record) = record.filter(|record| record.freeze.is_none()) else { return Ok(()) };
+        let missing = self.never_published(tree, environment, kind);
+        self.replace_stale(tree, environment, kind, failures, missing).await
+    }
+
+    /// Does the work of [`Self::record_stale`]. `missing` has the sources that count as missing if
+    /// they are among the `failures`.
+    async fn replace_stale(
+        &self,
+        tree: TreeKind,
+        environment: &Environment,
+        kind: SourceKind,
+        failures: &[SourceFailure],
+        mut missing: BTreeMap<String, MissingSource>,
+    ) -> Result<(), ApiError> {
+        if self.is_frozen(tree, environment) || self.awaits_other_master(tree, environment, kind) {
+            return Ok(());
+        }
 
         // Shorten the texts as the state machine does, or they would never compare equal.
         let mut reasons = BTreeMap::new();
@@ -35,13 +51,19 @@ impl Sources {
                 .or_insert_with(|| format!("{reason:.REASON_CHARS_MAX$}"));
         }
 
-        let recorded: Vec<_> = record.stale.iter().filter(|stale| stale.kind == kind).collect();
+        missing.retain(|name, _| reasons.contains_key(name));
+        if self.newest(tree, environment).is_none() {
+            reasons.retain(|name, _| missing.contains_key(name));
+        }
+
+        let recorded = self.recorded_stale(tree, environment, kind);
         let is_unchanged = recorded.len() == reasons.len()
             && recorded.iter().all(|stale| {
                 reasons.get(&stale.source).is_some_and(|reason| is_same(reason, &stale.reason))
+                    && missing.get(&stale.source) == stale.missing.as_ref()
             });
         if !is_unchanged {
-            self.files.set_stale(tree, environment.clone(), kind, reasons).await?;
+            self.files.set_stale(tree, environment.clone(), kind, reasons, missing).await?;
         }
         Ok(())
     }
@@ -59,17 +81,43 @@ impl Sources {
         key: &str,
         error: &ApiError,
     ) {
-        let record = self.consensus().tables().environment(tree, environment);
         if matches!(error.code, ApiErrorCode::Conflict | ApiErrorCode::Unknown)
-            || record.is_none_or(|record| record.freeze.is_some())
             || !self.consensus().quorum().fresh
         {
             return;
         }
 
         // The next attempt repeats a record that was not committed.
-        let failure = SourceFailure { name: key.into(), error: error.clone() };
-        let _ = self.record_stale(tree, environment, kind, &[failure]).await;
+        let _ = self.record_common_failure(tree, environment, kind, vec![key.into()], error).await;
+    }
+
+    /// Records `error`, which holds back all sources of `kind`, under `names`. The sources that are
+    /// missing stay so.
+    pub(crate) async fn record_common_failure(
+        &self,
+        tree: TreeKind,
+        environment: &Environment,
+        kind: SourceKind,
+        mut names: Vec<String>,
+        error: &ApiError,
+    ) -> Result<(), ApiError> {
+        let missing = self.recorded_missing(tree, environment, kind);
+        names.extend(missing.keys().cloned());
+        let failures: Vec<_> =
+            names.into_iter().map(|name| SourceFailure { name, error: error.clone() }).collect();
+        self.replace_stale(tree, environment, kind, &failures, missing).await
+    }
+
+    /// Returns the sources of `kind` that are recorded as stale in an environment.
+    pub(crate) fn recorded_stale(
+        &self,
+        tree: TreeKind,
+        environment: &Environment,
+        kind: SourceKind,
+    ) -> Vec<StaleSource> {
+        let mut recorded = self.consensus().tables().stale_sources(tree, environment);
+        recorded.retain(|stale| stale.kind == kind);
+        recorded
     }
 }
 

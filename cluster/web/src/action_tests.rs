@@ -63,8 +63,11 @@ fn plan(notice: &str) -> JobChanges {
         leftovers: Vec::new(),
         unchanged: Vec::new(),
         applied_before: Vec::new(),
+        faulty: Default::default(),
         errors: BTreeMap::new(),
         commands: BTreeMap::new(),
+        stock: Vec::new(),
+        unsupported_checks: BTreeMap::new(),
         missing: vec![MissingMinion::new(minion("web-2"), Progress::Waiting, String::new())],
         notices: vec![notice.to_owned()],
     }

@@ -312,6 +312,7 @@ mod tests {
             earlier: Vec::new(),
             stale: Vec::new(),
             hidden: Vec::new(),
+            warnings: Vec::new(),
             freeze: None,
         }
     }

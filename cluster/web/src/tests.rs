@@ -228,6 +228,7 @@ pub(super) fn job_summary(text: &str) -> JobSummary {
             event: "7.0".parse().expect("an id"),
             tag: text.to_owned(),
             earlier_rules: Vec::new(),
+            calls: Vec::new(),
             due_ms: None,
             metadata: None,
             step: None,

@@ -204,6 +204,7 @@ impl Master {
             subject: "seeds".into(),
             forced: false,
             hidden: Vec::new(),
+            warnings: Vec::new(),
             restores: None,
             replaces: None,
         };

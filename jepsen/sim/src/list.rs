@@ -103,6 +103,7 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         subject: number.to_string(),
         forced: false,
         hidden: Vec::new(),
+        warnings: Vec::new(),
         restores: None,
         replaces: None,
     };

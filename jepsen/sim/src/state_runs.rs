@@ -130,6 +130,7 @@ pub async fn push_tree(
         subject,
         forced: false,
         hidden: Vec::new(),
+        warnings: Vec::new(),
         restores: None,
         replaces: None,
     };

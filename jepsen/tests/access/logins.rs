@@ -289,3 +289,17 @@ async fn a_provider_that_hangs_gets_few_connections_and_does_not_affect_tokens()
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_names_a_provider_that_rules_need_and_the_master_lacks() -> anyhow::Result<()> {
+    let ldap = "auth_ldap: {urls: ['ldap://127.0.0.1:1'], base_dn: 'dc=example,dc=org'}";
+    let fixture = Fixture::start(1, 0, ldap).await?;
+    fixture.push_rules(
+        "rules: [{provider: ldap, users: [a], role: viewer}, \
+         {provider: pam, users: [a], role: viewer}]",
+    )?;
+
+    let expected = ["access rules name the provider pam", "set auth_pam"];
+    fixture.shell.check_output("saltern doctor || true", 0, &expected)?;
+    fixture.shell.check_output("saltern doctor | grep -E 'provider (ldap|oidc)'", 1, &[]).map(drop)
+}

@@ -17,6 +17,8 @@ This page says what becomes of every key in the configuration of a Salt 3008 mas
   unsupported, with the reason.
 - A key that is **not needed** configures a part of Salt that Saltern replaces. Leaving it out does
   not change the ids, grains, pillar or states of hosts.
+- A **kept** key stays readable, but nothing that is built in obeys it.
+- A key that **differs** has no effect. You may notice that, but hosts get the same.
 - For an **unsupported** key, Saltern behaves as Salt does by default. Nothing is lost if your files
   set the key to that default.
 
@@ -25,9 +27,14 @@ templates read it with `config.get` as before. On a master, the modules of `ext_
 so do pillar templates if `pillar_host_access` is on.";
 
 /// The sections of each program, with the kinds of handling that each one lists.
-const SECTIONS: [(&str, &[Handling]); 3] = [
-    ("converted", &[Handling::Same, Handling::SaltOption, Handling::Rewritten]),
+const SECTIONS: [(&str, &[Handling]); 5] = [
+    (
+        "converted",
+        &[Handling::Same, Handling::SaltOption, Handling::CliDefault, Handling::Rewritten],
+    ),
+    ("kept", &[Handling::Kept]),
     ("not needed", &[Handling::NotNeeded]),
+    ("differs", &[Handling::Differs]),
     ("unsupported", &[Handling::Unsupported]),
 ];
 
@@ -51,7 +58,9 @@ fn the_reference_of_salts_keys_is_up_to_date() {
                 let keys: Vec<String> = in_row.map(|(name, _)| format!("`{name}`")).collect();
 
                 let mut consequence = inline(row.consequence);
-                if row.handling == Handling::SaltOption {
+                if row.handling == Handling::CliDefault {
+                    consequence = format!("under `cli_defaults`, {consequence}");
+                } else if matches!(row.handling, Handling::SaltOption | Handling::Kept) {
                     consequence = format!("under `salt_options`, {consequence}");
                 }
                 (!keys.is_empty()).then(|| [keys.join(", "), consequence])

@@ -19,6 +19,7 @@ mod machine;
 #[path = "../real/support/namespace.rs"]
 mod namespace;
 mod packaged;
+mod plans;
 mod poison;
 mod promises;
 mod reports;

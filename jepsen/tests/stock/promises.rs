@@ -80,12 +80,9 @@ async fn start() -> anyhow::Result<StockFleet> {
 
 fn check_refusals(fleet: &StockFleet) -> anyhow::Result<()> {
     let upgrade = format!("saltern minion upgrade web --sha256 {}", "0".repeat(64));
-    let plan = fleet.shell.start_job("web state.plan mark")?;
-    let rollout = format!("saltern rollout start {plan} --yes");
     for (line, part) in [
-        ("saltern plan web mark -t 120", "a stock minion does not support plans"),
+        ("salt web state.check mark", "a stock minion does not support tests of states"),
         ("salt web state.apply mark time_limit=5", "would ignore the argument time_limit"),
-        (rollout.as_str(), "stock minions, which do not support rollouts"),
         ("saltern minion move web", "stock minion"),
         (upgrade.as_str(), "stock minions cannot be upgraded to a minion binary: web"),
     ] {

@@ -320,3 +320,73 @@ fn push_pillar(fleet: &StockFleet, content: &str) -> anyhow::Result<()> {
     std::fs::write(fleet.dir().join("pillar/app.sls"), content)?;
     fleet.shell.run("saltern files push $LAB/pillar --pillar").map(drop)
 }
+
+#[tokio::test]
+async fn a_stock_minion_deletes_nothing_that_the_master_has_left_out() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    let tree = root.path().display();
+    let master_extra = format!("file_roots: {{base: [{tree}]}}\n");
+    let options = RealClusterOptions { masters: 1, master_extra, ..RealClusterOptions::default() };
+    let mut fleet = StockFleet::start_with(options).await?;
+    let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
+    fleet.shell.run(&format!(
+        r#"set -e; cd {tree}; mkdir -p conf $LAB/outside $LAB/conf/sub
+        touch conf/a $LAB/outside/b $LAB/conf/sub/b; ln -s $LAB/outside conf/sub
+        echo "$LAB/conf: {{file.recurse: [source: 'salt://conf', clean: true]}}" >app.sls
+        echo "$LAB/other: {{file.managed: [source: 'salt://conf/a']}}" >>app.sls
+        mkdir default; touch default/c; sources="['salt://conf/sub', 'salt://default']"
+        echo "$LAB/conf/sub: {{file.recurse: [source: $sources, clean: true]}}" >>app.sls
+        saltern files update"#
+    ))?;
+
+    let jid = fleet.submit("web", "state.apply", &["app".into()]).await?;
+    let returned = fleet.wait_for_return(jid).await?;
+
+    let exists = |path: &str| fleet.dir().join(path).exists();
+    ensure!(exists("conf/sub/b") && exists("other") && !exists("conf/a"), "{returned:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_stock_minion_runs_no_state_while_a_pillar_source_is_missing() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    let master_extra = format!("git_pillar: ['main {}/absent']\n", root.path().display());
+    let options = RealClusterOptions { masters: 1, master_extra, ..RealClusterOptions::default() };
+    let mut fleet = StockFleet::start_with(options).await?;
+    let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
+    fleet.shell.run(
+        r#"set -e; mkdir -p $LAB/salt
+        echo "$LAB/out: {file.managed: [contents: default]}" >$LAB/salt/app.sls
+        saltern files push $LAB/salt"#,
+    )?;
+
+    let jid = fleet.submit("web", "state.apply", &["app".into()]).await?;
+    let returned = format!("{:?}", fleet.wait_for_return(jid).await?);
+
+    ensure!(returned.contains("pillar/base has never been published"), "{returned}");
+    ensure!(!fleet.dir().join("out").exists(), "{returned}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_test_file_that_was_left_out_keeps_a_stock_plan_from_a_rollout() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    let tree = root.path().display();
+    let master_extra = format!("file_roots: {{base: [{tree}]}}\n");
+    let options = RealClusterOptions { masters: 1, master_extra, ..RealClusterOptions::default() };
+    let mut fleet = StockFleet::start_with(options).await?;
+    let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
+
+    // The file has no checks, which the master cannot know.
+    let refusal = fleet.shell.run(&format!(
+        r#"set -e; cd {tree}
+        echo 'render: {{has: [app]}}' >$LAB/outside; ln -s $LAB/outside app.test.yaml
+        echo "app: {{file.managed: [name: $LAB/out, contents: new]}}" >app.sls
+        saltern files update
+        saltern plan web app -t 120 >$LAB/plan 2>&1
+        ! saltern rollout start $(grep -oPm1 'saltern apply \K\S+' $LAB/plan) --dry-run 2>&1"#
+    ))?;
+
+    ensure!(refusal.contains("cannot run the health checks in app.test.yaml: web"), "{refusal}");
+    Ok(())
+}

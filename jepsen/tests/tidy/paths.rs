@@ -10,9 +10,10 @@ const CHECKED: [&str; 2] = ["minion/modules/src/", "minion/states/src/run/"];
 
 /// The files that may open paths directly, because no job chooses those paths.
 const ALLOWED: &[&str] = &[
-    // Fixed paths in /dev, /proc, /sys and /etc.
+    // Fixed paths in /dev, /proc, /sys, /etc, /opt and /usr.
     "minion/modules/src/grains/hardware.rs",
     "minion/modules/src/grains/probe.rs",
+    "minion/modules/src/grains/python.rs",
     "minion/modules/src/grains/system.rs",
     "minion/modules/src/lxc/info.rs",
     "minion/modules/src/status.rs",

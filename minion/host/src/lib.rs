@@ -16,6 +16,7 @@
 
 mod call;
 pub mod dir;
+pub mod flags;
 mod function;
 pub mod host;
 pub mod job_processes;

@@ -14,7 +14,7 @@
 //! directory, the apply phase fails and the check does not.
 
 use crate::host::{Host, HostMut};
-use crate::{Args, FunctionError, UsageError};
+use crate::{Args, FunctionError, UsageError, flags};
 use saltern_wire::catalog::{Parameter, usage};
 use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
@@ -85,12 +85,17 @@ impl StateFunction {
         self.parameters.iter().any(|parameter| parameter.is_single() && parameter.name == name)
     }
 
-    /// Binds the arguments of a state declaration to the function's parameters.
+    /// Binds the arguments of a state declaration to the function's parameters, and converts its
+    /// [`flags`] to booleans.
     ///
     /// Fails if a required argument is missing, or if an argument is unknown.
     pub fn bind(&self, arguments: &Map) -> Result<Args, UsageError> {
-        Args::bind(self.parameters, &[], arguments)
-            .map_err(|error| UsageError::new(self.name, self.parameters, &error))
+        let mut args = Args::bind(self.parameters, &[], arguments)
+            .map_err(|error| UsageError::new(self.name, self.parameters, &error))?;
+        for flag in flags::conversions(self.parameters, arguments) {
+            args = args.with(flag.name, flag.value);
+        }
+        Ok(args)
     }
 
     /// Checks the host and, unless `test` is set, applies the necessary change. An error is

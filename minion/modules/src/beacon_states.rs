@@ -9,11 +9,11 @@ use serde_json::json;
 
 pub(super) const STATES: &[StateFunction] = &[
     StateFunction::new("beacon.present", parameters!("name, save=False, **kwargs"), check_present),
-    StateFunction::new("beacon.absent", parameters!("name, save=False"), check_absent),
-    StateFunction::new("beacon.enabled", parameters!("name"), |host, args| {
+    StateFunction::new("beacon.absent", parameters!("name, save=False, **kwargs"), check_absent),
+    StateFunction::new("beacon.enabled", parameters!("name, **kwargs"), |host, args| {
         check_switch(host, args, true)
     }),
-    StateFunction::new("beacon.disabled", parameters!("name"), |host, args| {
+    StateFunction::new("beacon.disabled", parameters!("name, **kwargs"), |host, args| {
         check_switch(host, args, false)
     }),
 ];
@@ -29,15 +29,35 @@ fn edit(function: &'static str, arguments: Vec<Value>) -> Edit {
 }
 
 /// Returns the configuration, as Salt's list of mappings, that the arguments of a `beacon.present`
-/// state describe.
+/// state describe. Options that the beacon does not have are left out, because Salt ignores them.
 pub fn beacon_config_of_state(args: &Args) -> Value {
+    let unread = unread_options(args);
+    let mut options = args.keywords().clone();
+    crate::beacons::drop_unread_item_options(module_of(args), &mut options);
+
     let mut config = Vec::new();
-    for (key, value) in args.keywords() {
+    for (key, value) in options.iter().filter(|(key, _)| !unread.contains_key(*key)) {
         // Salt's documentation spells the option `enable` in this state.
         let key = if key == "enable" { "enabled" } else { key.as_str() };
         config.push(json!({key: value}));
     }
     config.into()
+}
+
+/// Returns the arguments of a `beacon.present` state that its beacon does not have.
+pub(crate) fn unread_options(args: &Args) -> Map {
+    let mut options = args.keywords().clone();
+    options.shift_remove("enable");
+    crate::beacons::unread_options(module_of(args), options)
+}
+
+/// Returns the names of the options that the items of a state's beacon do not have.
+pub(crate) fn unread_item_options(args: &Args) -> Vec<String> {
+    crate::beacons::drop_unread_item_options(module_of(args), &mut args.keywords().clone())
+}
+
+fn module_of(args: &Args) -> &str {
+    args.get("beacon_module").or(args.get("name")).and_then(Value::as_str).unwrap_or_default()
 }
 
 fn check_present(host: &Host, args: &Args) -> CheckResult {

@@ -23,7 +23,7 @@ pub(crate) const STATES: &[StateFunction] = &[
     }),
     StateFunction::new(
         "debconf.set_file",
-        parameters!("name, source, template=None, context=None, defaults=None"),
+        parameters!("name, source, template=None, context=None, defaults=None, **kwargs"),
         set_file,
     ),
 ];
@@ -92,7 +92,7 @@ fn set_file(host: &Host, args: &Args) -> CheckResult {
     }
 
     let answers = if args.non_empty("template").is_some() {
-        source.render(host, Map::new())?
+        source.render(host, args.keywords().clone())?
     } else {
         source.fetch(host)?.bytes()?
     };

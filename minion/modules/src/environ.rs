@@ -48,7 +48,6 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 /// The bridge cannot provide these arguments, because its environment is not that of later states.
 pub(crate) const LIMITS: &[Limit] = &[
     Limit::arguments(&["update_minion"])
-        .of_states(&["environ.setenv"])
         .of_functions(&["environ.setenv"])
         .never_bridged("remove it, and put variables for later jobs into /etc/environment"),
     Limit::arguments(&["clear_all"])

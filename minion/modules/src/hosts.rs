@@ -157,7 +157,10 @@ fn check_host(host: &Host, args: &Args, present: bool) -> CheckResult {
 
     // Make sure that every requested address has an entry.
     for address in &addresses {
-        check_address("ip", address)?;
+        // Salt writes any word as an address. With `clean`, that would replace a working entry.
+        if clean || checked_word("ip", address, ".:%/_-").is_err() {
+            check_address("ip", address)?;
+        }
         entry_for(&mut entries, address);
     }
 
@@ -275,6 +278,11 @@ fn list_hosts(host: &Host, _: &Args) -> FunctionResult {
         }
     }
     Ok(json!(listed).into())
+}
+
+/// Returns whether the argument `ip` has an item that is not an IP address.
+pub(crate) fn has_invalid_address(args: &Args) -> bool {
+    args.texts("ip").unwrap_or_default().iter().any(|address| check_address("ip", address).is_err())
 }
 
 fn check_address(what: &str, address: &str) -> Result<IpAddr, ArgumentError> {

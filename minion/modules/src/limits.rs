@@ -33,11 +33,7 @@ const LIMITS: &[&[Limit]] = &[
 
 /// Returns the features that a state with these `arguments` requests, and that `function` lacks.
 pub fn of_state(function: &StateFunction, arguments: &Map, lookup: Lookup<'_>) -> Vec<Unsupported> {
-    let mut limits = all().filter(|limit| is_listed(limit.states, function.name)).peekable();
-    if limits.peek().is_none() {
-        return Vec::new();
-    }
-
+    let limits = all().filter(|limit| is_listed(limit.states, function.name));
     let args = bind_leniently(function.parameters, &[], arguments);
     let query =
         Query { function: function.name, parameters: function.parameters, args: &args, lookup };

@@ -7,6 +7,8 @@
 //! ```
 
 use crate::limit::{Limit, Query};
+use crate::module_arguments::{is_used, is_used_by_salt};
+use crate::unknown_arguments::drop_ignored;
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Invocation,
     StateFunction, StateResult, parameters, python,
@@ -32,15 +34,9 @@ pub(super) const STATES: &[StateFunction] =
     &[RUN, WAIT, StateFunction { name: "module.watch", ..WAIT }];
 
 /// The features of Salt's `module` states that are not built in.
-pub(super) const LIMITS: &[Limit] = &[
-    Limit::arguments(&["returner"])
-        .of_states(&["module.*"])
-        .never_bridged("read the result from the job's return"),
-    Limit::check(unused_argument).of_states(&["module.*"]),
-];
+pub(super) const LIMITS: &[Limit] = &[Limit::check(unused_argument).of_states(&["module.*"])];
 
-/// Returns an argument of the state that would reach no function. Salt drops it too, unless its own
-/// function has more parameters than the built-in one, and we cannot tell these cases apart.
+/// Returns an argument of the state that has an effect in Salt, but would reach no function here.
 fn unused_argument(query: &Query<'_>) -> Option<String> {
     let keys = || query.args.keywords().keys().filter(|key| *key != "returner");
     if keys().any(|key| key.contains('.')) {
@@ -49,12 +45,7 @@ fn unused_argument(query: &Query<'_>) -> Option<String> {
     }
 
     let entry = catalog::find(&query.text("name")?)?;
-    let is_used = |key: &str| {
-        key == "kwargs"
-            || entry.has_parameter(key)
-            || key.strip_prefix("m_").is_some_and(|name| entry.has_parameter(name))
-    };
-    let key = keys().find(|key| !is_used(key))?;
+    let key = keys().find(|key| !is_used(entry, key) && is_used_by_salt(entry, key))?;
     Some(format!("the argument '{key}' of {}", entry.name))
 }
 
@@ -90,7 +81,7 @@ fn parse_new_syntax(args: &Args) -> Vec<(String, Invocation)> {
 
 /// Parses the old syntax of `module.run`, in which `name` is the function and the other arguments
 /// are its parameters. A parameter may have the prefix `m_`, which avoids clashes with the state's
-/// own arguments. [`LIMITS`] refuses arguments that the function does not declare.
+/// own arguments. As in Salt, arguments that the function does not declare are dropped.
 fn parse_old_syntax(args: &Args) -> Result<Invocation, ArgumentError> {
     let mut call = Invocation { function: args.required_text("name")?, ..Invocation::default() };
 
@@ -145,10 +136,6 @@ fn check_run(_: &Host, args: &Args) -> CheckResult {
 
 /// Returns the change that makes the calls of a `module.run` state.
 fn prepare_calls(args: &Args) -> CheckResult {
-    args.reject_keyword(
-        "returner",
-        "a returner gets only whole jobs, so pass --return to the state run instead",
-    )?;
     let calls = parse_new_syntax(args);
     if calls.is_empty() {
         // Without calls in the new syntax, the state uses the old syntax.
@@ -207,7 +194,10 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
 fn run(host: &HostMut, call: &Invocation) -> Result<Value, FunctionError> {
     let name = &call.function;
     let result = if catalog::find(name).is_some() {
-        Some(crate::call(host, call))
+        // The validation of the run has reported the warnings.
+        let mut accepted = call.clone();
+        drop_ignored(&mut accepted);
+        Some(crate::call(host, &accepted))
     } else {
         host.tree().call(call)
     };

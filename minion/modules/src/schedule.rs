@@ -4,15 +4,21 @@
 //! A check calls the function with `test=True`, so the function alone decides what is valid and
 //! what has changed.
 
+use crate::argument_names::has_word;
 use crate::{
     Args, CheckOutcome, CheckResult, FunctionError, Host, StateFunction, StateResult, parameters,
 };
+use saltern_wire::schedule::Timing;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
+/// The arguments of `schedule.present`, apart from those of its [`Timing`].
+const KEYWORDS: &str = "enabled function jid_include job_args job_kwargs maxrunning metadata \
+                        offline persist return_config return_job return_kwargs returner";
+
 const ENABLED: StateFunction = StateFunction::new(
     "schedule.enabled",
-    parameters!("name, persist=True, offline=False"),
+    parameters!("name, persist=True, offline=False, **kwargs"),
     |host, args| check_switch(host, args, true),
 );
 
@@ -70,9 +76,23 @@ fn find(host: &Host, name: &str) -> Result<Option<Map>, FunctionError> {
     Ok(entry.as_object().filter(|entry| !entry.is_empty()).cloned())
 }
 
-/// Prepares a call of `function` for the state's schedule, with all further arguments of the state.
-fn edit(function: &'static str, args: &Args) -> Result<Edit, FunctionError> {
+/// Returns whether `schedule.present` has the argument `name`.
+pub(crate) fn is_keyword(name: &str) -> bool {
+    has_word(KEYWORDS, name) || Timing::KEYS.contains(&name)
+}
+
+/// Returns the keywords for `schedule.add` among the arguments of a `schedule.present` state. As in
+/// Salt, the others are ignored.
+pub fn schedule_keywords_of_state(args: &Args) -> Map {
     let mut keywords = args.keywords().clone();
+    keywords.retain(|name, _| is_keyword(name));
+    keywords
+}
+
+/// Prepares a call of `function` for the state's schedule, with the arguments that it takes.
+fn edit(function: &'static str, args: &Args) -> Result<Edit, FunctionError> {
+    let defines = matches!(function, "schedule.add" | "schedule.modify");
+    let mut keywords = if defines { schedule_keywords_of_state(args) } else { Map::new() };
     for option in ["persist", "offline"] {
         keywords.extend(args.get(option).map(|value| (option.to_owned(), value.clone())));
     }

@@ -129,11 +129,13 @@ fn doc(host: &Host, args: &Args, kind: Kind) -> FunctionResult {
     let texts = merge(selected.map(|(name, text)| (name, text.trim().into())), &bridged);
 
     if texts.is_empty() {
-        return Err(FunctionError::Failed(format!(
-            "no function matches {}; check the name, or set `salt_bridge: true` if only Salt has \
-             the function",
-            filters.join(", ")
-        )));
+        let advice = if bridged.is_null() {
+            "check the name, or set `salt_bridge: true` if only Salt has the function"
+        } else {
+            "Salt has none either, so check the name"
+        };
+        let names = filters.join(", ");
+        return Err(FunctionError::Failed(format!("no function matches {names}; {advice}")));
     }
     Ok(Value::from(texts).into())
 }

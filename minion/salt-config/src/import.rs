@@ -28,6 +28,8 @@ pub struct ImportOptions {
     pub force: bool,
     /// Whether nothing is written.
     pub dry_run: bool,
+    /// The major release of Salt, or `None` to look for the installed one.
+    pub salt_version: Option<u64>,
 }
 
 /// An import that is ready to be written.
@@ -119,10 +121,11 @@ pub struct OutputFile {
 impl ImportOptions {
     /// Reads Salt's configuration of `role`. Fails if it is missing or cannot be read.
     pub fn read(&self, role: Role) -> Result<SaltConfig, ImportError> {
-        let salt = read(&self.salt_dir, role)?;
+        let mut salt = read(&self.salt_dir, role)?;
         if !role.is_configured_in(&salt.dir) {
             return Err(ImportError::NotConfigured { dir: salt.dir, role });
         }
+        salt.set_version(self.salt_version);
         Ok(salt)
     }
 }
@@ -219,8 +222,11 @@ impl ImportReport {
         let width = self.keys.iter().map(|key| key.key.len()).max().unwrap_or(0).min(30);
         for group in self.keys.chunk_by(|a, b| a.class == b.class) {
             text += &format!("\n{}\n", group[0].class.heading());
-            for Finding { key, consequence, .. } in group {
-                text += &format!("  {:<width$}  {consequence}\n", key.escape_debug().to_string());
+            for finding in group {
+                let key = finding.key.escape_debug().to_string();
+                let place = finding.place().filter(|_| finding.class >= Class::Ignored);
+                let place = place.map(|place| format!("{place}: ")).unwrap_or_default();
+                text += &format!("  {key:<width$}  {place}{}\n", finding.consequence);
             }
         }
 
@@ -234,18 +240,29 @@ impl ImportReport {
         let verb = if self.written { "Wrote" } else { "Would write" };
         let files: Vec<String> = self.files.iter().map(|path| path.display().to_string()).collect();
         text += &format!("\n{verb} {}.\n", files.join(", "));
-        text += &match self.unsupported_count() {
-            0 => "Nothing was lost.\n".to_owned(),
-            count => {
-                format!("Decide about {} before you switch.\n", plural(count, "unsupported key"))
-            }
-        };
+        text += &self.verdict();
 
         text += "\nNext steps\n";
         for (index, step) in self.next_steps.iter().enumerate() {
             text += &format!("  {}. {step}\n", index + 1);
         }
         text
+    }
+
+    /// Returns the lines that say whether the behaviour stays the same.
+    fn verdict(&self) -> String {
+        let mut text = String::new();
+        for (class, verb, noun) in [
+            (Class::Unsupported, "Decide about", "unsupported key"),
+            (Class::Differs, "Review", "difference"),
+            (Class::Unchecked, "Look into", "unchecked part"),
+        ] {
+            let count = self.keys.iter().filter(|key| key.class == class).count();
+            if count > 0 {
+                text += &format!("{verb} {} before you switch.\n", plural(count, noun));
+            }
+        }
+        if text.is_empty() { "Nothing was lost.\n".into() } else { text }
     }
 }
 

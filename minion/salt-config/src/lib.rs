@@ -16,13 +16,17 @@ pub mod cloud;
 pub mod convert;
 mod glob;
 mod import;
+mod locate;
 mod read;
+pub mod version;
 
 pub use glob::{expand as expand_glob, has_wildcard};
 pub use import::{
     Import, ImportError, ImportOptions, ImportReport, OUTPUT_DIR_DEFAULT, OutputFile,
 };
-pub use read::{DIR_DEFAULT, ReadError, SaltConfig, items, merge, read, read_text, read_yaml};
+pub use read::{
+    DIR_DEFAULT, ReadError, SKIPPED, SaltConfig, items, merge, read, read_text, read_yaml,
+};
 pub use saltern_config_loader::salt::Role;
 
 #[cfg(test)]

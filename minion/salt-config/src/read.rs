@@ -4,11 +4,13 @@
 //! files of `include`. Among the files of one of these two groups, mappings are merged recursively
 //! and lists are joined.
 //!
-//! Salt logs a file that it cannot parse and may continue without it. Here that is an error.
+//! As in Salt, a file other than the main one is skipped if it does not parse. A file that cannot
+//! be read is an error, because Salt may run as a user who can read it.
 
 use crate::glob;
+use crate::version::{self, Release};
 use saltern_config_loader::FILE_BYTES_MAX;
-use saltern_config_loader::salt::Role;
+use saltern_config_loader::salt::{Role, is_true};
 use saltern_sls::data;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
@@ -18,6 +20,10 @@ use std::path::{Path, PathBuf};
 
 /// The directory in which Salt's packages keep their configuration.
 pub const DIR_DEFAULT: &str = "/etc/salt";
+
+/// The warning about each file in [`SaltConfig::skipped`]. It quotes nothing, because the file may
+/// hold passwords.
+pub const SKIPPED: &str = "the file is not a valid YAML mapping, so it is skipped as in Salt";
 
 /// The limit on the nesting of `include`. Only files that include each other reach it.
 const INCLUDE_DEPTH_MAX: usize = 16;
@@ -37,6 +43,12 @@ pub struct SaltConfig {
     pub static_grains: Map,
     /// The id in a minion's file `minion_id`, if Salt would use it.
     pub cached_id: Option<String>,
+    /// The files that were merged, in that order.
+    pub files: Vec<PathBuf>,
+    /// The files that were skipped because they do not parse, each with the line of its mistake.
+    pub skipped: Vec<(PathBuf, usize)>,
+    /// The release of Salt, once [`Self::set_version`] has looked for it.
+    pub release: Option<Release>,
 }
 
 /// The reason why Salt's configuration could not be read.
@@ -66,12 +78,14 @@ pub enum ReadError {
 struct Layer {
     options: Map,
     origins: BTreeMap<String, PathBuf>,
+    files: Vec<PathBuf>,
+    skipped: Vec<(PathBuf, usize)>,
 }
 
 /// Reads the configuration of `role` from Salt's configuration directory `dir`. As in Salt, the
 /// main file may be missing.
 ///
-/// Fails if `dir` or one of the files cannot be read, or if a file is not a YAML mapping.
+/// Fails if `dir` or one of the files cannot be read, or if the main file is not a YAML mapping.
 pub fn read(dir: &Path, role: Role) -> Result<SaltConfig, ReadError> {
     std::fs::read_dir(dir).map_err(|cause| io_error(dir, cause))?;
     let dir = std::path::absolute(dir).map_err(|cause| io_error(dir, cause))?;
@@ -84,17 +98,43 @@ pub fn read(dir: &Path, role: Role) -> Result<SaltConfig, ReadError> {
     layer.replace_keys(read_includes(&default_include, &main_file, 0)?);
     layer.replace_keys(read_includes(&include, &main_file, 0)?);
 
-    let Layer { options, origins } = layer;
+    let Layer { options, origins, files, skipped } = layer;
     let mut config =
-        SaltConfig { role, dir, options, origins, static_grains: Map::new(), cached_id: None };
+        SaltConfig { options, origins, files, skipped, ..SaltConfig::empty(role, dir) };
     if role == Role::Minion {
-        config.static_grains = read_file(&config.dir.join("grains"))?.options;
+        let grains = read_or_skip(&config.dir.join("grains"))?;
+        config.static_grains = grains.options;
+        config.skipped.extend(grains.skipped);
         config.cached_id = read_cached_id(&config)?;
     }
     Ok(config)
 }
 
 impl SaltConfig {
+    /// Returns a configuration of `role` in `dir` that sets nothing.
+    pub fn empty(role: Role, dir: PathBuf) -> Self {
+        Self {
+            role,
+            dir,
+            options: Map::new(),
+            origins: BTreeMap::new(),
+            static_grains: Map::new(),
+            cached_id: None,
+            files: Vec::new(),
+            skipped: Vec::new(),
+            release: None,
+        }
+    }
+
+    /// Records the major release that the operator has `named`, or else the installed one. A
+    /// conversion then sets `salt_compatibility`.
+    pub fn set_version(&mut self, named: Option<u64>) {
+        self.release = Some(match named {
+            Some(release) => Release::Named(release),
+            None => version::installed().map_or(Release::Unknown, Release::Installed),
+        });
+    }
+
     /// Returns the value of `key`, or null if no file sets it.
     pub fn get(&self, key: &str) -> &Value {
         self.options.get(key).unwrap_or(&Value::Null)
@@ -106,6 +146,8 @@ impl Layer {
     fn replace_keys(&mut self, later: Self) {
         self.options.extend(later.options);
         self.origins.extend(later.origins);
+        self.files.extend(later.files);
+        self.skipped.extend(later.skipped);
     }
 }
 
@@ -133,7 +175,7 @@ fn read_includes(patterns: &Value, includer: &Path, depth: usize) -> Result<Laye
         paths.sort_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
 
         for path in paths {
-            let mut layer = read_file(&path)?;
+            let mut layer = read_or_skip(&path)?;
             if let Some(include) = layer.options.get("include").cloned() {
                 layer.replace_keys(read_includes(&include, &path, depth + 1)?);
             }
@@ -146,6 +188,8 @@ fn read_includes(patterns: &Value, includer: &Path, depth: usize) -> Result<Laye
             }
             merge(&mut merged.options, layer.options, true);
             merged.origins.extend(layer.origins);
+            merged.files.extend(layer.files);
+            merged.skipped.extend(layer.skipped);
         }
     }
     Ok(merged)
@@ -175,12 +219,22 @@ pub fn items(value: &Value) -> &[Value] {
     }
 }
 
+/// Reads one YAML file, or records that it is skipped because it is not a valid mapping.
+fn read_or_skip(path: &Path) -> Result<Layer, ReadError> {
+    let line = match data::load(&read_text(path)?, true).map(|document| data::to_json(&document)) {
+        Ok(document) if document.is_object() || !is_true(&document) => return read_file(path),
+        Ok(_) => 1,
+        Err(error) => error.line,
+    };
+    Ok(Layer { skipped: vec![(path.into(), line)], ..Layer::default() })
+}
+
 /// Reads one YAML file. A file that is missing or empty sets no keys.
 fn read_file(path: &Path) -> Result<Layer, ReadError> {
     let invalid = |cause: String| ReadError::Invalid { path: path.into(), cause };
 
     let document = read_yaml(path)?;
-    if !document.is_null() && !document.is_object() {
+    if is_true(&document) && !document.is_object() {
         return Err(invalid("it is not a mapping; write one `KEY: VALUE` on each line".into()));
     }
 
@@ -195,7 +249,7 @@ fn read_file(path: &Path) -> Result<Layer, ReadError> {
     }
 
     let origins = options.keys().map(|key| (key.clone(), path.to_path_buf())).collect();
-    Ok(Layer { options, origins })
+    Ok(Layer { options, origins, files: vec![path.into()], skipped: Vec::new() })
 }
 
 /// Replaces each fraction in `value` with the text at the same place in `written`, so that the git

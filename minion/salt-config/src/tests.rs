@@ -66,8 +66,8 @@ fn included_files_are_merged_as_in_salt() {
 fn a_file_that_salt_cannot_use_is_an_error() {
     let long = "#\n".repeat(1 << 20);
     for (name, text, expected) in [
-        ("minion.d/a.conf", "a: [", "invalid YAML"),
-        ("grains", "- web", "it is not a mapping; write one `KEY: VALUE` on each line"),
+        ("minion", "a: [", "invalid YAML"),
+        ("minion", "- web", "it is not a mapping; write one `KEY: VALUE` on each line"),
         ("minion", "include: minion", "it includes itself, directly or through other files"),
         ("minion", long.as_str(), "bytes; split it into several"),
     ] {
@@ -123,6 +123,13 @@ fn a_key_is_unsupported_only_if_its_value_changes_something() {
         ("schedule: {nightly: {function: state.apply, days: 1}}", "schedule", Class::Converted),
         ("mysql.pass: sdb://vault/mysql", "mysql.pass", Class::Unsupported),
         ("file_roots: {__env__: [/srv/salt]}", "file_roots:__env__", Class::Unsupported),
+        ("azurefs_update_interval: 9", "azurefs_update_interval", Class::NotNeeded),
+        ("minion_memory_max: 1G", "minion_memory_max", Class::Differs),
+        ("mysql.host: db", "mysql.host", Class::Kept),
+        ("state_output: Changes", "state_output", Class::Converted),
+        ("output: table", "output", Class::Differs),
+        ("file_roots: {base: /srv/salt}", "file_roots:base", Class::Ignored),
+        ("jinja_env: {autoescape: true}", "jinja_env:autoescape", Class::Ignored),
         ("retry_dns: 0", "retry_dns", Class::NotNeeded),
     ] {
         let conversion = convert_files(&[("minion", text)]);
@@ -164,6 +171,7 @@ fn import_cloud(salt: &TempDir, output: &TempDir) -> Option<crate::ImportReport>
         output_dir: output.path().into(),
         force: false,
         dry_run: false,
+        salt_version: None,
     };
     crate::Import::prepare_cloud(&options).unwrap().map(|import| import.write().unwrap())
 }
@@ -205,6 +213,27 @@ fn cloud_files_are_imported_privately_and_without_missing_drivers() {
 }
 
 #[test]
+fn a_broken_cloud_file_or_definition_is_left_out_alone() {
+    let salt = directory(&[
+        ("cloud.providers", "odd: text\naws: {driver: ec2}\ntwice: {driver: ec2}"),
+        ("cloud.providers.d/a.conf", "key: [not-a-real-key"),
+        ("cloud.providers.d/b.conf", "twice: {driver: lxc}"),
+        ("cloud.profiles", "db: {provider: twice}\nweb: {provider: aws}"),
+    ]);
+    let output = directory(&[]);
+
+    let text = import_cloud(&salt, &output).unwrap().to_text();
+
+    for lost in ["provider odd in", "a.conf, line", "provider twice in", "profile db"] {
+        assert!(text.contains(lost), "{lost}: {text}");
+    }
+    assert!(!text.contains("not-a-real"), "{text}");
+    let written = |name: &str| crate::read_yaml(&output.path().join("cloud").join(name)).unwrap();
+    assert_eq!(written("cloud.providers"), json!({"aws": {"driver": "ec2"}}));
+    assert_eq!(written("cloud.profiles"), json!({"web": {"provider": "aws"}}));
+}
+
+#[test]
 fn the_cloud_file_of_an_unused_package_is_not_imported() {
     let salt = directory(&[("cloud", "# log_level: info\n")]);
     assert_eq!(import_cloud(&salt, &directory(&[])), None);
@@ -219,4 +248,87 @@ fn the_name_of_a_git_tag_keeps_its_spelling() {
     assert_eq!(*config.get("gitfs_remotes"), json!([{"file:///a": [{"base": "3.10"}]}]));
     assert_eq!(*config.get("gitfs_base"), json!("1.20"));
     assert_eq!(*config.get("timeout"), json!(1.5));
+}
+
+/// Returns the key and the place of each finding of `class`, without the directory.
+fn places(files: &[(&str, &str)], class: Class) -> (Conversion, Vec<String>) {
+    let dir = directory(files);
+    let conversion = convert_minion(&read(dir.path(), Role::Minion).unwrap(), &check);
+
+    let prefix = format!("{}/", dir.path().display());
+    let found = conversion.findings.iter().filter(|finding| finding.class == class);
+    let found = found.map(|finding| format!("{} {}", finding.key, finding.place().unwrap()));
+    let found = found.map(|line| line.replace(&prefix, "")).collect();
+    (conversion, found)
+}
+
+#[test]
+fn a_broken_included_file_is_skipped_with_its_line() {
+    let files =
+        [("minion.d/a.conf", "id: a"), ("minion.d/b.conf", "id: b\nid: c"), ("grains", "- web")];
+
+    let (conversion, ignored) = places(&files, Class::Ignored);
+
+    assert_eq!(conversion.keys["id"], "a");
+    assert_eq!(ignored, ["b.conf (file) minion.d/b.conf:2", "grains (file) grains:1"]);
+}
+
+#[test]
+fn a_refused_entry_is_left_out_alone_and_located_in_its_own_file() {
+    let files = [
+        ("minion.d/a.conf", "id: a\nnodegroups:\n  web: db\n  # db: old\n  db: refused"),
+        ("minion.d/b.conf", "nodegroups:\n  mail: m*"),
+    ];
+
+    let (conversion, lost) = places(&files, Class::Unsupported);
+
+    assert_eq!(conversion.keys["nodegroups"], json!({"web": "db", "mail": "m*"}));
+    assert_eq!(lost, ["nodegroups:db minion.d/a.conf:5"]);
+}
+
+#[test]
+fn a_schedule_runs_as_in_salt_or_the_difference_is_named() {
+    let main = "schedule:\n  a:\n    function: a.b\n    hours: 1.5\n    splay: 9\n    note: x\n  \
+                b: {function: a.b, cron: '0 2 * * *', until: '5:00'}";
+
+    let (conversion, differences) = places(&[("minion", main)], Class::Differs);
+
+    let schedules = &conversion.keys["schedule"];
+    assert_eq!(schedules["a"], json!({"function": "a.b", "hours": 1, "splay": 9}));
+    assert_eq!(schedules["b"]["missed"], "skip");
+    assert_eq!(class_of(&conversion, "schedule:a:note"), Some(Class::Ignored));
+    assert_eq!(differences, ["schedule:a:splay minion:5", "schedule:b:until minion:7"]);
+}
+
+#[test]
+fn the_release_is_that_of_salts_own_programs() {
+    let dir = directory(&[
+        ("onedir/salt-master", ""),
+        ("onedir/lib/python3.10/site-packages/salt-3006.9.dist-info/METADATA", ""),
+        ("venv/bin/salt-call", ""),
+        ("venv/lib/python3/dist-packages/salt-3004.egg-info", ""),
+        ("ours/saltern", ""),
+        ("ours/lib/python3/dist-packages/salt-3000.egg-info", ""),
+        ("bin/other", ""),
+    ]);
+    let link = |target, name| std::os::unix::fs::symlink(target, dir.path().join(name)).unwrap();
+    link("saltern", "ours/salt");
+    link("../onedir/salt-master", "bin/salt-master");
+
+    let found = ["bin", "venv/bin", "ours"].map(|name| {
+        crate::version::behind_programs(&[dir.path().join(name)]).map(|found| found.release)
+    });
+
+    assert_eq!(found, [Some(3006), Some(3004), None]);
+}
+
+#[test]
+fn the_release_sets_the_compatibility_or_is_reported_as_unknown() {
+    let mut salt = read_files(Role::Minion, &[]).unwrap();
+    salt.set_version(Some(3007));
+    assert_eq!(convert_minion(&salt, &check).keys["salt_compatibility"], 3006);
+
+    salt.release = Some(crate::version::Release::Unknown);
+    let conversion = convert_minion(&salt, &check);
+    assert_eq!(class_of(&conversion, "salt_compatibility"), Some(Class::Unchecked));
 }

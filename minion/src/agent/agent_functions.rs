@@ -18,13 +18,13 @@ use crate::statistics::SAMPLE_FUNCTION;
 use futures::FutureExt;
 use saltern_sls::secrets::Secrets;
 use saltern_states::masters::{Relay, Request, Response};
-use saltern_states::{fill_sealed_arguments, sealed_arguments_request};
+use saltern_states::{MineQuery, fill_sealed_arguments, sealed_arguments_request};
 use saltern_wire::cast;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
 use saltern_wire::sealed_call::hidden_in_return;
 use saltern_wire::session::{Call, CallResponse};
-use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map, Value, function, mine, sensitive};
 use serde_json::json;
 use std::sync::Arc;
@@ -347,21 +347,7 @@ async fn mine_flush(loop_handle: &LoopHandle) -> FunctionResult {
 /// Implements `mine.get`: fetches the mine values of the targeted minions from a master. The values
 /// of several functions are grouped by function.
 async fn mine_get(loop_handle: &LoopHandle, context: &Context, args: &Args) -> FunctionResult {
-    let expression = args.required_text("tgt")?;
-    let is_list = args.get("fun").is_some_and(Value::is_array);
-    let functions: std::collections::BTreeSet<String> = if is_list {
-        args.texts("fun")?.into_iter().collect()
-    } else {
-        args.required_text("fun")?.split(',').map(Into::into).collect()
-    };
-    let excludes_own = args.flag("exclude_minion", false)?;
-
-    let type_name = args.text("tgt_type")?;
-    let kind = TargetKind::parse(type_name.as_deref().unwrap_or("glob"))
-        .map_err(|error| ArgumentError(format!("invalid tgt_type: {error}")))?;
-
-    let target = Target::new(kind, expression);
-    let is_grouped = is_list || functions.len() > 1;
+    let MineQuery { target, functions, is_grouped, excludes_own } = MineQuery::from_args(args)?;
     let mut grouped = Map::new();
     for function in functions {
         let mut values = mine_values(loop_handle, target.clone(), function.clone()).await?;

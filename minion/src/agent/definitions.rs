@@ -39,7 +39,15 @@ impl AgentCore {
     }
 
     /// Logs the schedules and beacons that have become invalid, and sends one event about them.
+    /// Also logs the options that are newly ignored.
     pub(super) fn report_invalid_definitions(&mut self) {
+        for warning in self.definitions.take_new_warnings() {
+            let mut text = json!(warning);
+            self.executor.mask(&mut text);
+            let reason = text.as_str().unwrap_or_default();
+            tracing::warn!(reason, "an option of a schedule or beacon is ignored, as in Salt");
+        }
+
         let mut entries = Vec::new();
         for problem in self.definitions.take_new_problems() {
             // Mask first, because a shortened secret would not be found.

@@ -24,6 +24,9 @@ pub(super) struct ImportArgs {
     /// Only list the keys; do not write anything
     #[arg(long)]
     dry_run: bool,
+    /// The version of Salt that has used the files, such as 3006 [default: the installed one]
+    #[arg(long, value_name = "VERSION", value_parser = saltern_salt_config::version::parse)]
+    salt_version: Option<u64>,
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
@@ -31,8 +34,8 @@ pub(super) struct ImportArgs {
 
 /// Imports the configuration and prints the report. The exit code is 1 if a key is unsupported.
 pub(super) fn run(args: ImportArgs) -> Result<ExitCode, MinionCliError> {
-    let ImportArgs { dir, output_dir, force, dry_run, json } = args;
-    let options = ImportOptions { salt_dir: dir, output_dir, force, dry_run };
+    let ImportArgs { dir, output_dir, force, dry_run, salt_version, json } = args;
+    let options = ImportOptions { salt_dir: dir, output_dir, force, dry_run, salt_version };
     let report = Import::prepare_minion(&options, &salt_import::check)
         .and_then(Import::write)
         .map_err(MinionCliError::config)?;

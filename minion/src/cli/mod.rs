@@ -224,6 +224,7 @@ impl SettingsArgs {
 /// Builds the configuration from the `configured` files, the environment and `flags`. Fails with
 /// one line for each problem.
 fn build_config(configured: Configured, flags: MinionKeys) -> Result<Config, MinionCliError> {
+    print_warnings(&configured);
     require_valid(configured.build(variables(), flags, &grains::hostname()))
 }
 
@@ -234,6 +235,7 @@ fn build_config_or_hand_over(
     configured: Configured,
     flags: MinionKeys,
 ) -> Result<Config, MinionCliError> {
+    print_warnings(&configured);
     let built = configured.build(variables(), flags, &grains::hostname());
 
     // A key that is unknown here may be valid for the new program, so problems do not count yet.
@@ -244,6 +246,13 @@ fn build_config_or_hand_over(
     let config = require_valid(built)?;
     claim_private(&config.data_dir).map_err(MinionCliError::config)?;
     Ok(config)
+}
+
+/// Prints the warnings about the files. The log cannot take them, because they configure it.
+fn print_warnings(configured: &Configured) {
+    for warning in &configured.warnings {
+        print_error(format_args!("warning: {warning}"));
+    }
 }
 
 /// Returns the configuration that was `built`. Fails with one line for each of its problems.

@@ -10,8 +10,8 @@ use crate::config::keys::MinionKeys;
 use crate::config::source::Configured;
 use crate::grains::SALT_VERSION;
 use crate::modules::Reference;
-use clap::Parser;
 use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser};
 use saltern_salt_cli::log::LogFile;
 use saltern_salt_cli::salt_call::{Arguments, REFUSED, bridge_hint};
 use saltern_salt_cli::{form, options, style};
@@ -19,7 +19,7 @@ use saltern_states::masters::{FinishedCall, Masters, SocketMasters};
 use saltern_system::clock::SystemClock;
 use saltern_system::stdio::{self, StderrLog};
 use saltern_wire::function::Invocation;
-use saltern_wire::{Map, Value, returner};
+use saltern_wire::returner;
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -101,7 +101,7 @@ fn run(
         pillar_root: roots("--pillar-root", &arguments.pillar_root)?,
     };
     let configured = read_configuration(arguments);
-    let common = with_configured_output(words, &configured.salt_options)?.common;
+    let Arguments { common, retcode_passthrough, .. } = with_defaults(words, &configured.keys)?;
     let flags = MinionKeys {
         id: arguments.id.clone(),
         log_level: Some(level.into()),
@@ -116,13 +116,14 @@ fn run(
         ));
     }
     let data_dir = config.data_dir.clone();
+    let has_bridge = config.states.salt.bridge;
 
     // Open the file first, so that a wrong path is reported before anything changes.
     let out_file = common.open_out_file().map_err(|error| {
         usage(format!("cannot open the --out-file: {error}; check its directory"))
     })?;
     let outcome = call::run_function(config, trees, &function, &function_arguments)?;
-    let mut code = call::exit_code(&outcome, arguments.retcode_passthrough);
+    let mut code = call::exit_code(&outcome, retcode_passthrough);
 
     let text = if let Some(name) = arguments.missing_function() {
         let mut texts = outcome.value.as_object().cloned().unwrap_or_default();
@@ -140,7 +141,7 @@ fn run(
         Some(mut file) => file.write_all(text.as_bytes()).map_err(MinionCliError::other)?,
         None => stdio::print(text).map_err(MinionCliError::other)?,
     }
-    if let Some(hint) = bridge_hint(&function, &outcome.value) {
+    if !has_bridge && let Some(hint) = bridge_hint(&function, &outcome.value) {
         stdio::print_progress(hint);
     }
 
@@ -176,36 +177,12 @@ fn read_configuration(arguments: &Arguments) -> Configured {
     configured
 }
 
-/// Parses `words` again, with the output options of Salt's configuration as defaults.
-fn with_configured_output(words: &[OsString], options: &Map) -> Result<Arguments, MinionCliError> {
-    let mut defaults = Vec::new();
-    for (key, value) in options {
-        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        match (key.as_str(), value) {
-            (_, Value::Null) => {}
-            ("output", _) => defaults.push(format!("--out={text}")),
-            ("state_output", _) => defaults.push(format!("--state-output={text}")),
-            ("state_verbose", _) => defaults.push(format!("--state-verbose={text}")),
-            ("state_output_diff", Value::Bool(true)) => defaults.push("--output-diff".into()),
-            ("state_output_pct", Value::Bool(true)) => defaults.push("--state-output-pct".into()),
-            ("state_compress_ids", Value::Bool(true)) => {
-                defaults.push("--state-compress-ids".into());
-            }
-            ("color", Value::Bool(false)) => defaults.push("--no-color".into()),
-            _ => {}
-        }
-    }
-
-    let mut words = words.iter().cloned();
-    let program = words.next();
-    let words = program.into_iter().chain(defaults.into_iter().map(OsString::from)).chain(words);
-    Arguments::try_parse_from(words).map_err(|error| {
-        let cause = error.to_string();
-        MinionCliError::config(format!(
-            "an output option in Salt's configuration is not supported ({}); change it",
-            cause.lines().next().unwrap_or_default().trim_start_matches("error: ")
-        ))
-    })
+/// Parses `words` again, with the `cli_defaults` in `keys`.
+fn with_defaults(words: &[OsString], keys: &MinionKeys) -> Result<Arguments, MinionCliError> {
+    let defaults = keys.cli_defaults.clone().unwrap_or_default();
+    let words = options::with_defaults(&Arguments::command(), words, &defaults)
+        .map_err(|error| MinionCliError::config(format!("in `cli_defaults`, {error}")))?;
+    Arguments::try_parse_from(words).map_err(MinionCliError::config)
 }
 
 /// Returns the absolute paths of the directories that `flag` names. Fails if one cannot be read.

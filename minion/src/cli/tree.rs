@@ -12,13 +12,13 @@ use crate::modules::{Context, Reference};
 use clap::{Args, ValueEnum};
 use saltern_sls::{BASE, data};
 use saltern_states::testing::{sls_of, test_case_from};
-use saltern_states::{Engine, RunLocation, STACK_BYTES, StateSettings, assess};
+use saltern_states::{AssessmentRequest, Engine, RunLocation, STACK_BYTES, StateSettings, assess};
 use saltern_system::clock::SystemClock;
 use saltern_system::stdio;
 use saltern_wire::migration::{ServedTrees, TestCase};
 use saltern_wire::{Decoder, Map, Value, master_options};
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
@@ -45,6 +45,9 @@ pub(super) struct TreeArgs {
     /// A JSON file with the trees and options of the master in that directory.
     #[arg(long, value_name = "FILE", requires = "salt_config")]
     served: Option<PathBuf>,
+    /// The major release of Salt that the installation runs.
+    #[arg(long)]
+    salt_version: Option<u64>,
     #[command(flatten)]
     settings: SettingsArgs,
 }
@@ -72,7 +75,7 @@ pub(super) fn run(args: TreeArgs, reference: Reference) -> Result<ExitCode, Mini
 
 impl TreeArgs {
     /// Assesses the state tree or runs its tests, as `self.task` selects, and returns the result as
-    /// JSON. An assessment reports which parts of the tree Saltern can run without stock Salt.
+    /// JSON. An assessment reports whether each minion will behave as it does under Salt.
     fn run_task(&self, reference: Reference) -> Result<Value, MinionCliError> {
         let (config, installation) = match &self.salt_config {
             Some(dir) => {
@@ -96,11 +99,11 @@ impl TreeArgs {
 
         // No master is contacted.
         let mut settings = StateSettings { local: true, ..config.states };
-        settings.options.shift_remove("master");
         settings.options.extend(self.saltenv.clone().map(|name| ("saltenv".into(), name.into())));
 
         let scratch = private_directory().map_err(MinionCliError::other)?;
         if !matches!(self.task, TreeTask::Assess | TreeTask::AssessAgainstSalt) {
+            settings.options.shift_remove("master");
             return Ok(json!(self.run_tests(&context, &settings, scratch.path())?));
         }
 
@@ -110,19 +113,18 @@ impl TreeArgs {
                 message: format!("cannot use the grains file {}: {reason}", path.display()),
                 code: EXIT_USAGE,
             })?,
-            None => Map::from_iter([(context.id.to_string(), json!({}))]),
+            None => BTreeMap::from([(context.id.to_string(), Some(Map::new()))]),
         };
 
+        let request = AssessmentRequest {
+            minions,
+            installation,
+            has_masters: self.salt_config.is_none() || self.served.is_some(),
+            salt_release: self.salt_version,
+            against_salt: self.task == TreeTask::AssessAgainstSalt,
+        };
         Ok(json!(
-            assess(
-                context,
-                settings,
-                scratch.path().into(),
-                &minions,
-                self.task == TreeTask::AssessAgainstSalt,
-                installation.as_ref()
-            )
-            .map_err(MinionCliError::other)?
+            assess(&context, settings, scratch.path(), request).map_err(MinionCliError::other)?
         ))
     }
 
@@ -176,7 +178,7 @@ impl TreeArgs {
             }
         }
 
-        served.findings.extend(imported.conversion.obstacles());
+        imported.conversion.add_to_assessment(saltern_salt_config::Role::Minion, &mut served);
         Ok((config, served))
     }
 
@@ -286,20 +288,25 @@ impl TreeArgs {
     }
 }
 
-/// Reads a YAML file that maps minion ids to the grains that they have in Salt.
+/// Reads a YAML file that maps minion ids to the grains that they have in Salt. A minion that did
+/// not return has `None`.
 ///
-/// Fails if the file cannot be read, names no minion, or has an entry that is not a mapping.
-fn read_minion_grains(path: &Path) -> Result<Map, String> {
+/// Fails if the file cannot be read, names no minion, or has another entry that is not a mapping.
+fn read_minion_grains(path: &Path) -> Result<BTreeMap<String, Option<Map>>, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let document = data::to_json(&data::load(&text, true).map_err(|error| error.to_string())?);
 
     let minions = document.as_object().filter(|minions| !minions.is_empty());
     let minions =
         minions.ok_or("it lists no minions; write `ID: {GRAIN: VALUE}` for each minion")?;
-    match minions.iter().find(|(_, grains)| !grains.is_object()) {
-        Some((id, _)) => {
+    let entry = |(id, grains): (&String, &Value)| match grains.as_object() {
+        Some(grains) => Ok((id.clone(), Some(grains.clone()))),
+        None if grains.as_str().is_some_and(|text| text.starts_with("Minion did not return")) => {
+            Ok((id.clone(), None))
+        }
+        None => {
             Err(format!("the entry of minion '{id}' is not a mapping of grains; fix or remove it"))
         }
-        None => Ok(minions.clone()),
-    }
+    };
+    minions.iter().map(entry).collect()
 }

@@ -367,6 +367,21 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "false")]
             state_events: bool,
 
+            /// The release of Salt to follow where 3006 and 3008 give conflicting results, such as
+            /// in the order of states. With masters, the cluster's setting applies instead.
+            #[key(Integer, default = "3008")]
+            salt_compatibility: u64,
+
+            /// Whether the mistakes in states and pillar that Salt tolerates are errors instead of
+            /// warnings. They also are if the cluster's setting `strict` is on.
+            #[key(Boolean, default = "false")]
+            strict: bool,
+
+            /// The defaults for the flags of `salt-call`, under the names that they have in Salt's
+            /// configuration.
+            #[key(Mapping, default = "{}", example = "{state_output: changes}")]
+            cli_defaults: Map,
+
             /// Whether the next state run performs a `watch`, `listen` or `onchanges` reaction that
             /// failed or never ran. With `false`, such a reaction is forgotten, and enabling a
             /// running service stands in for its restart, both as in Salt.
@@ -429,13 +444,13 @@ saltern_config_loader::keys! {
             #[key(Text, default = "jinja|yaml", example = "jinja|yaml|gpg")]
             renderer: String,
 
-            /// The Jinja options `trim_blocks` and `lstrip_blocks` for top files and for the
+            /// The options of Jinja, such as `trim_blocks`, for top files and for the
             /// templates of managed files. The cluster's setting overrides this key, except in a
             /// local run.
             #[key(Mapping, default = "{}", example = "{trim_blocks: true}")]
             jinja_env: Map,
 
-            /// The Jinja options `trim_blocks` and `lstrip_blocks` for state and pillar files other
+            /// The options of Jinja, such as `trim_blocks`, for state and pillar files other
             /// than top files. The cluster's setting overrides this key, except in a local run.
             #[key(Mapping, default = "{}", example = "{trim_blocks: true, lstrip_blocks: true}")]
             jinja_sls_env: Map,

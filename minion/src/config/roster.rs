@@ -8,7 +8,6 @@ use super::salt_import;
 use saltern_salt_config::convert::RefusedConfig;
 use saltern_salt_config::{DIR_DEFAULT, Role, SaltConfig};
 use saltern_wire::{Map, Value};
-use std::collections::BTreeMap;
 
 /// Returns the keys that `minion_opts` and `grains` set. Fails like [`convert`].
 pub(crate) fn keys(minion_opts: &Map, grains: &Map) -> Result<MinionKeys, String> {
@@ -45,14 +44,7 @@ fn convert_options(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
     if let Value::Object(configured) = options.entry("grains").or_insert(Map::new().into()) {
         configured.extend(grains.clone());
     }
-    let salt = SaltConfig {
-        role: Role::Minion,
-        dir: DIR_DEFAULT.into(),
-        options,
-        origins: BTreeMap::new(),
-        static_grains: Map::new(),
-        cached_id: None,
-    };
+    let salt = SaltConfig { options, ..SaltConfig::empty(Role::Minion, DIR_DEFAULT.into()) };
 
     let conversion = saltern_salt_config::convert::convert_minion(&salt, &salt_import::check);
     let mut lost: Vec<String> = conversion.unsupported().map(ToString::to_string).collect();

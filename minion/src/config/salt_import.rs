@@ -15,8 +15,6 @@ pub struct Imported {
     pub keys: MinionKeys,
     /// What became of each of Salt's keys.
     pub conversion: Conversion,
-    /// Salt's keys, before the conversion.
-    pub options: saltern_wire::Map,
 }
 
 /// Reads and converts the minion's files in Salt's configuration directory `dir`.
@@ -27,7 +25,7 @@ pub fn read(dir: &Path) -> Result<Imported, ReadError> {
     let conversion = saltern_salt_config::convert::convert_minion(&salt, &check);
     let keys = parse(&conversion.to_yaml())
         .map_err(|cause| ReadError::Invalid { path: dir.join("minion"), cause })?;
-    Ok(Imported { keys, conversion, options: salt.options })
+    Ok(Imported { keys, conversion })
 }
 
 /// Returns a warning if Salt's files in `dir` give this host an id or static grains that `config`

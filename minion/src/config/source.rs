@@ -11,8 +11,8 @@ use super::keys::MinionKeys;
 use super::load::{ConfigError, build_config};
 use super::{Config, salt_import};
 use saltern_config_loader::{KeySet, Schema};
+use saltern_salt_config::convert::Class;
 use saltern_salt_config::{DIR_DEFAULT as SALT_DIR, Role};
-use saltern_wire::Map;
 use std::path::{Path, PathBuf};
 
 /// The directory of the default configuration file.
@@ -26,8 +26,8 @@ const SALT_FILES: [&str; 3] = ["minion", "grains", "minion_id"];
 pub struct Configured {
     /// The keys that could be read.
     pub keys: MinionKeys,
-    /// The options in Salt's files, before their conversion.
-    pub salt_options: Map,
+    /// One message for each part of Salt's files that is left out without harm to a call.
+    pub warnings: Vec<String>,
     /// One message for each problem.
     pub problems: Vec<String>,
 }
@@ -185,17 +185,23 @@ impl Configured {
             Err(error) => return Self { problems: vec![error.to_string()], ..Self::default() },
         };
 
-        let problems = imported.conversion.unsupported().map(|finding| {
-            let file = finding.file.as_deref().unwrap_or(dir);
-            format!("{}: Saltern does not support the key {finding}", file.display())
-        });
-        Self { problems: problems.collect(), keys: imported.keys, salt_options: imported.options }
+        let mut configured = Self { keys: imported.keys, ..Self::default() };
+        for finding in &imported.conversion.findings {
+            let place = finding.place().unwrap_or_else(|| dir.display().to_string());
+            if finding.affects_runs() {
+                let problem = format!("{place}: Saltern does not support the key {finding}");
+                configured.problems.push(problem);
+            } else if finding.class >= Class::Ignored {
+                configured.warnings.push(format!("{place}: {finding}"));
+            }
+        }
+        configured
     }
 
     /// Returns this configuration with the keys of `later` merged over it.
     fn overridden_by(mut self, later: Self) -> Self {
         self.keys = MinionKeys::merge(self.keys, later.keys);
-        self.salt_options.extend(later.salt_options);
+        self.warnings.extend(later.warnings);
         self.problems.extend(later.problems);
         self
     }

@@ -50,6 +50,10 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
     let nodegroups = NodeGroups::from(keys.nodegroups.clone().unwrap_or_default());
     nodegroups.check().map_err(|error| ("nodegroups", error.to_string()))?;
 
+    if let Some(defaults) = &keys.cli_defaults {
+        let checked = saltern_wire::cli_defaults::check(defaults);
+        checked.map_err(|error| ("cli_defaults", error.to_string()))?;
+    }
     if let Some(options) = &keys.salt_options {
         check_salt_options(options).map_err(|reason| ("salt_options", reason))?;
     }
@@ -80,6 +84,8 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("state_time_limit_seconds", json!(keys.state_time_limit_seconds)),
         ("state_aggregate", json!(keys.state_aggregate)),
         ("state_events", json!(keys.state_events)),
+        ("salt_compatibility", json!(keys.salt_compatibility)),
+        ("strict", json!(keys.strict)),
         ("nodegroups", json!(keys.nodegroups)),
         ("jinja_env", json!(keys.jinja_env)),
         ("jinja_sls_env", json!(keys.jinja_sls_env)),

@@ -9,6 +9,7 @@
 //!   last_good  keeps the revisions at which each SLS last succeeded
 //!   live       records the output of a followed job while it runs
 //!   masters    lets a running function send requests to the masters through the agent
+//!   mine       reads and checks the arguments of `mine.get`
 //!   policy     decides which calls go to stock Salt, and which a read-only (shadow) minion allows
 //!   secrets    remembers the secrets that this minion was given, so that results can mask them
 //!   settings   the configuration of all this, as plain values
@@ -24,16 +25,18 @@ pub mod files;
 pub mod last_good;
 pub mod live;
 pub mod masters;
+mod mine;
 pub mod policy;
 mod run;
 mod secrets;
 mod settings;
 pub mod upgrade;
 
+pub use mine::MineQuery;
 pub use run::PendingReboot;
 pub use run::{
-    Engine, RunLocation, STACK_BYTES, arguments_for, assess, progress, run, testing,
-    with_partial_results,
+    AssessmentRequest, Engine, RunLocation, STACK_BYTES, arguments_for, assess, progress, run,
+    testing, with_partial_results,
 };
 pub use run::{PillarAccess, render_pillar_of_host};
 pub use run::{SaltBeaconCheck, SaltBeaconError, SaltBeacons, is_state_run_in_progress};

@@ -76,7 +76,9 @@ fn apply_from(source: RunSource, answers: Vec<MasterResult>) -> ([bool; 2], i32,
         reference: Default::default(),
     };
 
-    let states = json!({"/a": {"file": ["managed"]}, "/b": {"file": ["managed"]}});
+    // A state that a freeze has refused must not get a second attempt.
+    let retry = json!({"retry": {"interval": 0}});
+    let states = json!({"/a": {"file": ["managed"]}, "/b": {"file": ["managed", retry]}});
     let call = Invocation {
         function: "state.high".into(),
         arguments: vec![states],

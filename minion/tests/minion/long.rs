@@ -33,18 +33,20 @@ fn throwaway_machine() -> Command {
 /// Sends `questions`, which are JSON requests such as "render this SLS", to stock Salt and returns
 /// its results in the same order.
 fn ask_salt(questions: &[Value]) -> Vec<Value> {
-    assert!(
-        Command::new(salt_reference_path("setup"))
-            .stdout(Stdio::null())
-            .status()
-            .expect("runs")
-            .success(),
-        "no stock Salt"
-    );
+    ask_release(3008, questions)
+}
+
+/// Does the same as [`ask_salt`] with the given `release` of Salt.
+fn ask_release(release: u32, questions: &[Value]) -> Vec<Value> {
+    let mut setup = Command::new(salt_reference_path("setup"));
+    let setup = setup.arg(release.to_string()).stderr(Stdio::inherit()).output().expect("runs");
+    assert!(setup.status.success(), "no Salt {release}");
+    let python = String::from_utf8_lossy(&setup.stdout);
 
     let mut input = tempfile::NamedTempFile::new().expect("a file");
     questions.iter().for_each(|question| writeln!(input, "{question}").expect("written"));
     let output = Command::new(salt_reference_path("salt-side"))
+        .env("SALTERN_SALT", python.trim().trim_end_matches("/bin/python"))
         .stdin(input.reopen().expect("opens"))
         .output()
         .expect("runs");
@@ -313,11 +315,28 @@ fn random_sls() -> impl Strategy<Value = String> {
     states.prop_shuffle().prop_map(|lines| lines.concat())
 }
 
-/// Applies 40 random SLS files in both stock Salt and our engine, every fourth as a dry run. A
-/// question is a JSON request that both can answer: `ask_salt` runs it in Salt, and `answer` in our
-/// engine.
 #[test]
-fn random_requisites_give_salts_order_and_results() {
+fn random_requisites_give_the_order_and_results_of_salt_3008() {
+    compare_random_requisites(3008, |_, sls| sls);
+}
+
+#[test]
+fn random_requisites_give_the_order_and_results_of_salt_3006() {
+    compare_random_requisites(3006, |round, sls| {
+        // Salt 3006 never runs the targets of `onfail_all` early, and takes that for a cycle.
+        let sls = sls.replace("onfail_all", "onfail_any");
+
+        // In every other file, some requisites match no state.
+        if round % 2 == 0 {
+            return sls;
+        }
+        sls.replace(r#""require":[{"test":"state1"#, r#""require":[{"test":"missing1"#)
+    });
+}
+
+/// Applies 40 random SLS files in both a `release` of stock Salt and our engine, every fourth as a
+/// dry run. `adapt` gets the number and the text of each file, and may change the text.
+fn compare_random_requisites(release: u32, adapt: fn(u32, String) -> String) {
     let mut runner = TestRunner::deterministic();
     let questions = (0..40).map(|round| {
         let sls = random_sls().new_tree(&mut runner).expect("drawn").current();
@@ -325,7 +344,8 @@ fn random_requisites_give_salts_order_and_results() {
             "do": "apply",
             "sls": ["a"],
             "test": round % 4 == 0,
-            "files": {"a.sls": sls},
+            "files": {"a.sls": adapt(round, sls)},
+            "options": {"salt_compatibility": release},
             "timeout_s": 600,
         })
     });
@@ -346,7 +366,7 @@ fn random_requisites_give_salts_order_and_results() {
         list(&answer["states"]).iter().map(line).collect()
     };
 
-    for (question, salt) in questions.iter().zip(ask_salt(&questions)) {
+    for (question, salt) in questions.iter().zip(ask_release(release, &questions)) {
         assert!(list(&salt["states"]).len() >= 40, "{salt}");
         let different = difference(&outline(&salt), &outline(&answer(question)));
         assert!(

@@ -1,5 +1,5 @@
-//! Tests that a state run fetches its inputs before its first state, and does not start if one is
-//! missing or broken (P16).
+//! Tests that a state run fetches its inputs before its first state (P16), and that an input which
+//! is missing or broken in the tree fails only its own state.
 
 use crate::files::{FakeFileMaster, NO_FAULT, large_content};
 use saltern_minion::modules::{Context, Invocation};
@@ -9,6 +9,7 @@ use saltern_states::{Engine, RunLocation, StateSettings};
 use saltern_system::clock::SystemClock;
 use saltern_wire::fetch::ObjectName;
 use saltern_wire::pillar::{Pillar, PillarPart};
+use saltern_wire::plan::FAULTY_KEY;
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{Map, MinionId, encode};
 use serde_json::json;
@@ -69,6 +70,16 @@ struct PrefetchRun {
 /// Applies an SLS that has `state` on line 3, after two states that do not affect the inputs of
 /// templates. The masters serve `FILES` and `more_files`, but only until the first state has run.
 fn apply_state(state: &str, more_files: &[(&str, &[u8])]) -> PrefetchRun {
+    run_state("state.apply", Map::new(), state, more_files)
+}
+
+/// Does the work of [`apply_state`] with any state `function` and its `keywords`.
+fn run_state(
+    function: &str,
+    keywords: Map,
+    state: &str,
+    more_files: &[(&str, &[u8])],
+) -> PrefetchRun {
     let root = tempfile::tempdir().expect("a directory");
     let sls = format!(
         "{{/first: {{file.managed: [contents: a, reload_modules: True]}},\n ping: {{module.run: \
@@ -96,11 +107,7 @@ fn apply_state(state: &str, more_files: &[(&str, &[u8])]) -> PrefetchRun {
         reference: Default::default(),
     };
 
-    let call = Invocation {
-        function: "state.apply".into(),
-        arguments: vec!["run".into()],
-        ..Invocation::default()
-    };
+    let call = Invocation { function: function.into(), arguments: vec!["run".into()], keywords };
     let returned =
         Engine::at(context, StateSettings::default(), location).call(&call).expect("a return");
 
@@ -121,7 +128,7 @@ fn apply_state(state: &str, more_files: &[(&str, &[u8])]) -> PrefetchRun {
 }
 
 #[test]
-fn a_run_with_a_missing_input_does_not_start_and_names_the_line() {
+fn a_missing_input_marks_its_state_in_a_plan_and_stops_a_strict_run() {
     let absent = "salt://absent not found";
     let broken = "broken.jinja:2";
     let missing_key = "Pillar nokey does not exist";
@@ -158,13 +165,28 @@ fn a_run_with_a_missing_input_does_not_start_and_names_the_line() {
         ("cmd.script: [name: 'salt://broken.jinja --flag', template: jinja]", broken),
     ];
 
-    // Collect the output of the runs that started anyway or failed with another message.
-    let wrong = cases.into_iter().filter_map(|(state, expected_message)| {
-        let PrefetchRun { began, output, .. } = apply_state(state, &[]);
-        (began || !output.contains("run.sls:3") || !output.contains(expected_message))
-            .then_some(output)
-    });
-    assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
+    for (state, message) in cases {
+        let strict = Map::from_iter([("strict".into(), true.into())]);
+        let PrefetchRun { began, output, .. } = run_state("state.apply", strict, state, &[]);
+        assert!(!began && output.contains("run.sls:3") && output.contains(message), "{output}");
+
+        let PrefetchRun { output, .. } = run_state("state.plan", Map::new(), state, &[]);
+        assert_eq!(output.matches(FAULTY_KEY).count(), 1, "{output}");
+    }
+}
+
+#[test]
+fn a_missing_input_fails_only_its_own_state() {
+    for (state, message) in [
+        ("file.managed: [source: 'salt://absent']", "salt://absent not found"),
+        ("file.managed: [source: 'salt://broken.jinja', template: jinja]", "broken.jinja:2"),
+        ("file.managed: [contents_pillar: nokey]", "Pillar nokey does not exist"),
+    ] {
+        let PrefetchRun { began, retcode, output, .. } = apply_state(state, &[]);
+
+        assert!(began && retcode == 2 && output.contains(message), "{output}");
+        assert_eq!(output.matches(r#""result":false"#).count(), 1, "{output}");
+    }
 }
 
 #[test]

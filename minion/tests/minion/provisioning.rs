@@ -98,12 +98,12 @@ fn kitchen_salt_names_its_own_configuration_directory() {
     guest.write(drop_in, "state_output: terse\nid: from-file");
     guest.check(call, 0, &["Name: from-file/web/80/None - Function"]);
     guest.check(&format!("{call} --state-output=full"), 0, &["ID: quiet"]);
-    guest.write(drop_in, "output: table");
-    guest.check(call, 78, &["an output option in Salt's configuration is not supported"]);
+    guest.write(drop_in, "output: table\nengines: [own]\nid: from-file");
+    guest.check(call, 0, &["conf:1: `output`: it was left out", "conf:2: `engines`", "ID: quiet"]);
 
     // Nothing runs with a key whose effect would be lost.
     guest.write(drop_in, "sudo_user: deploy");
-    let refusal = "99-minion.conf: Saltern does not support the key `sudo_user`";
+    let refusal = "99-minion.conf:1: Saltern does not support the key `sudo_user`";
     assert!(!guest.check(call, 78, &[refusal]).contains("Succeeded"));
 }
 

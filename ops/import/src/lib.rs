@@ -6,6 +6,8 @@
 //!   output      the files that an import writes, and the operator's next steps
 //!   pki         the RSA keys of the master and its minions, for the gateway
 //!   takeover    the options with which the gateway cannot take over the minions
+//!   template    what the source of a Jinja template reads and calls, and its branches
+//!   trees       what a master would not publish of the imported trees
 //! ```
 //!
 //! [`saltern_salt_config`] reads Salt's files, and has the converter that these rules drive. It
@@ -15,6 +17,8 @@ mod convert;
 mod output;
 pub mod pki;
 mod takeover;
+mod template;
+mod trees;
 
 pub use convert::{MasterConversion, Secret, SecretValue, convert_master};
 pub use output::prepare_master;

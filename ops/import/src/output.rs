@@ -25,7 +25,8 @@ const SENSITIVE_KEYS: [&str; 3] = ["ext_pillar", "master_tops", "salt_options"];
 /// writing would change Salt's directory, or replace a file without permission.
 pub fn prepare_master(options: &ImportOptions, check: Check<'_>) -> Result<Import, ImportError> {
     let salt = options.read(Role::Master)?;
-    let conversion = convert_master(&salt, check);
+    let mut conversion = convert_master(&salt, check);
+    crate::trees::check(&salt, &mut conversion.config);
 
     let files = output_files(&salt, &conversion, &options.output_dir);
     let next_steps = master_steps(&salt, &conversion, &files[0], &options.output_dir);
@@ -92,26 +93,16 @@ fn master_steps(
             "Let the master read its configuration: chgrp saltern {path}; chmod 640 {path}"
         ));
     }
-    if has("git_pillar") && !has("pillar_host_access") {
-        steps.push(
-            "Set `pillar_host_access: true` if templates in the pillar repositories run commands \
-             or read the master's files or options. The import has not read them."
-                .into(),
-        );
-    }
-    if has("file_roots") || has("pillar_roots") {
-        steps.push(
-            "Keep `file_roots` and `pillar_roots` on one master only, and let the user saltern \
-             read their directories."
-                .into(),
-        );
-    }
-    if has("reactor_roots") {
-        steps.push(
-            "Keep `reactor_roots` on one master only, or push its files with `saltern files push \
-             --reactor`."
-                .into(),
-        );
+    let roots = ["file_roots", "pillar_roots", "reactor_roots"].into_iter().filter(|key| has(key));
+    let roots: Vec<String> = roots.map(|key| format!("`{key}`")).collect();
+    if let Some((last, others)) = roots.split_last() {
+        let keys = match others {
+            [] => last.clone(),
+            _ => format!("{} and {last}", others.join(", ")),
+        };
+        steps.push(format!(
+            "Keep {keys} on one master only, and let the user saltern read those directories."
+        ));
     }
     if !has("gpg_keydir") && salt.dir.join("gpgkeys").is_dir() {
         steps.push(format!(
@@ -152,18 +143,10 @@ fn master_steps(
         });
     }
 
-    if conversion.automation.contains_key("reactor") {
-        steps.push(
-            "Add `| quote` where a reaction prints event data into a command line. Unlike Salt, \
-             Saltern refuses a value that would add a word or a command; see \
-             reference/foreign-values.md."
-                .into(),
-        );
-    }
     if !conversion.automation.is_empty() {
         steps.push(format!(
-            "Once the cluster has its files, start the rules, schedules and returners: saltern \
-             automation push {}",
+            "Before the first host moves, start the rules and returners; schedules stay paused: \
+             saltern automation push {}",
             output_dir.join(AUTOMATION_FILE).display()
         ));
     }
@@ -175,13 +158,17 @@ fn master_steps(
     }
 
     steps.push(format!(
-        "To keep salt-minion on the hosts, set `salt_gateway: true` and import Salt's keys: \
-         saltern import {source} --role keys"
+        "Replace the master first. Set `salt_gateway: true`, and import Salt's keys: saltern \
+         import {source} --role keys"
     ));
     steps.push(
-        "To replace salt-minion instead, run `saltern-minion import` on each host. Accept the new \
-         keys with `saltern key accept` or `saltern enrolment token`."
+        "Point `master` of each salt-minion at the new masters, a few hosts at a time. Stop Salt's \
+         master after the last one."
             .into(),
     );
+    if conversion.automation.contains_key("schedule") {
+        steps.push("Only then start the schedules: saltern schedule resume --all".into());
+    }
+    steps.push("Replace the minions later, at your own pace: saltern minion adopt TARGET".into());
     steps
 }

@@ -9,7 +9,7 @@ use std::fs;
 use tempfile::TempDir;
 
 /// Creates a directory with `files`, in whose content `TMP` stands for that directory.
-fn directory(files: &[(&str, &str)]) -> TempDir {
+pub(crate) fn directory(files: &[(&str, &str)]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     for (name, text) in files {
         let path = dir.path().join(name);
@@ -80,6 +80,13 @@ ext_pillar:
 }
 
 #[test]
+fn node_groups_without_names_do_not_count_as_converted() {
+    for main in ["nodegroups: web", "nodegroups: ['web:web-*']"] {
+        assert_eq!(class_of(&convert_text(main), "nodegroups"), Some(Class::Unsupported), "{main}");
+    }
+}
+
+#[test]
 fn remotes_that_salt_ignores_are_not_served() {
     let conversion = convert_text("gitfs_remotes: [/srv/a.git]");
 
@@ -132,11 +139,15 @@ fn globs_in_roots_are_expanded_and_links_keep_working() {
 
 #[test]
 fn pillar_templates_get_the_masters_host_only_if_they_use_it() {
-    let main = "pillar_roots: {base: [TMP/pillar]}\nmysql.host: db";
+    let main = "pillar_roots: {base: [TMP/pillar]}\nmysql.host: db\npki_dir: /keys";
     for (template, expected) in [
         ("mine_functions: {up: [mine_function: cmd.run, salt-call -V]}", None),
         ("a: 1\nb: {{ salt['cmd.run']('id') }}", Some("a.sls:2 uses `cmd.run`")),
         ("a: {{ salt.config.get('mysql.host') }}", Some("a.sls:1 uses `mysql.host`")),
+        ("a: {{ opts['pki_dir'] }}", Some("a.sls:1 uses `pki_dir`")),
+        ("a: {{ salt['dig.A']('a') }}", Some("a.sls:1 uses `dig.A`")),
+        ("#!py\ndef run(): pass", Some("a.sls:1 uses the renderer py")),
+        ("#!yaml|gpg\na: {{ opts.pillar_roots }}", None),
     ] {
         let dir = directory(&[("master", main), ("pillar/web/a.sls", template)]);
 
@@ -185,7 +196,7 @@ fn a_missing_directory_does_not_keep_a_master_from_serving_the_others() {
     let conversion = convert_master(&read(dir.path(), Role::Master).unwrap(), &check);
 
     assert_eq!(conversion.config.keys["file_roots"], json!({"base": [dir.path().join("salt")]}));
-    assert_eq!(class_of(&conversion, "file_roots:dev"), Some(Class::Unsupported));
+    assert_eq!(class_of(&conversion, "file_roots:dev:missing"), Some(Class::Unsupported));
     let findings = format!("{:?}", conversion.config.findings);
     assert!(findings.contains("run the import on the Salt master, or remove the entry"));
     assert!(findings.contains("because there is no such directory"));
@@ -211,14 +222,20 @@ fn reactor_rules_get_the_permissions_that_their_files_need() {
         Value::from(conversion.automation.clone()),
         json!({
             "reactor": [
-                {"start": {"files": ["salt://start.sls", "salt://start.sls"], "from": "*"}},
-                {"salt/auth": {"files": ["accept.sls"], "from": "*", "allow": {"keys": ["*"]}}},
+                {"start": {"files": ["salt://start.sls"], "ordered": false, "from": "*"}},
+                {"salt/auth": {
+                    "files": ["accept.sls"],
+                    "ordered": false,
+                    "from": "*",
+                    "allow": {"keys": ["*"]},
+                }},
                 {"page": {
                     "files": ["salt://page.sls"],
+                    "ordered": false,
                     "from": "*",
                     "allow": {"urls": ["https://pager.test/"]},
                 }},
-                {"salt/netapi/hook/*": ["salt://start.sls"]},
+                {"salt/netapi/hook/*": {"files": ["salt://start.sls"], "ordered": false}},
             ],
             "presence_events": true,
         })
@@ -269,12 +286,10 @@ fn reactions_that_would_not_work_are_reported() {
     let obstacles: Vec<String> = conversion.config.unsupported().map(ToString::to_string).collect();
     for expected in [
         "the runner survey.diff is not supported",
-        "caller.cmd.run is not supported; use local.cmd.run",
+        "caller.cmd.run is not supported, because masters run no execution functions",
         "the event of a webhook has no signature; remove the check",
-        "`reactor:salt://absent.sls`: this host has no such file",
         "own.sls`: its directory cannot become a part of the reactor tree",
         "`reactor:salt/presence/present`: the rule was left out",
-        "`reactor`: it is neither a list with one tag in each entry",
     ] {
         assert!(obstacles.iter().any(|each| each.contains(expected)), "{expected}: {obstacles:?}");
     }
@@ -282,7 +297,11 @@ fn reactions_that_would_not_work_are_reported() {
 
     assert!(!obstacles.concat().contains("state.orchestrate"), "{obstacles:?}");
     let findings = format!("{:?}", conversion.config.findings);
-    assert!(findings.contains("starts an orchestration, which the import has not read"));
+    assert!(findings.contains("starts an orchestration whose calls the import does not know"));
+    for ignored in ["reactor:salt://absent.sls", "reactor:3"] {
+        assert_eq!(class_of(&conversion, ignored), Some(Class::Ignored));
+    }
+    assert!(!conversion.automation_yaml().unwrap().contains("absent"));
 }
 
 #[test]
@@ -310,9 +329,98 @@ fn options_that_the_import_of_keys_refuses_are_obstacles() {
         ("keys.cache_driver: redis", 1),
         ("transport: zeromq\nmaster_sign_pubkey: false", 0),
     ] {
-        let obstacles = convert_text(option).config.obstacles();
+        let obstacles = Vec::from_iter(convert_text(option).config.unsupported().cloned());
 
         assert_eq!(obstacles.len(), count, "{option}: {obstacles:?}");
-        assert!(obstacles.iter().all(|obstacle| obstacle.message.contains("stock minions")));
+        assert!(obstacles.iter().all(|obstacle| obstacle.consequence.contains("stock minions")));
+    }
+}
+
+#[test]
+fn the_defaults_of_commands_become_a_setting_and_nothing_else_counts_as_converted() {
+    let conversion = convert_text(
+        "batch_safe_limit: 2\nbatch_safe_size: 1\nstate_output: changes\nstate_verbose: False\n\
+         timeout: 30\nsubset: 0\nbatch_delay: 1\nbatch: many\nshop: blue\nfailhard: True",
+    );
+
+    let expected = json!({
+        "batch_safe_limit": 2, "batch_safe_size": 1, "state_output": "changes",
+        "state_verbose": false, "timeout": 30, "failhard": true,
+    });
+    assert_eq!(conversion.config.keys["cli_defaults"], expected);
+    assert_eq!(
+        ["subset", "batch_delay", "batch", "shop"].map(|key| class_of(&conversion, key).unwrap()),
+        [Class::NotNeeded, Class::Differs, Class::Unsupported, Class::Kept]
+    );
+}
+
+#[test]
+fn a_refused_remote_leaves_the_others_in_their_order_and_spelling() {
+    let main = "fileserver_backend: [git]\ngitfs_remotes:\n- /a:\n  - base: 3.10\n- /refused\n- /c";
+
+    let config = convert_text(main).config;
+
+    let off = json!({"submodules": false});
+    let written = saltern_sls::data::load(&config.to_yaml(), true).unwrap();
+    let expected = json!([{"/a": [{"base": "3.10"}, off]}, {"/c": [off]}]);
+    assert_eq!(saltern_sls::data::to_json(&written)["gitfs_remotes"], expected);
+    assert_eq!(config.unsupported().map(|lost| lost.line).collect::<Vec<_>>(), [Some(5)]);
+}
+
+#[test]
+fn nothing_was_lost_only_if_everything_was_checked() {
+    let git = "fileserver_backend: [gitfs]\nreactor: [a: ['salt://a.sls']]";
+    let nested = "file_roots: {base: [TMP/ops]}\npillar_roots: {base: [TMP/ops/pillar]}";
+    for (main, expected) in [
+        ("file_roots: {base: [TMP/ops]}", "Nothing was lost."),
+        (git, "etc/master:2: the import does not read files in git"),
+        (nested, "ops/pillar: it is not served"),
+        ("file_roots: {base: [TMP/old]}", "old/a.sls:2: it is served as it is"),
+    ] {
+        let dir = directory(&[
+            ("etc/master", main),
+            ("ops/top.sls", ""),
+            ("ops/pillar/top.sls", ""),
+            ("old/a.sls", "\n{% endif %}"),
+        ]);
+        let options = saltern_salt_config::ImportOptions {
+            salt_dir: dir.path().join("etc"),
+            output_dir: dir.path().join("out"),
+            force: false,
+            dry_run: true,
+            salt_version: Some(3006),
+        };
+
+        let text = crate::prepare_master(&options, &check).unwrap().write().unwrap().to_text();
+
+        assert!(text.contains(expected), "{text}");
+        assert_eq!(text.contains("Nothing was"), expected.starts_with("Nothing"), "{text}");
+    }
+}
+
+/// Returns the Rust code below `path`, without its tests.
+fn code_below(path: &std::path::Path) -> String {
+    if let Ok(entries) = fs::read_dir(path) {
+        return entries.map(|entry| code_below(&entry.unwrap().path())).collect();
+    }
+    let text = fs::read_to_string(path).ok().filter(|_| !path.ends_with("tests.rs"));
+    text.unwrap_or_default().split("mod tests {").next().unwrap().into()
+}
+
+/// Other tests show that each `Same` key is one of ours, and that each `CliDefault` sets a flag.
+#[test]
+fn a_key_counts_as_converted_only_if_some_code_reads_it() {
+    use saltern_config_loader::salt::{Handling, ROWS};
+
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    for (handling, dirs) in [
+        (Handling::SaltOption, ["minion/modules/src", "minion/states/src"]),
+        (Handling::Rewritten, ["minion/salt-config/src", "ops/import/src"]),
+    ] {
+        let code = dirs.map(|dir| code_below(&root.join(dir))).concat();
+        for key in ROWS.iter().filter(|row| row.handling == handling).flat_map(|row| row.names()) {
+            let name = key.trim_start_matches("auth.ldap.");
+            assert!(code.contains(&format!("\"{name}\"")), "nothing reads {key}");
+        }
     }
 }

@@ -28,7 +28,7 @@ mod tree;
 
 pub use messages::{PythonMessage, parse_state_result};
 pub use protocol::{BeaconAction, Request, to_lossless_json};
-pub use tree::{CustomModules, Peer, PeerCallError};
+pub use tree::{CustomModules, NoFiles, Peer, PeerCallError};
 
 use process::PythonProcess;
 use saltern_sls::Minion;

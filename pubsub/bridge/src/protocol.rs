@@ -54,6 +54,15 @@ pub enum Request<'a> {
         /// Additional template variables, or null.
         names: Value,
     },
+    /// Renders the Jinja template of a file, as `file.managed` does. The response is its text.
+    Template {
+        /// The Salt environment that contains the template.
+        environment: &'a str,
+        /// The template's path in the tree.
+        path: &'a str,
+        /// The variables that the state passes to the template.
+        names: Value,
+    },
     /// Collects the custom grains that the modules in the tree's `_grains` directory define.
     Grains,
     /// Collects the grains that Salt itself finds on this host, without any custom ones.

@@ -44,6 +44,8 @@ CALLER_KEYWORD = "__pub_id"
 DATA_ERRORS = {"DataError", "IntegrityError", "AttributeError", "LookupError", "OverflowError", "TypeError", "ValueError"}
 # The same as VALUE_DEPTH_MAX in saltern-wire.
 DEPTH_MAX = 64
+# The keys of a low chunk that are meant for the state engine, and that a release of Salt may lack.
+ENGINE_KEYS = re.compile(r"__\w+__|no_log")
 # The functions that write Salt's grains file, which is deleted when this process exits.
 GRAIN_WRITERS = re.compile(r"grains\.(set|append|remove|del)")
 # The functions of Salt that apply states, which a frozen minion must not run.
@@ -261,7 +263,14 @@ class Files:
         return self.environments
 
     def file_list(self, saltenv, prefix="", **_):
-        return [path for path in self._list(saltenv, prefix) if not path.endswith("/")]
+        paths = [path for path in self._list(saltenv, prefix) if not path.endswith("/")]
+
+        # `*.sls` stands for the content of a path that the masters have left out. `file.recurse`,
+        # whose prefix ends with a slash, would delete that content.
+        for path in paths if prefix.endswith("/") else []:
+            if path.startswith(prefix.lstrip("/")) and path.endswith("/*.sls"):
+                raise OSError(f"{os.path.dirname(path)} is not published; run `saltern doctor`")
+        return paths
 
     def dir_list(self, saltenv, prefix="", **_):
         return [path[:-1] for path in self._list(saltenv, prefix) if path.endswith("/")]
@@ -505,6 +514,7 @@ class Salt:
             if test:
                 return {"result": None, "changes": {"call": low["name"]}, "comment": f"{low['name']} would be called"}
             low = {**low, "func": self._callable(low)}
+        low = self._without_unknown_keys(low)
         if watch is not None:
             low = {**low, "sfun": low["fun"], "fun": "mod_watch", "__reqs__": {"watch": watch}}
         before = self.test
@@ -516,6 +526,14 @@ class Salt:
             self._set_test(before)
         self.running[tag] = limit_size(result)
         return self.running[tag]
+
+    def _without_unknown_keys(self, low):
+        """Removes the keys of the state engine that the installed Salt does not know.
+
+        Salt would pass them to the state function, which fails unless it has `**kwargs`.
+        """
+        known = self.salt.state.STATE_INTERNAL_KEYWORDS
+        return {key: value for key, value in low.items() if key in known or not ENGINE_KEYS.fullmatch(key)}
 
     def _callable(self, low):
         """Returns the function of a `cmd.call`, rendering its SLS again if an earlier process did.
@@ -552,8 +570,11 @@ class Salt:
         if first.startswith("#!") and not first.startswith("#!/"):
             pipe = first[2:].strip()
             for step in template.OLD_STYLE_RENDERERS.get(pipe, pipe).split("|"):
-                # Salt would treat an SLS with an unknown renderer as empty.
-                if (name := step.split()[0]) not in self.state.rend:
+                # Salt would treat an SLS with an unknown renderer as empty. The caller says
+                # whether that is safe, and then warns.
+                if (name := step.strip().partition(" ")[0]) not in self.state.rend:
+                    if "__may_be_empty__" in (names or {}):
+                        return None
                     raise Unavailable(f"Salt {self.salt.version.__version__} has no renderer '{name}' on this machine; check the name, or install the renderer")
         with create(os.path.join(HOME, "sls", os.path.normpath("/" + (path or "text")).lstrip("/"))) as file:
             file.write(source.encode())
@@ -565,6 +586,17 @@ class Salt:
             os.remove(file.name)
         self._keep_callables(data, f"{environment}:{sls}")
         return data
+
+    def do_template(self, environment, path, names):
+        file, _, problem = self.state.functions["file.get_managed"](
+            names["name"], "jinja", "salt://" + path, "", None, None, None, None, None, environment, dict(ordered(names)), None)
+        if problem:
+            raise Unavailable(problem)
+        try:
+            with open(file, encoding="utf-8", newline="") as rendered:
+                return rendered.read()
+        finally:
+            os.remove(file)
 
     def _with_pydsl(self, render):
         """Calls `render` inside the HighState that the pydsl renderer expects.
@@ -753,7 +785,8 @@ class Salt:
 
     def _found(self, loader, fun):
         if fun not in loader:
-            raise Unavailable(loader.missing_fun_string(fun))
+            reason = loader.missing_fun_string(fun).rstrip(".")
+            raise Unavailable(f"{reason}. It is not built in, and the installed Salt lacks it too")
         return loader[fun]
 
 

@@ -74,7 +74,7 @@ pub trait Peer {
 
 /// An index of the custom Python modules in a state tree, such as those in `_modules` and
 /// `_states`.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct CustomModules {
     /// The (environment, path) of each file. If two entries have the same path, the later entry
     /// wins.
@@ -155,5 +155,25 @@ impl CustomModules {
             .iter()
             .find(|(_, path)| path.starts_with("_grains/") && path.ends_with(".py"))?;
         Some(SourceLocation::new(file.clone(), 1))
+    }
+}
+
+/// A file tree that refuses all reads. A master's Python process outlives revisions of the pillar
+/// tree, so it gets no access to their files.
+pub struct NoFiles;
+
+impl Tree for NoFiles {
+    fn environments(&self) -> Vec<String> {
+        vec![saltern_sls::BASE.into()]
+    }
+
+    fn read(&self, environment: &str, _: &str) -> io::Result<Option<Vec<u8>>> {
+        self.list(environment).map(|_| None)
+    }
+
+    fn list(&self, _: &str) -> io::Result<Vec<String>> {
+        Err(io::Error::other(
+            "Python code on a master cannot read salt:// files; import the file with Jinja instead",
+        ))
     }
 }

@@ -66,11 +66,16 @@ fn advice_on_salt_key(role: Role, key: &str) -> Option<String> {
     let consequence = row.consequence;
     Some(match row.handling {
         Handling::Same => return None,
-        Handling::SaltOption => "is a Salt option; move it under `salt_options`".to_owned(),
+        Handling::CliDefault => "is a Salt option; move it under `cli_defaults`".to_owned(),
+        Handling::SaltOption | Handling::Kept => {
+            "is a Salt option; move it under `salt_options`".to_owned()
+        }
         Handling::Rewritten => format!("is a Salt option that has another form; {consequence}"),
         Handling::NotNeeded => {
             format!("is a Salt option that is not needed; remove it, because {consequence}")
         }
-        Handling::Unsupported => format!("is a Salt option that is not supported: {consequence}"),
+        Handling::Differs | Handling::Unsupported => {
+            format!("is a Salt option that is not supported: {consequence}")
+        }
     })
 }

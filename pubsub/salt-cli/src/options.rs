@@ -2,7 +2,18 @@
 
 use crate::form;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::parser::ValueSource;
+use saltern_wire::Map;
+use saltern_wire::cli_defaults::{self, InvalidDefault};
+use std::ffi::OsString;
 use std::fs::File;
+
+/// The flags whose configured default another flag overrides, each with that other flag.
+const OVERRIDDEN_BY: [(&str, &str); 3] = [
+    ("hide-timeout", "show-timeout"),
+    ("force-color", "no-color"),
+    ("output-diff", "state-verbose"),
+];
 
 /// The error message for `--doc` with more than one name.
 pub const TOO_MANY_DOC_NAMES: &str = "You can only get documentation for one method at one time.";
@@ -144,6 +155,35 @@ impl CommonOptions {
             .truncate(!self.out_file_append);
         self.out_file.as_ref().map(|path| options.open(path)).transpose()
     }
+}
+
+/// Returns the command line `words` with a flag for each of the configured `defaults` that
+/// `command` has, and that `words` do not override.
+///
+/// Fails if one of those defaults is invalid.
+pub fn with_defaults(
+    command: &clap::Command,
+    words: &[OsString],
+    defaults: &Map,
+) -> Result<Vec<OsString>, InvalidDefault> {
+    let Ok(matches) = command.clone().try_get_matches_from(words) else { return Ok(words.into()) };
+    let find = |flag: &str| command.get_arguments().find(|known| known.get_long() == Some(flag));
+    let is_given = |flag: &str| {
+        let source = find(flag).and_then(|known| matches.value_source(known.get_id().as_str()));
+        source == Some(ValueSource::CommandLine)
+    };
+
+    let mut added = std::collections::BTreeSet::new();
+    for &(name, flag, _) in cli_defaults::OPTIONS {
+        let is_overridden = is_given(flag)
+            || OVERRIDDEN_BY.iter().any(|&(weaker, other)| weaker == flag && is_given(other));
+        if let Some(value) = defaults.get(name).filter(|_| find(flag).is_some() && !is_overridden) {
+            added.extend(cli_defaults::to_flag(name, value)?.map(OsString::from));
+        }
+    }
+
+    let mut words = words.iter().cloned();
+    Ok(words.next().into_iter().chain(added).chain(words).collect())
 }
 
 /// Returns the advice for `flag` if it is in `refused` or in [`REFUSED_BY_ALL`]. A `=VALUE` suffix

@@ -53,6 +53,9 @@ pub enum ErrorKind {
     MissingPillarKey,
     /// A target in a top file is malformed. The message quotes the target.
     InvalidTarget,
+    /// A template names a method, a filter, a test or a file that does not exist. The message may
+    /// quote any value.
+    UnknownName,
     /// The tree uses a feature that only stock Salt has.
     NeedsBridge(Feature),
     /// A function failed or was not run during a rendering without a real minion, such as a check
@@ -188,6 +191,7 @@ impl ErrorKind {
             | Self::MissingSecret
             | Self::MissingPillarKey
             | Self::InvalidTarget
+            | Self::UnknownName
             | Self::Other => Self::Other,
         }
     }

@@ -46,6 +46,7 @@ impl fmt::Display for Exposure {
 /// Fails if the SLS files of an environment cannot be listed. Files that cannot be read, and top
 /// files that do not render, are skipped.
 pub fn find_exposures(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
+    renderer.begin_pillar();
     let top_file = top::path(renderer);
     let mut exposures = Vec::new();
     for environment in renderer.tree().environments() {

@@ -26,6 +26,7 @@ mod error;
 mod exposure;
 mod guard;
 mod jinja;
+pub mod master_calls;
 mod matcher;
 mod options;
 pub mod orchestration;
@@ -35,6 +36,7 @@ pub mod run;
 pub mod secrets;
 pub mod top;
 mod tree;
+mod warnings;
 
 pub use error::{Error, ErrorKind, Feature, SourceLocation, USE_BRIDGE};
 pub use guard::{SourceKind, unguarded_call};
@@ -43,3 +45,4 @@ pub use jinja::{
     RendererFailure, SlsSource, TemplateCache, check_sops_keys, check_syntax,
 };
 pub use tree::{BASE, Tree};
+pub use warnings::Warnings;

@@ -9,33 +9,21 @@ pub use crate::controls::{
     disabled_runs_in, test_mode_in,
 };
 pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, find_exposures};
-pub use crate::jinja::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
+pub use crate::master_calls::{HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 
 use crate::data::{
-    MARKS_KEY, Map, MergeStrategy, Value, deep_copy, get, items, lookup_path, map_of,
+    MARKS_KEY, Map, MergeStrategy, Value, deep_copy, get, is_glob, items, lookup_path, map_of,
     merge_in_place, pairs, python_str,
 };
 use crate::error::{Error, SourceLocation};
 use crate::guard::Harm;
 use crate::jinja::{Document, Renderer, missing_sls};
 use crate::top::{self, SlsSelection};
-use crate::tree::resolve_include;
 use indexmap::IndexMap;
+use minijinja::value::ValueKind;
 use saltern_wire::id::MASTER_ID;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
-
-/// The execution functions that a master runs on its host for a pillar template, if it has
-/// `pillar_host_access`.
-pub const HOST_FUNCTIONS: [&str; 7] = [
-    "cmd.run",
-    "cmd.run_stdout",
-    "cmd.shell",
-    "cmd.retcode",
-    "file.read",
-    "file.file_exists",
-    "file.directory_exists",
-];
 
 /// Merged pillar data, together with the files that it came from.
 #[derive(Clone)]
@@ -79,6 +67,16 @@ impl MergedPillar {
     fn add(&mut self, over: Self, strategy: MergeStrategy) {
         strategy.apply(&self.data, &over.data);
         self.sources.extend(over.sources);
+    }
+
+    /// Nests the data under `key`, the option of an include, which is a path such as `a:b`.
+    fn under(mut self, key: Option<Value>) -> Self {
+        let Some(key) = key.filter(|key| key.is_true() && self.data.is_true()) else { return self };
+        let keys: Vec<String> = python_str(&key).split(':').map(str::to_owned).collect();
+        for source in &mut self.sources {
+            source.key_prefix = [&keys[..], &source.key_prefix].concat();
+        }
+        Self { data: nest(&keys, self.data), sources: self.sources }
     }
 
     /// Records that all files of this pillar were reached through the include or target at
@@ -147,9 +145,9 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, E
         )));
     }
 
+    renderer.begin_pillar();
     renderer.mark_grains();
     let strategy = merge_strategy(&renderer.minion().options)?;
-    let mut files = PillarLoader { renderer, strategy, rendered: HashMap::new() };
     let mut pillar = MergedPillar::empty();
     let mut seen = HashSet::new();
 
@@ -164,6 +162,10 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, E
     let order = top::environment_order(renderer);
     selected
         .sort_by_key(|selection| order.get_index_of(&selection.environment).unwrap_or(usize::MAX));
+
+    let optional = selected.iter().filter(|selection| selection.ignore_missing);
+    let optional = optional.map(|one| (one.environment.clone(), one.sls.clone())).collect();
+    let mut files = PillarLoader { renderer, strategy, optional, rendered: HashMap::new() };
 
     // Merge each selected SLS once, even if several targets list it.
     for selection in selected {
@@ -222,31 +224,14 @@ const RESERVED_VARIABLES: [&str; 5] = ["grains", "opts", "pillar", "salt", "salt
 struct PillarLoader<'a> {
     renderer: &'a Renderer,
     strategy: MergeStrategy,
-    /// The files rendered so far, by environment and SLS name. Includes render each file only once,
-    /// which also stops include cycles.
+    /// The environments and names of the SLS files that the top file lists with `ignore_missing`.
+    optional: HashSet<(String, String)>,
+    /// The own data of the files rendered so far, by environment and SLS name. As in Salt, a file
+    /// that is included again comes without its includes, which also stops cycles.
     rendered: HashMap<(String, String), MergedPillar>,
 }
 
 impl PillarLoader<'_> {
-    /// Renders and merges all pillar files that match the SLS name or glob in `selection`.
-    /// `defaults` are extra template variables.
-    fn load_matching(
-        &mut self,
-        selection: &SlsSelection,
-        defaults: &Value,
-    ) -> Result<MergedPillar, Error> {
-        let mut data = MergedPillar::empty();
-        for sls in
-            self.renderer.expand(&selection.environment, &selection.sls, &selection.location)?
-        {
-            data.add(
-                self.load_file(&SlsSelection { sls, ..selection.clone() }, defaults)?,
-                self.strategy,
-            );
-        }
-        Ok(data)
-    }
-
     /// Renders the pillar file that `selection` names, and merges it with the files that it
     /// includes. `defaults` are extra template variables.
     fn load_file(
@@ -261,8 +246,7 @@ impl PillarLoader<'_> {
         let Some(document) =
             self.renderer.render_sls(&selection.environment, &selection.sls, defaults)?
         else {
-            let missing = missing_sls(&selection.environment, &selection.sls, &selection.location);
-            return if selection.ignore_missing { Ok(MergedPillar::empty()) } else { Err(missing) };
+            return self.skip_missing(selection).map(|()| MergedPillar::empty());
         };
 
         let document = Rc::new(document);
@@ -276,75 +260,198 @@ impl PillarLoader<'_> {
 
         // Cache the file's own data before following its includes, so that a cycle ends here.
         let own = MergedPillar { data: own_data(&document)?, sources: vec![source] };
-        self.rendered.insert(name.clone(), own.clone());
+        self.rendered.insert(name, own.clone());
         if get(&document.data, "include").is_none() {
             return Ok(own);
         }
 
-        // Merge the included files. An include is either a name or a map `{name: options}`.
-        let mut data = MergedPillar::empty();
-        let location = document.locate(&["include"]);
-        for include in document.list("include")?.iter().flat_map(items) {
-            let (sls, options) =
-                pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
-            let sls = resolve_include(&document.path, &python_str(&sls))
-                .unwrap_or_else(|| python_str(&sls));
-            let include = SlsSelection {
-                sls,
-                location: location.clone(),
-                ignore_missing: false,
-                ..selection.clone()
-            };
+        // The including file takes precedence over its includes, unless an option reverses that.
+        let mut parts = self.load_includes(&selection.environment, &document, defaults)?;
+        parts.insert(if self.includes_win() { 0 } else { parts.len() }, own);
 
-            // The `defaults` option passes template variables to the included file.
-            let include_defaults = get(&options, "defaults").unwrap_or_else(|| defaults.clone());
-            if let Some(name) =
-                RESERVED_VARIABLES.into_iter().find(|name| get(&include_defaults, *name).is_some())
-            {
+        let mut merged = MergedPillar::empty();
+        for part in parts {
+            merged.add(part, self.strategy);
+        }
+        Ok(merged)
+    }
+
+    /// Fails with the error for the missing SLS of `selection`, unless Salt skips it.
+    fn skip_missing(&self, selection: &SlsSelection) -> Result<(), Error> {
+        let SlsSelection { environment, sls, location, ignore_missing, .. } = selection;
+        if *ignore_missing {
+            return Ok(());
+        }
+
+        let missing = missing_sls(environment, sls, location);
+        if !self.optional.contains(&(environment.clone(), sls.clone())) {
+            return Err(missing);
+        }
+        let message = format!(
+            "{}; it is skipped, because the top file also lists it with ignore_missing",
+            missing.message
+        );
+        self.renderer.warnings().add(Error { message, ..missing });
+        Ok(())
+    }
+
+    /// Returns the data of the files that `document` includes, in the order in which it is merged.
+    /// `inherited` are the extra template variables that `document` was rendered with.
+    fn load_includes(
+        &mut self,
+        environment: &str,
+        document: &Document,
+        inherited: &Value,
+    ) -> Result<Vec<MergedPillar>, Error> {
+        let location = document.locate(&["include"]);
+        let mut defaults = inherited.clone();
+        let mut parts = Vec::new();
+        for include in document.list("include")?.iter().flat_map(items) {
+            // As in Salt, the defaults last until the next include that has options.
+            let (name, options) = self.parse_include(include, &location)?;
+            if !options.is_undefined() {
+                defaults = get(&options, "defaults").unwrap_or_default();
+            }
+
+            let mut seen = HashSet::new();
+            for sls in self.included_names(environment, &document.path, &name, &location)? {
+                let is_repeated = !seen.insert(sls.clone());
+                let selection = SlsSelection {
+                    environment: environment.into(),
+                    sls,
+                    location: location.clone(),
+                    ..SlsSelection::default()
+                };
+                let mut included = self.load_file(&selection, &defaults)?;
+                if is_repeated {
+                    included.sources.clear();
+                }
+                parts.push(included.under(get(&options, "key")).reached_from(&location));
+            }
+        }
+        Ok(parts)
+    }
+
+    /// Splits an include, which is a name or a map `{name: options}`, into its name and its
+    /// options. A plain name has undefined options. Fails if the options are not allowed.
+    fn parse_include(
+        &self,
+        include: Value,
+        location: &SourceLocation,
+    ) -> Result<(Value, Value), Error> {
+        let mut entries = pairs(&include).into_iter();
+        let Some((name, options)) = entries.next() else { return Ok((include, Value::UNDEFINED)) };
+
+        if options.kind() != ValueKind::Map {
+            return Err(location.error(format!(
+                "the options of the include '{name}' must be a dictionary; indent them further \
+                 than its name, or remove the colon"
+            )));
+        }
+
+        let defaults = get(&options, "defaults").unwrap_or_default();
+        if let Some(reserved) =
+            RESERVED_VARIABLES.into_iter().find(|name| get(&defaults, *name).is_some())
+        {
+            return Err(location.error(format!(
+                "the defaults of an include cannot set the reserved variable '{reserved}'; choose \
+                 another name"
+            )));
+        }
+
+        // Only the author may decide that an include has options.
+        for (option, _) in pairs(&options) {
+            let checked = self.renderer.guard().forbid(&option, Harm::ReservedKey);
+            checked.map_err(|refusal| Error::from(refusal).at(location))?;
+        }
+
+        let mut unknown = pairs(&options);
+        unknown.retain(|(option, _)| !matches!(option.as_str(), Some("defaults" | "key")));
+        for (ignored, _) in unknown.into_iter().chain(entries) {
+            self.renderer.warnings().add(location.error(format!(
+                "'{ignored}' in the include '{name}' is ignored; an include has only `defaults` \
+                 and `key`, indented below its name"
+            )));
+        }
+        Ok((name, options))
+    }
+
+    /// Returns the SLS files that the include `name` in the file `path` stands for, in order.
+    ///
+    /// Salt searches twice, and merges all that it finds: first from the top of the tree, without
+    /// any leading dots, and then for the name as it is meant. Further dots do not go up.
+    fn included_names(
+        &self,
+        environment: &str,
+        path: &str,
+        name: &Value,
+        location: &SourceLocation,
+    ) -> Result<Vec<String>, Error> {
+        let written = python_str(name);
+        let from_top = written.trim_start_matches('.').replace('/', ".");
+        let meant = match path.rsplit_once('/') {
+            Some((dir, _)) if written.starts_with('.') => dir.replace('/', ".") + &written,
+            Some(_) | None => written.strip_prefix('.').unwrap_or(&written).to_owned(),
+        };
+
+        // Merging a single file again changes nothing, unless its includes have overridden it.
+        if from_top == meant && !is_glob(&meant) && !self.includes_win() {
+            return Ok(vec![meant]);
+        }
+
+        // A grain must not reach files outside the directory that the author has chosen.
+        let mut names = self.existing(environment, &from_top, location)?;
+        if !names.is_empty() && from_top != meant.replace('/', ".") {
+            if self.renderer.guard().source_in(name).is_some() {
                 return Err(location.error(format!(
-                    "the defaults of an include cannot set the reserved variable '{name}'; choose \
-                     another name"
+                    "the relative include '{written}' comes from a minion, and would also include \
+                     '{from_top}' from the top of the tree; write the full name"
                 )));
             }
 
-            // Only the author may decide that an include has options.
-            for (name, _) in pairs(&options) {
-                let checked = self.renderer.guard().forbid(&name, Harm::ReservedKey);
-                checked.map_err(|refusal| Error::from(refusal).at(&location))?;
-            }
-
-            let mut included = self.load_matching(&include, &include_defaults)?;
-
-            // The `key` option nests the included data under a path such as `a:b`.
-            if let Some(key) =
-                get(&options, "key").filter(|key| key.is_true() && included.data.is_true())
-            {
-                let keys: Vec<String> = python_str(&key).split(':').map(str::to_owned).collect();
-                included.data = nest(&keys, included.data);
-                for source in &mut included.sources {
-                    source.key_prefix = [&keys[..], &source.key_prefix].concat();
+            // In Salt, `.*` gives a minion the files of all other minions.
+            if from_top.starts_with(['*', '?', '[']) {
+                let inside = self.existing(environment, &meant, location)?;
+                if names.iter().any(|name| !inside.contains(name)) {
+                    return Err(location.error(format!(
+                        "in Salt, the relative include '{written}' matches files in the whole \
+                         tree, even those of other minions; write the full name, such as '{meant}'"
+                    )));
                 }
             }
 
-            data.add(included.reached_from(&location), self.strategy);
+            self.renderer.warnings().add(location.error(format!(
+                "the relative include '{written}' includes '{from_top}' from the top of the tree, \
+                 as in Salt; write the full name of each file that you mean"
+            )));
         }
 
-        if data.sources.is_empty() {
-            return Ok(own);
+        names.extend(self.existing(environment, &meant, location)?);
+        Ok(if names.is_empty() { vec![meant] } else { names })
+    }
+
+    /// Returns the SLS files whose dotted names match the name or glob `pattern`.
+    fn existing(
+        &self,
+        environment: &str,
+        pattern: &str,
+        location: &SourceLocation,
+    ) -> Result<Vec<String>, Error> {
+        if pattern.contains('/') || pattern.split('.').any(str::is_empty) {
+            return Ok(Vec::new());
         }
 
-        // The including file takes precedence over its includes, unless an option reverses that.
-        let includes_win = self.renderer.option("pillar_includes_override_sls").is_true();
+        let mut names = self.renderer.expand(environment, pattern, location)?;
+        if names == [pattern] {
+            let file = self.renderer.tree().read_sls(environment, pattern);
+            if file.map_err(|error| location.error(error.to_string()))?.is_none() {
+                names.clear();
+            }
+        }
+        Ok(names)
+    }
 
-        // Merge `over` into `under`, which changes in place. The file's own data is cached, so it
-        // is copied first.
-        let (mut under, over) = if includes_win {
-            (MergedPillar { data: deep_copy(&own.data), ..own }, data)
-        } else {
-            (data, own)
-        };
-        under.add(over, self.strategy);
-        self.rendered.insert(name, under.clone());
-        Ok(under)
+    fn includes_win(&self) -> bool {
+        self.renderer.option("pillar_includes_override_sls").is_true()
     }
 }

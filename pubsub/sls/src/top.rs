@@ -297,7 +297,7 @@ fn merge_tops(
                 {
                     continue;
                 }
-                if targets.kind() != ValueKind::Map {
+                if targets.kind() != ValueKind::Map && targets.len() != Some(0) {
                     return Err(document.locate(&[&environment]).error(
                         "an environment in a top file must be a mapping from targets to lists of \
                          SLS names",
@@ -387,7 +387,12 @@ pub(crate) fn render_top_files(
     let mut documents = vec![top];
     for pattern in includes.iter().flat_map(items) {
         for sls in renderer.expand(environment, &python_str(&pattern), &location)? {
-            documents.extend(renderer.render_sls(environment, &sls, &Value::UNDEFINED)?);
+            match renderer.render_sls(environment, &sls, &Value::UNDEFINED)? {
+                Some(included) => documents.push(included),
+                None => renderer.warnings().add(location.error(format!(
+                    "the include '{sls}' matches no file, and is ignored; correct or remove it"
+                ))),
+            }
         }
     }
 
@@ -445,6 +450,11 @@ fn select_for_target(
                     sls: python_str(&value),
                     ..defaults.clone()
                 });
+            } else if !matches!(key.as_str(), Some("match" | "order" | "ignore_missing")) {
+                renderer.warnings().add(defaults.location.error(format!(
+                    "'{key}:' under the target '{target}' is ignored, because it is neither an \
+                     option nor an environment; write an SLS name without a colon"
+                )));
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Access to the files of a state or pillar tree, and the mapping between SLS names and file paths.
 
 use crate::data::{fnmatch, is_glob};
+use saltern_wire::files::LeftOut;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -52,6 +53,21 @@ impl dyn Tree {
         Ok(None)
     }
 
+    /// Does the same as [`Tree::list`], but fails if the content of the directory `dir` is not
+    /// known, because a path above or below it was left out. An empty `dir` requires nothing.
+    pub(crate) fn list_with_all_of(&self, environment: &str, dir: &str) -> io::Result<Vec<String>> {
+        let paths = self.list(environment)?;
+        let dir = format!("{}/", dir.trim_matches('/'));
+        for path in &paths {
+            let Some(left_out) = path.strip_suffix(LeftOut::UNKNOWN_CONTENT) else { continue };
+            if left_out.starts_with(&dir) || dir.starts_with(left_out) {
+                // Reading fails with the reason.
+                self.read(environment, path)?;
+            }
+        }
+        Ok(paths)
+    }
+
     /// Returns the dotted names of all SLS files in an environment.
     ///
     /// Fails if the environment cannot be listed.
@@ -67,9 +83,19 @@ impl dyn Tree {
     /// the pattern itself, so that the caller reports it as a missing SLS.
     pub(crate) fn expand(&self, environment: &str, pattern: &str) -> io::Result<Vec<String>> {
         let all = if is_glob(pattern) { self.sls_names(environment)? } else { BTreeSet::new() };
-        let matching: Vec<String> = all.into_iter().filter(|name| fnmatch(pattern, name)).collect();
+        let matching: Vec<String> =
+            all.into_iter().filter(|name| may_match(pattern, name)).collect();
         Ok(if matching.is_empty() { vec![pattern.into()] } else { matching })
     }
+}
+
+/// Returns whether the glob `pattern` matches the SLS `name`. If that name stands for the content
+/// of a directory that was not published, returns whether the glob could match anything there.
+fn may_match(pattern: &str, name: &str) -> bool {
+    let unknown = LeftOut::UNKNOWN_CONTENT.trim_end_matches(".sls");
+    let Some(dir) = name.strip_suffix(unknown) else { return fnmatch(pattern, name) };
+    let literal = pattern.split(['*', '?', '[']).next().unwrap_or_default();
+    dir.starts_with(literal) || literal.starts_with(dir)
 }
 
 /// Resolves the include `name`, written in the file `path`, to a full SLS name.

@@ -66,13 +66,18 @@ pub enum Unfinished {
 
 /// Runs `command` with `input` on its standard input, and returns its output whatever its exit
 /// code. Fails if the program cannot start or exceeds one of the `limits`.
+///
+/// The program runs in `/`, unless `command` has a directory.
 pub async fn output(
     command: &mut Command,
     input: &[u8],
     limits: Limits,
 ) -> Result<Output, ProgramError> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.env_remove("NOTIFY_SOCKET").current_dir("/").process_group(0).kill_on_drop(true);
+    command.env_remove("NOTIFY_SOCKET").process_group(0).kill_on_drop(true);
+    if command.as_std().get_current_dir().is_none() {
+        command.current_dir("/");
+    }
 
     let output = run_within(command, input, limits).await;
     output.map_err(|reason| ProgramError::Unfinished { program: name_of(command), reason })

@@ -87,6 +87,10 @@ pub struct Cause {
     /// The rules that in turn caused that event, or led to the orchestration, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_rules: Vec<AutomationId>,
+    /// A digest of each call in a reaction file that led here, oldest first. A call that is among
+    /// them would close a cycle.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub calls: Vec<u32>,
     /// The due time in Unix milliseconds, if the cause is an occurrence of a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due_ms: Option<u64>,
@@ -119,11 +123,22 @@ impl Cause {
             event: Cursor::default(),
             tag: String::new(),
             earlier_rules: Vec::new(),
+            calls: Vec::new(),
             due_ms: None,
             metadata: None,
             step: None,
             payer: None,
         }
+    }
+
+    /// Returns the digest under which [`Self::calls`] lists the call of `function` that has the
+    /// ID `id` in the reaction `file` of `rule`.
+    ///
+    /// The state machine stores it, so changing it needs a feature level.
+    pub fn digest_of_call(rule: &AutomationId, file: &str, id: &str, function: &str) -> u32 {
+        let hash = blake3::hash([rule.0.as_str(), file, id, function].join("\0").as_bytes());
+        let [a, b, c, d, ..] = *hash.as_bytes();
+        u32::from_be_bytes([a, b, c, d])
     }
 
     /// Returns the word by which messages refer to the automation, such as `rule` or `schedule`.

@@ -9,7 +9,7 @@
 
 use crate::authoriser::{self, Excess};
 use crate::function::Invocation;
-use crate::plan::deployment_scope;
+use crate::plan::{AT_KEYWORD, PLAN, STAGED_KEYWORD, deployment_scope};
 use crate::state_call::StateCall;
 use crate::stock::MinionKind;
 use crate::{JobId, Map, catalog};
@@ -146,6 +146,31 @@ impl DescribedCall {
     pub fn look_up_with_nested(call: &Invocation) -> Vec<Self> {
         let nested = call.nested();
         Excerpt::look_up(call, &nested).describe(call.clone(), &nested)
+    }
+
+    /// Returns the other calls whose permission also allows this one. This does not read the
+    /// catalog.
+    ///
+    /// Only a plan has any: `state.apply` with the same arguments, and its dry run. Those cannot
+    /// reach earlier or staged revisions, so they do not allow a plan that selects one.
+    pub fn covering_calls(&self) -> Vec<Self> {
+        if self.call.function != PLAN {
+            return Vec::new();
+        }
+
+        // Apart from `mods`, the two functions have their parameters in different places.
+        let mut keywords = self.call.keywords.clone();
+        keywords.extend(self.parameters.iter().cloned().zip(self.call.arguments.iter().cloned()));
+        let is_bound = keywords.len() == self.call.keywords.len() + self.call.arguments.len();
+        if !is_bound || [AT_KEYWORD, STAGED_KEYWORD].iter().any(|key| keywords.contains_key(*key)) {
+            return Vec::new();
+        }
+
+        let call = Invocation { function: "state.apply".into(), arguments: Vec::new(), keywords };
+        let real = Self { call, parameters: vec!["mods".into()], excesses: self.excesses.clone() };
+        let mut dry = real.clone();
+        dry.call.keywords.insert("test".into(), true.into());
+        vec![real, dry]
     }
 
     /// Returns the placeholder for an arbitrary command. No argument pattern allows its keyword, so

@@ -10,3 +10,23 @@ pub const HEALTH_TAG: &str = "state_|-health_checks_|-Health checks_|-check";
 
 /// The key that marks the result under [`HEALTH_TAG`] if the minion has no health checks.
 pub const UNCHECKED_KEY: &str = "__unchecked__";
+
+/// The name of the function that runs the health checks.
+pub const CHECK: &str = "state.check";
+
+/// The suffix that a test file has instead of `.sls`.
+pub const TEST_SUFFIX: &str = ".test.yaml";
+
+/// A likely misspelling of the test file suffix. Such files are reported as errors, so that no test
+/// is silently left out.
+pub const MISSPELLED_TEST_SUFFIX: &str = ".test.yml";
+
+/// Returns the name of the SLS that the test file at `path` tests, such as `nginx` for
+/// `nginx/init.test.yaml`.
+pub fn sls_of(path: &str) -> String {
+    let stem = path
+        .strip_suffix(TEST_SUFFIX)
+        .or(path.strip_suffix(MISSPELLED_TEST_SUFFIX))
+        .unwrap_or(path);
+    stem.strip_suffix("/init").unwrap_or(stem).replace('/', ".")
+}

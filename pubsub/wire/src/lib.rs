@@ -109,6 +109,7 @@ pub mod binary;
 pub mod build_table;
 pub mod cast;
 pub mod catalog;
+pub mod cli_defaults;
 pub mod cloud;
 pub mod codec;
 pub mod config;

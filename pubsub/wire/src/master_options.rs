@@ -7,6 +7,7 @@
 
 use crate::files::Environment;
 use crate::{Map, Value};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::LazyLock;
 
@@ -14,7 +15,7 @@ use std::sync::LazyLock;
 const OPTION_BYTES_MAX: usize = 4096;
 
 /// The options for which the cluster's value replaces the minion's, even if it is the default.
-const REPLACED: [&str; 11] = [
+const REPLACED: [&str; 12] = [
     "default_top",
     "env_order",
     "jinja_env",
@@ -22,6 +23,7 @@ const REPLACED: [&str; 11] = [
     "jinja_sls_env",
     "jinja_trim_blocks",
     "renderer",
+    "salt_compatibility",
     "state_auto_order",
     "state_top",
     "state_top_saltenv",
@@ -29,15 +31,47 @@ const REPLACED: [&str; 11] = [
 ];
 
 /// The options that are on if either the cluster or the minion turns them on.
-const COMBINED: [&str; 3] = ["failhard", "state_aggregate", "state_events"];
+const COMBINED: [&str; 4] = ["failhard", "state_aggregate", "state_events", "strict"];
 
-/// The Jinja options that can be changed.
+/// The Jinja options that also have an option of their own, with the prefix `jinja_`.
 pub const JINJA_SWITCHES: [&str; 2] = ["trim_blocks", "lstrip_blocks"];
 
 /// The reason why the value of an option cannot be obeyed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidOption(String);
+
+/// The release of Salt that decides where the releases give conflicting results for the same input.
+/// It is the value of the option `salt_compatibility` (ADR 136).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum SaltVersion {
+    /// Salt 3006. Salt 3007 compiles and orders states in the same way.
+    V3006,
+    /// Salt 3008.
+    #[default]
+    V3008,
+}
+
+impl SaltVersion {
+    /// Returns the version that behaves most like Salt's major `release`, such as 3007.
+    pub fn nearest_to(release: u64) -> Self {
+        if release < 3008 { Self::V3006 } else { Self::V3008 }
+    }
+
+    /// Returns the version that `value` of the option `salt_compatibility` selects, or the default
+    /// if the option is not set.
+    pub fn from_option(value: &Value) -> Self {
+        value.as_u64().map(Self::nearest_to).unwrap_or_default()
+    }
+
+    /// Returns the number of the release, as the option has it.
+    pub fn number(self) -> u64 {
+        match self {
+            Self::V3006 => 3006,
+            Self::V3008 => 3008,
+        }
+    }
+}
 
 /// The default of every option, by name.
 pub static DEFAULTS: LazyLock<Map> = LazyLock::new(|| {
@@ -56,11 +90,13 @@ pub static DEFAULTS: LazyLock<Map> = LazyLock::new(|| {
         ("pillarenv", json!("")),
         ("pillarenv_from_saltenv", json!(false)),
         ("renderer", json!("jinja|yaml")),
+        ("salt_compatibility", json!(SaltVersion::default().number())),
         ("state_aggregate", json!(false)),
         ("state_auto_order", json!(true)),
         ("state_events", json!(false)),
         ("state_top", json!("top.sls")),
         ("state_top_saltenv", json!("")),
+        ("strict", json!(false)),
         ("top_file_merging_strategy", json!("merge")),
     ];
     defaults.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
@@ -129,42 +165,55 @@ pub fn check(name: &str, value: &Value) -> Result<(), InvalidOption> {
     match name {
         "top_file_merging_strategy" => one_of(&["merge", "merge_all", "same"]),
         "pillar_source_merging_strategy" => one_of(&["smart", "recurse", "overwrite", "none"]),
+        "salt_compatibility" if !matches!(value.as_u64(), Some(3006..=3008)) => {
+            refuse(format!("{value} is not supported; use 3008, or 3006 for any earlier release"))
+        }
         "renderer" | "state_top" if text.is_empty() => refuse("it must not be empty".into()),
         "state_top_saltenv" | "pillarenv" if text.is_empty() => Ok(()),
         "state_top_saltenv" | "pillarenv" | "default_top" => check_environment(value),
         "env_order" => value.as_array().into_iter().flatten().try_for_each(check_environment),
         "jinja_env" | "jinja_sls_env" => {
-            let is_obeyed = |name: &str, value: &Value| {
-                (JINJA_SWITCHES.contains(&name) && value.is_boolean())
-                    || is_jinja_default(name, value)
-            };
             let mut options = value.as_object().into_iter().flatten();
-            match options.find(|(name, value)| !is_obeyed(name, value)) {
-                Some((name, value)) => refuse(format!(
-                    "the Jinja option `{name}: {value}` is not supported; only trim_blocks and \
-                     lstrip_blocks can be set, to true or false"
-                )),
-                None => Ok(()),
-            }
+            options.try_for_each(|(name, value)| check_jinja_option(name, value))
         }
         _ => Ok(()),
     }
 }
 
-/// Returns whether `value` is the default of the Jinja option `name`, and thus changes nothing.
-pub fn is_jinja_default(name: &str, value: &Value) -> bool {
-    match name {
-        "block_start_string" => value == "{%",
-        "block_end_string" => value == "%}",
-        "variable_start_string" => value == "{{",
-        "variable_end_string" => value == "}}",
-        "comment_start_string" => value == "{#",
-        "comment_end_string" => value == "#}",
-        "line_statement_prefix" | "line_comment_prefix" => value.is_null(),
-        "newline_sequence" => value == "\n",
-        "keep_trailing_newline" | "autoescape" => value.as_bool() == Some(false),
-        _ => false,
+/// Returns the default of the Jinja option `name`, or `None` if Salt ignores that option. As in
+/// Salt, the case of the name does not matter.
+pub fn jinja_default(name: &str) -> Option<Value> {
+    Some(match name.to_lowercase().as_str() {
+        "block_start_string" => "{%".into(),
+        "block_end_string" => "%}".into(),
+        "variable_start_string" => "{{".into(),
+        "variable_end_string" => "}}".into(),
+        "comment_start_string" => "{#".into(),
+        "comment_end_string" => "#}".into(),
+        "line_statement_prefix" | "line_comment_prefix" => Value::Null,
+        "newline_sequence" => "\n".into(),
+        "trim_blocks" | "lstrip_blocks" | "keep_trailing_newline" => false.into(),
+        _ => return None,
+    })
+}
+
+/// Fails unless `name` is a Jinja option that Salt obeys, and `value` is valid for it.
+pub fn check_jinja_option(name: &str, value: &Value) -> Result<(), InvalidOption> {
+    let text = value.as_str().unwrap_or_default();
+    let (is_valid, advice) = match jinja_default(name) {
+        // Escaping is off anyway.
+        None => (name == "autoescape" && *value == false, "remove it, because Salt ignores it too"),
+        Some(Value::Bool(_)) => (value.is_boolean(), "use true or false"),
+        Some(Value::Null) => (value.is_null() || !text.is_empty(), "use a string or null"),
+        Some(default) if default == "\n" => {
+            (["\n", "\r\n", "\r"].contains(&text), r#"use "\n", "\r\n" or "\r""#)
+        }
+        Some(_) => (!text.is_empty(), "use a string that is not empty"),
+    };
+    if is_valid {
+        return Ok(());
     }
+    Err(InvalidOption(format!("the Jinja option `{name}: {value}` is not supported; {advice}")))
 }
 
 /// Fails unless `value` is a valid name of an environment.

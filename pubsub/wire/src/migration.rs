@@ -1,33 +1,100 @@
 //! The reports of `saltern assess` and `saltern state test`. The minion program produces them,
 //! because it contains the state engine.
 
-use crate::Map;
 use crate::files::TopFileRule;
+use crate::{Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// The report of `saltern assess`, which shows how well an existing Salt state tree would work
-/// under Saltern.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// The report of `saltern assess`, which says whether each host will behave as it does under Salt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Assessment {
-    /// The minions that the tree was rendered for.
-    pub minions: Vec<String>,
+    /// The worst verdict of the hosts, or `no` if a feature of the installation is refused.
+    pub verdict: Verdict,
+    /// Whether the verdict is `yes` or `bridge`.
+    pub ready: bool,
+    /// The verdict in words.
+    pub summary: String,
+    /// The result for each host, by its id.
+    pub hosts: BTreeMap<String, HostAssessment>,
+    /// The findings that change no host's states or pillar, such as a lost feature of the master.
+    pub installation: Vec<Finding>,
+    /// The findings in orchestrations. They count for no verdict.
+    pub orchestrations: Vec<Finding>,
+    /// The findings in files and branches that no assessed host has reached. They count for no
+    /// verdict.
+    pub unused: Vec<Finding>,
     /// The number of SLS files in the state tree.
     pub sls: usize,
-    /// The built-in state functions that the tree uses, each with the locations of its uses as
-    /// `FILE:LINE`.
-    pub native: BTreeMap<String, Vec<String>>,
+    /// The value of the setting `salt_compatibility` with which the hosts were assessed.
+    pub salt_compatibility: u64,
     /// The number of renderings for which Saltern and stock Salt produced the same data. Present
     /// only with `--against-salt`.
     pub same_as_salt: Option<usize>,
-    /// All problems and notes, most severe first.
+}
+
+/// The assessment of one host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostAssessment {
+    /// The verdict that follows from the findings.
+    pub verdict: Verdict,
+    /// The number of states that were checked.
+    pub states: usize,
+    /// The problems and notes, most severe first.
     pub findings: Vec<Finding>,
-    /// Whether the tree has no finding of the kinds `refused`, `mismatch` or `unknown`.
-    pub ready: bool,
-    /// A one-line recommendation on whether to migrate.
-    pub verdict: String,
+}
+
+/// The answer to the question whether a host will behave as it does under Salt.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "AssessmentVerdict")]
+pub enum Verdict {
+    /// It will, without Python.
+    Yes,
+    /// It will, with the bridge to stock Salt.
+    Bridge,
+    /// This machine cannot tell.
+    Unknown,
+    /// It will not.
+    No,
+}
+
+impl Verdict {
+    /// Returns the verdict that the most severe of `findings` leads to.
+    pub fn of(findings: &[Finding]) -> Self {
+        findings.iter().map(|finding| finding.kind.verdict()).max().unwrap_or(Self::Yes)
+    }
+}
+
+impl FindingKind {
+    /// Returns the best verdict that a host with such a finding can get.
+    pub fn verdict(self) -> Verdict {
+        match self {
+            Self::Refused | Self::Mismatch => Verdict::No,
+            Self::Unknown => Verdict::Unknown,
+            Self::Bridge => Verdict::Bridge,
+            Self::Warning | Self::Differs | Self::Exposed => Verdict::Yes,
+        }
+    }
+}
+
+/// A module of a master's `ext_pillar` or `master_tops`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExternalSource {
+    /// The name of Salt's module.
+    pub name: String,
+    /// The module's arguments.
+    pub arguments: Value,
+    /// Whether masters read the source without stock Salt.
+    pub is_built_in: bool,
+    /// The file of Salt's configuration that names the module.
+    pub file: String,
+    /// The line of the key in that file, starting at 1.
+    pub line: usize,
 }
 
 /// The directories of a tree by environment. The first directory that has a file wins.
@@ -62,7 +129,25 @@ pub struct ServedTrees {
     pub pillar_link_targets: Vec<PathBuf>,
     /// The master's options for states and pillar, and its `nodegroups`.
     pub options: Map,
-    /// The findings about the master's configuration.
+    /// The master's `salt_options` and `extension_modules`.
+    pub salt_options: Map,
+    /// Whether pillar templates may use the master's host (`pillar_host_access`).
+    pub host_access: bool,
+    /// The entries of `ext_pillar` other than git.
+    pub external_pillar: Vec<ExternalSource>,
+    /// The entries of `master_tops`.
+    pub master_tops: Vec<ExternalSource>,
+    /// The directories of the reactor tree.
+    pub reactor_roots: Vec<PathBuf>,
+    /// The reaction files, as globs for `salt://` URLs or absolute paths.
+    pub reactions: Vec<String>,
+    /// The globs of the files that are not served (`file_ignore_glob`).
+    pub ignored_files: Vec<String>,
+    /// Whether Salt serves further files, from a backend that Saltern lacks.
+    pub lacks_files: bool,
+    /// The findings about the configuration that change the states or the pillar of every host.
+    pub host_findings: Vec<Finding>,
+    /// The other findings about the configuration.
     pub findings: Vec<Finding>,
 }
 
@@ -73,9 +158,9 @@ pub struct Finding {
     pub kind: FindingKind,
     /// The path of the file within its tree. Pillar files have the prefix `pillar:`, and files
     /// outside `base` may have their environment as a prefix. A finding about a minion's system has
-    /// `grains:` and the minion's id instead, and one about Salt's configuration an absolute path.
+    /// `grains:` and a grain's name instead, and one about Salt's configuration an absolute path.
     pub file: String,
-    /// The line number, starting at 1.
+    /// The line number, starting at 1. It is 0 if the finding is about no particular line.
     pub line: usize,
     /// A description of the finding.
     pub message: String,
@@ -95,8 +180,8 @@ pub enum FindingKind {
     Unknown,
     /// This runs only through the bridge to stock Salt.
     Bridge,
-    /// This is not built into Saltern, but no rendering reached it.
-    Unreached,
+    /// This is a mistake that Salt ignores too, or a state that fails in Salt too.
+    Warning,
     /// This runs, but behaves differently than under stock Salt.
     Differs,
     /// A minion could obtain pillar data by faking a grain.

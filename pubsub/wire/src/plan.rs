@@ -9,10 +9,12 @@
 
 use crate::build_table::assert_outside_state_machine;
 use crate::function::Invocation;
+use crate::health_check::HEALTH_KEYWORD;
 use crate::sensitive::Sensitive;
-use crate::{JobId, Value};
+use crate::{JobId, Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
@@ -39,6 +41,11 @@ pub const APPLY_PLAN: &str = "state.apply_plan";
 pub const KEY_CHANGED_SINCE_PLAN: &str = "its key was deleted, rejected or accepted again after \
      the plan was made; once it has an accepted key, make a new plan with `saltern plan`";
 
+/// The reason why a plan cannot be applied to a minion that has no part in it, with the remedy.
+pub const NOT_IN_PLAN: &str = "the plan has no states for this minion, because the minion was \
+     offline or failed during planning, the host has been adopted or given back since, or the plan \
+     has expired; make a new plan with `saltern plan`";
+
 /// The name of the function that starts a deployment: a state run that offline minions catch up on
 /// when they reconnect.
 pub const DEPLOY: &str = "state.deploy";
@@ -58,8 +65,13 @@ pub const CAUSE_KEY: &str = "__cause__";
 /// for them and there are any.
 pub const LEFTOVERS_KEY: &str = "__leftovers__";
 
-/// The key under which the first state of a return lists the warnings about the whole run.
+/// The key under which the first state of a return lists the warnings that a summary shows: those
+/// about the whole run, and those of single states with their file and line.
 pub const RUN_WARNINGS_KEY: &str = "__run_warnings__";
+
+/// The key that marks a state in the return of `state.plan` that cannot succeed as it is written,
+/// for example because its source is missing. Its value is `true`.
+pub const FAULTY_KEY: &str = "__faulty__";
 
 /// The key that marks a state in the return of `state.apply_plan` that was not applied because the
 /// plan does not allow its change. Its value is `true`. Other states do not have the key.
@@ -105,6 +117,8 @@ pub enum ChangeCause {
     Recurring,
     /// An earlier run made a change, and this state's reaction to it failed or never ran.
     Owed,
+    /// The state would change a stock minion, which cannot tell an intended change from drift.
+    IntendedOrDrift,
 }
 
 /// The internal keyword argument that marks the job of a minion's [`StartupStates`].
@@ -130,10 +144,16 @@ impl ChangeCause {
         Self::deserialize(entry.get(CAUSE_KEY)?).ok()
     }
 
+    /// Returns the cause of a change by a state of `module` on a stock minion. A command has none,
+    /// because it may run every time, and its host would then always count as drifted.
+    pub fn on_stock_minion(module: &str) -> Option<Self> {
+        (!matches!(module, "cmd" | "module")).then_some(Self::IntendedOrDrift)
+    }
+
     /// Returns whether the host was changed outside of Saltern since the state was last applied,
-    /// or still lacks a reaction to what was applied.
+    /// or still lacks a reaction to what was applied. In doubt, it was changed.
     pub fn is_drift(self) -> bool {
-        matches!(self, Self::Drift | Self::IntendedOverDrift | Self::Owed)
+        matches!(self, Self::Drift | Self::IntendedOverDrift | Self::Owed | Self::IntendedOrDrift)
     }
 
     /// Returns a short description of the cause for operators.
@@ -145,6 +165,7 @@ impl ChangeCause {
             Self::Triggered => "triggered",
             Self::Recurring => "runs every time",
             Self::Owed => "owed",
+            Self::IntendedOrDrift => "intended or drift",
         }
     }
 }
@@ -186,6 +207,23 @@ impl From<PlanId> for String {
     }
 }
 
+/// Returns the result for a plan that the job `by` has already applied on a host.
+///
+/// The result is a success, so that a plan can be applied to a few hosts first and then to all.
+pub fn already_applied(plan: PlanId, by: JobId) -> Value {
+    let comment = format!("Job {by} has already applied this plan on this minion");
+    let entry = json!({
+        "name": plan,
+        "changes": {},
+        "result": true,
+        "comment": comment,
+        "__id__": "plan",
+        "__run_num__": 0,
+        APPLIED_BY_KEY: by,
+    });
+    json!({ format!("state_|-plan_|-{plan}_|-apply_plan"): entry })
+}
+
 /// The parameters of `state.deploy` that determine its scope, in positional order. A deployment
 /// supersedes an earlier one that has the same values for them.
 pub const DEPLOYMENT_PARAMETERS: [&str; 5] = ["mods", "exclude", "saltenv", "pillarenv", "pillar"];
@@ -201,7 +239,7 @@ pub fn deployment_scope(call: &Invocation) -> Option<String> {
 
     let parts =
         DEPLOYMENT_PARAMETERS.into_iter().zip(0..).map(|(name, position)| names(name, position));
-    (call.function == DEPLOY).then(|| serde_json::json!(parts.collect::<Vec<_>>()).to_string())
+    (call.function == DEPLOY).then(|| json!(parts.collect::<Vec<_>>()).to_string())
 }
 
 /// Normalizes an argument to a sorted set, whether it is a list or a comma-separated string.
@@ -253,4 +291,12 @@ impl ResourceKind {
             Self::Service => "service",
         }
     }
+}
+
+/// Returns whether a call of `function` with `keywords` makes a plan, applies one or rolls one
+/// back. A stock minion gets no other state run beside such a job, because the two could get each
+/// other's revisions (ADR 139).
+pub fn needs_exact_revisions(function: &str, keywords: &Map) -> bool {
+    matches!(function, PLAN | APPLY_PLAN)
+        || (function == "state.apply" && keywords.contains_key(HEALTH_KEYWORD))
 }

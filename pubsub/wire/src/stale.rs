@@ -3,11 +3,12 @@
 //! The replicated record of an environment lists its stale sources. A job carries them with its
 //! revisions, and a state run reports those of the environments that it used (ADR 66).
 
-use crate::LogicalTime;
 use crate::files::SourceKind;
 use crate::files::{Environment, TreeKind};
+use crate::{LogicalTime, MasterId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The key under which the first state of a run's return lists the run's [`Staleness`].
@@ -33,6 +34,9 @@ pub struct Staleness {
     pub since: LogicalTime,
     /// The reason why the source is not updated, with a suggested fix.
     pub reason: String,
+    /// The pillars that fail, if this is a source of the pillar that has never been published.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<MissingScope>,
 }
 
 impl Staleness {
@@ -43,6 +47,23 @@ impl Staleness {
     pub fn group<'a>(
         tree: TreeKind,
         sources: impl IntoIterator<Item = (&'a Environment, &'a StaleSource)>,
+    ) -> Vec<Self> {
+        let mut by_scope: BTreeMap<Option<MissingScope>, Vec<_>> = BTreeMap::new();
+        for (environment, stale) in sources {
+            let scope = stale.missing.map(|missing| missing.scope);
+            by_scope.entry(scope).or_default().push((environment, stale));
+        }
+        by_scope
+            .into_iter()
+            .flat_map(|(scope, alike)| Self::group_alike(tree, scope, alike))
+            .collect()
+    }
+
+    /// Does the work of [`Self::group`] for `sources` that have the same effect on the pillar.
+    fn group_alike(
+        tree: TreeKind,
+        missing: Option<MissingScope>,
+        sources: Vec<(&Environment, &StaleSource)>,
     ) -> Vec<Self> {
         let mut groups: Vec<Self> = Vec::new();
         for (environment, stale) in sources {
@@ -61,6 +82,7 @@ impl Staleness {
                     source: source.into(),
                     since: stale.since,
                     reason: reason.into(),
+                    missing,
                 });
             }
 
@@ -74,7 +96,10 @@ impl Staleness {
         if tree.is_confidential() {
             for group in &mut groups {
                 group.source = format!("a source of the {tree}");
-                group.reason = "see `saltern files environments` for the reason".into();
+                group.reason = match missing {
+                    Some(_) => "it has never been published; see `saltern doctor`".into(),
+                    None => "see `saltern files environments` for the reason".into(),
+                };
             }
         }
         groups
@@ -125,6 +150,30 @@ pub struct StaleSource {
     pub since: LogicalTime,
     /// The reason why the source is not updated, with a suggested fix.
     pub reason: String,
+    /// The details, if this is a source of the pillar that has never been published.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<MissingSource>,
+}
+
+/// A configured source of the pillar that has no earlier files to fall back on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MissingSource {
+    /// The master that has found the source in its configuration.
+    pub master: MasterId,
+    /// The pillars that fail without the source.
+    pub scope: MissingScope,
+}
+
+/// The pillars that fail without a source. Every pillar needs the sources of `base`.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum MissingScope {
+    /// Those whose `pillarenv` names no other environment.
+    Merged,
+    /// Those that select the environment, which is a branch of an `__env__` repository.
+    Selected,
 }
 
 #[cfg(test)]
@@ -139,6 +188,7 @@ mod tests {
                 source: "states.git".into(),
                 since: LogicalTime::ZERO,
                 reason: format!("reason {reason}"),
+                missing: None,
             };
             (Environment::new(format!("e{number}")).unwrap(), source)
         };
@@ -174,6 +224,7 @@ mod tests {
             source: "https://git.test/payroll".into(),
             since: LogicalTime::ZERO,
             reason: "payroll.sls:1: syntax error".into(),
+            missing: None,
         };
 
         let groups = Staleness::group(TreeKind::Pillar, [(&Environment::base(), &source)]);

@@ -1,6 +1,7 @@
 //! The status of stock minions, which are hosts that run Salt's own `salt-minion`.
 //! The masters serve them through the gateway (ADR 95).
 
+use crate::health_check::CHECK;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -12,9 +13,13 @@ pub const RECOMMENDED_MAX_EVENT_SIZE: u64 = 100 * 1024 * 1024;
 /// The recommended `master_alive_interval` of a stock minion in failover mode, in seconds.
 pub const RECOMMENDED_ALIVE_INTERVAL: u64 = 5;
 
+/// The key with which the gateway marks one result of a stock minion's run for a plan or a rollout.
+/// Its value lists the test files with health checks for that run, which Salt cannot make.
+pub const STOCK_KEY: &str = "__stock__";
+
 /// Returns whether Salt runs or renders states for a call of `function`.
 pub fn is_state_run(function: &str) -> bool {
-    function.starts_with("state.") && function != "state.running"
+    function.starts_with("state.") && !matches!(function, "state.running" | CHECK)
 }
 
 /// The program that a minion runs.

@@ -5,7 +5,7 @@
 
 use saltern_wire::fetch::RevisionAge;
 use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
-use saltern_wire::stale::StaleSource;
+use saltern_wire::stale::{MissingSource, StaleSource};
 use saltern_wire::{LogicalTime, MasterId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,9 @@ pub const SOURCE_NAME_BYTES_MAX: usize = 512;
 /// The maximum number of hidden files that the record of an environment lists.
 pub const HIDDEN_FILES_MAX: usize = 20;
 
+/// The maximum number of warnings about files that the record of an environment lists.
+pub const FILE_WARNINGS_MAX: usize = 20;
+
 /// A Salt environment of the state tree or the pillar tree, with its usable revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EnvironmentRecord {
@@ -54,6 +57,9 @@ pub struct EnvironmentRecord {
     /// Up to 20 files that are not served because another source has the same path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden: Vec<HiddenFile>,
+    /// Up to 20 files that were left out, or that were published although they are broken.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<FileWarning>,
     /// The freeze that keeps the environment from following its sources, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub freeze: Option<saltern_wire::freeze::Freeze>,
@@ -140,6 +146,15 @@ impl fmt::Display for HiddenFile {
     }
 }
 
+/// A file that was left out of a revision, or that was published although it is broken.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FileWarning {
+    /// The path of the file or directory.
+    pub path: String,
+    /// The problem, which names the file. It quotes nothing from a pillar or reaction file.
+    pub message: String,
+}
+
 /// A proposal to publish a new revision (a commit with all files) in an environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advance {
@@ -161,6 +176,9 @@ pub struct Advance {
     /// The files that one of the sources hides from another.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden: Vec<HiddenFile>,
+    /// Up to 20 files that were left out, or that were published although they are broken.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<FileWarning>,
     /// The `version` of the earlier revision that this one restores, if it is a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
@@ -217,7 +235,8 @@ pub enum FilesCommand {
         version: Option<u64>,
     },
     /// Replaces an environment's stale sources of one kind. A source that was already stale keeps
-    /// its time, so a repetition changes nothing. Does nothing if the environment does not exist.
+    /// its time, so a repetition changes nothing. An environment that does not exist records only
+    /// the `missing` sources.
     SetStale {
         /// The tree that the environment belongs to: files, pillar or reactor.
         tree: TreeKind,
@@ -227,6 +246,9 @@ pub enum FilesCommand {
         kind: SourceKind,
         /// The reason why each source is stale, by the source's name.
         reasons: BTreeMap<String, String>,
+        /// The sources among `reasons` that the pillar lacks, because they were never published.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        missing: BTreeMap<String, MissingSource>,
     },
     /// Drops revisions that a restored or recovered master does not have. Each environment falls
     /// back to its newest remaining revision.

@@ -121,6 +121,8 @@ impl<'a> Boundary<'a> {
     /// As in Salt's `roots` backend, a link that leads out of the root is not reproduced, and its
     /// target's content is copied instead. Salt resolves a target that begins with `..` from the
     /// link itself instead of from its directory, so such a link may lead one level further.
+    ///
+    /// A broken link has no content to copy, so it is reproduced wherever it leads.
     pub fn kept_link(&self, path: impl AsRef<Path>) -> Option<String> {
         let link = self.root.join(path);
         let target = fs::read_link(&link).ok()?;
@@ -138,7 +140,8 @@ impl<'a> Boundary<'a> {
 
         // The destination of a broken link has no real path.
         let real = destination.canonicalize().unwrap_or(destination);
-        real.starts_with(&self.root).then(|| target.to_owned())
+        let is_broken = matches!(link.try_exists(), Ok(false));
+        (is_broken || real.starts_with(&self.root)).then(|| target.to_owned())
     }
 
     /// Returns whether `path`, which is relative to the boundary's root, matches an ignored glob.

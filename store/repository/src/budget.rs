@@ -6,7 +6,7 @@
 //! 50).
 
 use crate::engine::{Repository, RepositoryError};
-use saltern_wire::files::{FormatError, Modes, ObjectId, ObjectKind, Tree};
+use saltern_wire::files::{FormatError, LeftOut, Modes, ObjectId, ObjectKind, Tree};
 use saltern_wire::limits::{
     FILE_BYTES_MAX, PATH_BYTES_MAX, TREE_BYTES_MAX, TREE_DEPTH_MAX, TREE_FILES_MAX,
 };
@@ -37,6 +37,9 @@ const ENTRIES_MAX: usize = 2 * TREE_FILES_MAX;
 /// The maximum size of a tree's list of file modes, in bytes. Besides its path, each line has up to
 /// four digits, a space and a line break. The lines of symbolic links count towards the same limit.
 const MODES_BYTES_MAX: usize = TREE_PATHS_BYTES_MAX + 6 * TREE_FILES_MAX;
+
+/// The advice for files that are too large.
+const USE_HTTPS: &str = "serve large files over HTTPS instead, with source_hash";
 
 /// The resources that one walk through a file tree has used so far.
 #[derive(Default)]
@@ -103,13 +106,7 @@ impl Budget {
             return too_many(kind_name);
         }
 
-        if path.len() > PATH_BYTES_MAX || path.matches('/').count() >= TREE_DEPTH_MAX {
-            return refuse(format!(
-                "the path {path} exceeds the limit of {TREE_DEPTH_MAX} levels or {PATH_BYTES_MAX} \
-                 bytes; shorten it"
-            ));
-        }
-
+        check_path(path)?;
         self.charge_path(path)
     }
 
@@ -131,18 +128,28 @@ impl Budget {
     /// Counts the `size` bytes of the file at `path` against this budget. Fails with `Refused` if
     /// the file or the whole tree is too large.
     pub(crate) fn add_bytes(&mut self, path: &str, size: u64) -> Result<(), RepositoryError> {
+        check_file_size(path, size)?;
+
         self.content_bytes = self.content_bytes.saturating_add(size);
-        let excess = if size > FILE_BYTES_MAX {
-            format!(
-                "{path} has {size} bytes, which exceeds the limit of {} GiB for a file",
-                FILE_BYTES_MAX >> 30
-            )
-        } else if self.content_bytes > TREE_BYTES_MAX {
-            format!("the file tree exceeds the limit of {} GiB", TREE_BYTES_MAX >> 30)
-        } else {
-            return Ok(());
-        };
-        refuse(format!("{excess}; serve large files over HTTPS instead, with source_hash"))
+        if self.content_bytes > TREE_BYTES_MAX {
+            let limit = TREE_BYTES_MAX >> 30;
+            return refuse(format!("the file tree exceeds the limit of {limit} GiB; {USE_HTTPS}"));
+        }
+        Ok(())
+    }
+
+    /// Adds `path` to `left_out` for `reason`, and counts the record against this budget.
+    pub(crate) fn leave_out(
+        &mut self,
+        left_out: &mut LeftOut,
+        path: &str,
+        reason: &RepositoryError,
+    ) -> Result<(), RepositoryError> {
+        // The record has the path as its key, and again in its message.
+        let reason = reason.to_string();
+        [path, path, &reason].into_iter().try_for_each(|text| self.charge_path(text))?;
+        left_out.add(path, &reason);
+        Ok(())
     }
 
     /// Reads the content of the git object `id`, which must be of `kind`, and counts its size
@@ -174,12 +181,44 @@ impl Budget {
         repository: &dyn Repository,
         id: ObjectId,
     ) -> Result<Tree, RepositoryError> {
+        self.read_tree_with(repository, id, |_, error| Err(error))
+    }
+
+    /// Does the same as [`Self::read_tree`], but parses with [`Tree::parse_with`].
+    pub(crate) fn read_tree_with(
+        &mut self,
+        repository: &dyn Repository,
+        id: ObjectId,
+        on_invalid: impl FnMut(&[u8], FormatError) -> Result<(), FormatError>,
+    ) -> Result<Tree, RepositoryError> {
         let content = self.read(repository, id, ObjectKind::Tree)?;
         if has_too_many_entries(&content) {
             return too_many("files");
         }
-        Ok(Tree::parse(&content)?)
+        Ok(Tree::parse_with(&content, on_invalid)?)
     }
+}
+
+/// Fails with `Refused` if `path` is too long or too deep for a tree.
+pub(crate) fn check_path(path: &str) -> Result<(), RepositoryError> {
+    if path.len() > PATH_BYTES_MAX || path.matches('/').count() >= TREE_DEPTH_MAX {
+        return refuse(format!(
+            "the path {path} exceeds the limit of {TREE_DEPTH_MAX} levels or {PATH_BYTES_MAX} \
+             bytes; shorten it"
+        ));
+    }
+    Ok(())
+}
+
+/// Fails with `Refused` if the file at `path`, which has `size` bytes, is too large for a tree.
+pub(crate) fn check_file_size(path: &str, size: u64) -> Result<(), RepositoryError> {
+    if size > FILE_BYTES_MAX {
+        return refuse(format!(
+            "{path} has {size} bytes, which exceeds the limit of {} GiB for a file; {USE_HTTPS}",
+            FILE_BYTES_MAX >> 30
+        ));
+    }
+    Ok(())
 }
 
 /// Reads the blob `id` as a list of file modes. Fails with `Refused` if it is longer than any

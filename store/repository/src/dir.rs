@@ -9,17 +9,23 @@
 //! directories. Symlinks are followed as far as [`crate::boundary`] allows, and are also listed
 //! with the file modes. `.git` is left out silently. Sockets, pipes and devices are left out with a
 //! note, and a dangling link gets a note, too.
+//!
+//! Any other path that cannot be published fails [`Directory::scan`], which serves Saltern's own
+//! commands. [`Directory::scan_leaving_out`] records it instead (ADR 137).
 
 use crate::boundary::{Boundary, LinkPolicy, open_in, open_real};
-use crate::budget::Budget;
+use crate::budget::{Budget, check_file_size, check_path};
 use crate::draft::Draft;
 use crate::engine::{ObjectInfo, Repository, RepositoryError};
 use crate::layer::{dangling_link_note, from_root, link_loop_error};
 use crate::stream::{copy_hashed, write_object};
 use crate::view::join;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat};
+use rustix::io::Errno;
 use saltern_wire::codec::Encoded;
-use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, check_name};
+use saltern_wire::files::{
+    Entry, EntryKind, LeftOut, Modes, ObjectId, ObjectKind, Root, Tree, check_name,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -51,7 +57,8 @@ pub struct Scan {
     top: Arc<Nodes>,
     /// The targets of the symlinks that `keep_symlinks` reproduces, by the link's path.
     links: Arc<BTreeMap<String, String>>,
-    /// One message for each path that was left out, with the reason.
+    left_out: Arc<LeftOut>,
+    /// One message for each path that has no content, such as a socket or a dangling link.
     pub notes: Vec<String>,
 }
 
@@ -120,7 +127,27 @@ impl FileFingerprint {
 impl Scan {
     /// Returns whether the scan found no files and no directories.
     pub fn is_empty(&self) -> bool {
-        self.top.is_empty()
+        self.top.is_empty() && self.left_out.0.is_empty()
+    }
+
+    /// Returns the paths that cannot be published.
+    pub fn left_out(&self) -> &LeftOut {
+        &self.left_out
+    }
+
+    /// Returns the size of each file in bytes, by its path.
+    pub(crate) fn file_sizes(&self) -> BTreeMap<String, u64> {
+        let mut sizes = BTreeMap::new();
+        let mut pending = vec![(String::new(), &*self.top)];
+        while let Some((dir, nodes)) = pending.pop() {
+            for (name, node) in nodes {
+                match node {
+                    Node::File(file) => _ = sizes.insert(join(&dir, name), file.size),
+                    Node::Directory(inner) => pending.push((join(&dir, name), inner)),
+                }
+            }
+        }
+        sizes
     }
 
     /// Returns whether a file's ctime is a whole second, as on a file system that stores no
@@ -192,21 +219,15 @@ impl Directory {
     /// Fails with `Refused` if a path is unreadable or invalid, a symlink is not allowed, or the
     /// tree exceeds a limit.
     pub fn scan(&self) -> Result<Scan, RepositoryError> {
-        let boundary = self.boundary()?;
-        let directory = boundary.open("").map_err(|error| unreadable(&self.path, "", &error))?;
-        let budget = Budget::for_host()?;
+        self.scan_with(None)
+    }
 
-        let mut scanner = Scanner {
-            root: &self.path,
-            boundary,
-            budget,
-            ancestors: Vec::new(),
-            links: BTreeMap::new(),
-            notes: Vec::new(),
-        };
-        let top = scanner.scan_dir("", &directory.into())?;
-        scanner.notes.sort();
-        Ok(Scan { top: Arc::new(top), links: Arc::new(scanner.links), notes: scanner.notes })
+    /// Does the same as [`Self::scan`], but leaves out each path that cannot be published.
+    ///
+    /// Fails with `Refused` if the directory itself is unreadable or private, the whole tree
+    /// exceeds a limit, or reading fails for a reason that may pass.
+    pub fn scan_leaving_out(&self) -> Result<Scan, RepositoryError> {
+        self.scan_with(Some(LeftOut::default()))
     }
 
     /// Computes the git object ids of everything in `scan`. Files that have not changed since the
@@ -227,6 +248,7 @@ impl Directory {
         let mut objects = Objects::default();
         let files = self.hash_dir(&self.boundary()?, "", &scan.top, before, &mut objects)?.id;
         objects.modes.links.clone_from(&scan.links);
+        objects.modes.left_out.clone_from(&scan.left_out);
         let modes = objects.draft.add_modes(&objects.modes)?;
         Ok(Hashed { root: Root { files, modes }, objects })
     }
@@ -305,6 +327,61 @@ impl Directory {
         from_root(repository, hashed.root)
     }
 
+    /// Reads up to `length` bytes of the file at `path`, which a scan has found.
+    pub(crate) fn read_start(&self, path: &str, length: u64) -> Result<Vec<u8>, RepositoryError> {
+        let file = self.boundary()?.open(path);
+        let file = file.map_err(|error| unreadable(&self.path, path, &error))?;
+        let mut content = Vec::new();
+        file.take(length).read_to_end(&mut content)?;
+        Ok(content)
+    }
+
+    /// Scans the directory. Without `left_out`, a path that cannot be published is an error.
+    fn scan_with(&self, left_out: Option<LeftOut>) -> Result<Scan, RepositoryError> {
+        let boundary = self.boundary()?;
+        let read_error = |error| unreadable(&self.path, "", &error);
+        let real = boundary.resolve("").map_err(read_error)?;
+        if let Some(private) = self.private.iter().find(|private| real.starts_with(private)) {
+            return Err(RepositoryError::Refused(format!(
+                "cannot publish {}: all of {} is private to the master, because it has pillar, \
+                 reaction files or keys; move those into a directory of their own",
+                self.path.display(),
+                private.display()
+            )));
+        }
+
+        let directory = open_real(&real).map_err(read_error)?;
+        let mut scanner = Scanner {
+            root: self,
+            boundary,
+            budget: Budget::for_host()?,
+            ancestors: Vec::new(),
+            links: BTreeMap::new(),
+            left_out,
+            notes: Vec::new(),
+        };
+        let top = scanner.scan_dir("", &real, &directory.into())?;
+        scanner.notes.sort();
+        Ok(Scan {
+            top: Arc::new(top),
+            links: Arc::new(scanner.links),
+            left_out: Arc::new(scanner.left_out.unwrap_or_default()),
+            notes: scanner.notes,
+        })
+    }
+
+    /// Fails with the kind `Other` if `real`, the real path of `path`, is private.
+    fn require_public(&self, path: &str, real: &Path) -> io::Result<()> {
+        if self.private.iter().any(|private| real.starts_with(private)) {
+            return Err(io::Error::other(format!(
+                "{path} resolves to {}, which is private to the master; move it, or exclude it \
+                 with file_ignore_glob",
+                real.display()
+            )));
+        }
+        Ok(())
+    }
+
     fn boundary(&self) -> Result<Boundary<'_>, RepositoryError> {
         Boundary::new(&self.path, &self.links, &self.ignored)
             .map_err(|error| unreadable(&self.path, "", &error))
@@ -378,13 +455,7 @@ impl Directory {
     ) -> Result<T, RepositoryError> {
         let read_error = |error: io::Error| unreadable(&self.path, path, &error);
         let real = boundary.resolve(path).map_err(read_error)?;
-        if self.private.iter().any(|private| real.starts_with(private)) {
-            return Err(RepositoryError::Refused(format!(
-                "cannot publish {path}: it resolves to {}, which is private to the master; remove \
-                 it, or exclude it with file_ignore_glob",
-                real.display()
-            )));
-        }
+        self.require_public(path, &real).map_err(read_error)?;
 
         // Compare the metadata before and after reading, so that a half-written file is never used.
         let mut file = open_real(&real).map_err(read_error)?;
@@ -409,26 +480,30 @@ impl Directory {
 /// A directory scan in progress. It lists directories through file descriptors, so that a swapped
 /// symlink cannot make it list a different directory.
 struct Scanner<'a> {
-    root: &'a Path,
+    root: &'a Directory,
     boundary: Boundary<'a>,
     budget: Budget,
     /// The inodes of the current directory and its ancestors, for detecting symlink loops.
     ancestors: Vec<(u64, u64)>,
     /// The targets of the symlinks that `keep_symlinks` reproduces, by the link's path.
     links: BTreeMap<String, String>,
+    /// The paths that cannot be published, or `None` if the first one fails the scan.
+    left_out: Option<LeftOut>,
     notes: Vec<String>,
 }
 
 impl Scanner<'_> {
     /// Scans `directory`, which appears at `path` in the tree, recursively. Returns its entries
-    /// sorted by name.
-    fn scan_dir(&mut self, path: &str, directory: &OwnedFd) -> Result<Nodes, RepositoryError> {
-        let root = self.root;
-        let read_error = |error: rustix::io::Errno| unreadable(root, path, &error.into());
+    /// sorted by name. `real` is its real path.
+    fn scan_dir(
+        &mut self,
+        path: &str,
+        real: &Path,
+        directory: &OwnedFd,
+    ) -> Result<Nodes, RepositoryError> {
+        let root = &self.root.path;
+        let read_error = |error: Errno| unreadable(root, path, &error.into());
         let inode = FileFingerprint::of(&rustix::fs::fstat(directory).map_err(read_error)?).inode;
-        if self.ancestors.contains(&inode) {
-            return Err(link_loop_error(path));
-        }
 
         self.ancestors.push(inode);
         let mut nodes = Nodes::new();
@@ -442,8 +517,15 @@ impl Scanner<'_> {
             }
 
             let name =
-                check_name(name).map_err(|error| RepositoryError::from(error).with_path(path))?;
-            if let Some(node) = self.scan_entry(&child_path, directory, name)? {
+                check_name(name).map_err(|error| RepositoryError::from(error).with_path(path));
+            let name = match check_path(&child_path).and(name) {
+                Ok(name) => name,
+                Err(error) => {
+                    self.leave_out(&child_path, error)?;
+                    continue;
+                }
+            };
+            if let Some(node) = self.scan_entry(&child_path, real.join(name), directory, name)? {
                 nodes.push((name.to_owned(), node));
             }
         }
@@ -455,23 +537,24 @@ impl Scanner<'_> {
         Ok(nodes)
     }
 
-    /// Scans the entry `name` of `directory`, which appears at `path` in the tree. Returns `None`,
-    /// and adds a note, if the entry is left out.
+    /// Scans the entry `name` of `directory`, which appears at `path` in the tree and is at
+    /// `location` on the host. Returns `None` if the entry has no content or is left out.
     fn scan_entry(
         &mut self,
         path: &str,
+        location: PathBuf,
         directory: &OwnedFd,
         name: &str,
     ) -> Result<Option<Node>, RepositoryError> {
-        let examined = self.examine(path, directory, name);
-        self.budget.charge_entry(path, matches!(examined, Ok(ExaminedEntry::Directory(_))))?;
+        let examined = self.examine(path, location, directory, name);
+        self.budget.charge_entry(path, matches!(examined, Ok(ExaminedEntry::Directory(..))))?;
         if let Some(target) = self.links.get(path) {
             self.budget.charge_path(target)?;
         }
 
         match examined {
-            Ok(ExaminedEntry::Directory(inner)) => {
-                return Ok(Some(Node::Directory(self.scan_dir(path, &inner)?)));
+            Ok(ExaminedEntry::Directory(real, inner)) => {
+                return Ok(Some(Node::Directory(self.scan_dir(path, &real, &inner)?)));
             }
             Ok(ExaminedEntry::File(fingerprint)) => {
                 self.budget.add_bytes(path, fingerprint.size)?;
@@ -486,17 +569,30 @@ impl Scanner<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.notes.push(dangling_link_note(path))
             }
-            Err(error) => return Err(unreadable(self.root, path, &error)),
+            Err(error) if is_lasting(&error) => {
+                self.leave_out(path, unreadable(&self.root.path, path, &error))?;
+            }
+            Err(error) => return Err(unreadable(&self.root.path, path, &error)),
         }
 
         Ok(None)
     }
 
+    /// Leaves `path` out for `reason`. Fails with that reason if this scan leaves nothing out.
+    fn leave_out(&mut self, path: &str, reason: RepositoryError) -> Result<(), RepositoryError> {
+        let Some(left_out) = &mut self.left_out else { return Err(reason) };
+        self.links.remove(path);
+        self.budget.leave_out(left_out, path, &reason)
+    }
+
     /// Examines `name` in `directory`, which appears at `path` in the tree. A symlink is followed
     /// if it leads to an allowed location, and is added to the list of links.
+    ///
+    /// Fails with the kind `Other` if a rule or a limit forbids the entry.
     fn examine(
         &mut self,
         path: &str,
+        location: PathBuf,
         directory: &OwnedFd,
         name: &str,
     ) -> io::Result<ExaminedEntry> {
@@ -511,29 +607,62 @@ impl Scanner<'_> {
             target = Some(real);
         }
 
-        Ok(match (FileType::from_raw_mode(stat.st_mode), target) {
-            (FileType::RegularFile, _) => ExaminedEntry::File(FileFingerprint::of(&stat)),
-            (FileType::Directory, Some(real)) => ExaminedEntry::Directory(open_real(&real)?.into()),
-            (FileType::Directory, None) => {
-                ExaminedEntry::Directory(open_in(directory, Path::new(name), OFlags::DIRECTORY)?)
+        self.root.require_public(path, target.as_ref().unwrap_or(&location))?;
+
+        let fingerprint = FileFingerprint::of(&stat);
+        let open = |flags| match &target {
+            Some(real) => open_real(real).map(OwnedFd::from),
+            None => open_in(directory, Path::new(name), flags),
+        };
+        match FileType::from_raw_mode(stat.st_mode) {
+            FileType::RegularFile => {
+                check_file_size(path, fingerprint.size).map_err(io::Error::other)?;
+
+                // Opening every file would make each scan much slower.
+                if fingerprint.mode & 0o444 != 0o444 {
+                    open(OFlags::NONBLOCK | OFlags::NOCTTY)?;
+                }
+                Ok(ExaminedEntry::File(fingerprint))
             }
-            _ => ExaminedEntry::Other,
-        })
+            FileType::Directory => {
+                // Looking up `.` also tests the permission to search the directory.
+                let inner = open(OFlags::DIRECTORY)?;
+                let opened = rustix::fs::statat(&inner, ".", AtFlags::empty())?;
+                if self.ancestors.contains(&FileFingerprint::of(&opened).inode) {
+                    return Err(io::Error::other(link_loop_error(path)));
+                }
+                Ok(ExaminedEntry::Directory(target.unwrap_or(location), inner))
+            }
+            FileType::Symlink
+            | FileType::Fifo
+            | FileType::Socket
+            | FileType::CharacterDevice
+            | FileType::BlockDevice
+            | FileType::Unknown => Ok(ExaminedEntry::Other),
+        }
     }
 }
 
 /// The type of a directory entry, after following a symlink.
 enum ExaminedEntry {
     File(FileFingerprint),
-    Directory(OwnedFd),
+    /// An open directory, with its real path.
+    Directory(PathBuf, OwnedFd),
     Other,
+}
+
+/// Returns whether `error` lasts until someone changes the entry. A failing disk or a lack of file
+/// descriptors must not take files away from the minions.
+fn is_lasting(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::PermissionDenied)
+        || matches!(Errno::from_io_error(error), Some(Errno::LOOP | Errno::NOTDIR))
 }
 
 /// Converts an `error` from reading `path` below `root` into a `Refused` error that suggests a
 /// remedy.
 fn unreadable(root: &Path, path: &str, error: &io::Error) -> RepositoryError {
     if error.kind() == io::ErrorKind::Other {
-        // The boundary's message already names the link and the remedy.
+        // The message already names the path and the remedy.
         return RepositoryError::Refused(error.to_string());
     }
 
@@ -564,7 +693,12 @@ mod tests {
     fn scan_with(nanoseconds: i64) -> Scan {
         let file = FileFingerprint { inode: (1, 2), changed: (9, nanoseconds), size: 1, mode: 0 };
         let dir = Node::Directory(vec![("init.sls".into(), Node::File(file))]);
-        Scan { top: Arc::new(vec![("web".into(), dir)]), links: Arc::default(), notes: Vec::new() }
+        Scan {
+            top: Arc::new(vec![("web".into(), dir)]),
+            links: Arc::default(),
+            left_out: Arc::default(),
+            notes: Vec::new(),
+        }
     }
 
     #[test]

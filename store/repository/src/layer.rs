@@ -5,7 +5,7 @@
 //! which paths were symlinks.
 
 use crate::boundary::LINKS_MAX;
-use crate::budget::Budget;
+use crate::budget::{Budget, check_path};
 use crate::draft::Draft;
 use crate::engine::{Repository, RepositoryError};
 use crate::overlay::overlay;
@@ -35,6 +35,8 @@ pub struct ImportOptions<'a> {
     /// The git tree of each submodule that was fetched, by its path in the commit. The other
     /// submodules are left out. With `None`, a submodule is refused.
     pub submodules: Option<&'a BTreeMap<String, ObjectId>>,
+    /// Whether a bad link, name or path is left out, instead of refusing the commit (ADR 137).
+    pub is_tolerant: bool,
 }
 
 /// A submodule that a layer needs, and whose content was not available.
@@ -51,7 +53,7 @@ pub struct MissingSubmodule {
 pub struct Imported {
     /// The id of the new commit with the imported files.
     pub layer: ObjectId,
-    /// One message for each path that was left out.
+    /// One message for each broken link.
     pub notes: Vec<String>,
     /// The size of the objects that were added to the repository, in bytes.
     pub stored_bytes: u64,
@@ -83,16 +85,17 @@ pub fn from_commit(
         modes: Modes::default(),
         notes: Vec::new(),
         submodules: import.submodules,
+        is_tolerant: import.is_tolerant,
         missing: BTreeMap::new(),
     };
 
     // Copy the directory that is served.
-    let mut top = match importer.resolve(import.root)? {
+    let mut top = match importer.resolve(import.root)?? {
         Some((real, entry)) if entry.kind == EntryKind::Directory => {
             importer.import_dir("", &real, entry)?
         }
         Some((real, entry)) if entry.kind == EntryKind::Submodule => {
-            importer.leave_out("", &real, entry.id)?;
+            importer.skip_submodule("", &real, entry.id)?;
             importer.draft.add_dir(&Tree::default())?
         }
         _ => {
@@ -128,7 +131,7 @@ pub fn with_previous(
     paths: &[String],
 ) -> Result<ObjectId, RepositoryError> {
     let previous = View::open(Arc::clone(repository), previous)?;
-    let links = previous.modes()?.links;
+    let Modes { links, left_out, .. } = previous.modes()?;
 
     // Make a layer of each path, and overlay them all.
     let mut draft = Draft::default();
@@ -137,7 +140,10 @@ pub fn with_previous(
         let Some(entry) = previous.entry(path)? else { continue };
         let top = nest(&mut draft, path, entry)?;
         let links = entries_below(&links, path).map(|(link, to)| (link.clone(), to.clone()));
-        let modes = Modes { links: links.collect(), ..Modes::default() };
+        let mut modes = Modes { links: links.collect(), ..Modes::default() };
+        for (path, message) in entries_below(&left_out.0, path) {
+            modes.left_out.0.insert(path.clone(), message.clone());
+        }
         layers.push(draft.add_commit(top.id, &modes, Vec::new())?);
     }
     draft.store(&**repository)?;
@@ -241,6 +247,10 @@ pub fn check(view: &View) -> Result<Checked, RepositoryError> {
     Ok(Checked { listing, sizes })
 }
 
+/// The real path and the entry to which a path leads, `None` if it leads nowhere, or the error for
+/// a link that is not allowed.
+type Resolved = Result<Option<(String, Entry)>, RepositoryError>;
+
 /// A walk through a git commit that copies its trees, replacing each symlink with its target.
 struct Importer<'a> {
     view: View,
@@ -255,6 +265,8 @@ struct Importer<'a> {
     notes: Vec<String>,
     /// See [`ImportOptions::submodules`].
     submodules: Option<&'a BTreeMap<String, ObjectId>>,
+    /// See [`ImportOptions::is_tolerant`].
+    is_tolerant: bool,
     missing: BTreeMap<String, MissingSubmodule>,
 }
 
@@ -272,7 +284,7 @@ impl Importer<'_> {
 
     /// Records that `path` in the copy is left out, because the submodule at `real` was not
     /// fetched. Fails if submodules are not allowed.
-    fn leave_out(
+    fn skip_submodule(
         &mut self,
         path: &str,
         real: &str,
@@ -293,17 +305,46 @@ impl Importer<'_> {
         Ok(())
     }
 
+    /// Leaves `path` out of the copy for `reason`. Fails with that reason unless the import is
+    /// tolerant.
+    fn leave_out(&mut self, path: &str, reason: RepositoryError) -> Result<(), RepositoryError> {
+        if !self.is_tolerant {
+            return Err(reason);
+        }
+
+        let served = join(&self.mountpoint, path);
+        self.modes.links.remove(&served);
+        self.budget.leave_out(&mut self.modes.left_out, &served, &reason)
+    }
+
+    /// Returns the directory `id`. A tolerant import skips its invalid names, and records them as
+    /// left out if the directory is being copied to `path`.
+    fn dir(&mut self, id: ObjectId, path: Option<&str>) -> Result<Arc<Tree>, RepositoryError> {
+        match self.view.dir(id, &mut self.budget) {
+            Err(RepositoryError::Refused(_)) if self.is_tolerant => {}
+            read => return read,
+        }
+
+        let mut invalid = Vec::new();
+        let tree = self.budget.read_tree_with(self.view.repository(), id, |name, error| {
+            if path.is_some() {
+                invalid.push((String::from_utf8_lossy(name).replace('/', "\u{fffd}"), error));
+            }
+            Ok(())
+        })?;
+        for (name, error) in invalid {
+            self.leave_out(&join(path.unwrap_or_default(), &name), error.into())?;
+        }
+        Ok(Arc::new(tree))
+    }
+
     /// Copies the directory `dir` with its symlinks resolved, and returns the copy's entry. `path`
     /// is its path in the copy, and `real` is its path in the source commit.
     fn import_dir(&mut self, path: &str, real: &str, dir: Entry) -> Result<Entry, RepositoryError> {
-        if self.ancestors.iter().any(|ancestor| ancestor == real) {
-            return Err(link_loop_error(path));
-        }
-
         self.ancestors.push(real.to_owned());
         let mut tree = Tree::default();
         for (name, entry) in
-            &self.view.dir(dir.id, &mut self.budget).map_err(|error| error.with_path(real))?.entries
+            &self.dir(dir.id, Some(path)).map_err(|error| error.with_path(real))?.entries
         {
             let followed = self.import_entry(&join(path, name), &join(real, name), *entry)?;
             tree.entries.extend(followed.map(|entry| (name.clone(), entry)));
@@ -314,8 +355,8 @@ impl Importer<'_> {
     }
 
     /// Copies one git tree entry, following it if it is a symlink. `path` is its path in the copy,
-    /// and `real` is its path in the source commit. Returns `None`, and adds a note, for a dangling
-    /// link.
+    /// and `real` is its path in the source commit. Returns `None` if the entry is a dangling link
+    /// or is left out.
     fn import_entry(
         &mut self,
         path: &str,
@@ -323,6 +364,9 @@ impl Importer<'_> {
         entry: Entry,
     ) -> Result<Option<Entry>, RepositoryError> {
         let entry = self.mounted(real, entry);
+        if let Err(error) = check_path(&join(&self.mountpoint, path)) {
+            return self.leave_out(path, error).map(|()| None);
+        }
 
         // A link is counted as its target.
         if entry.kind != EntryKind::Link {
@@ -331,10 +375,16 @@ impl Importer<'_> {
 
         match entry.kind {
             EntryKind::File | EntryKind::Executable => Ok(Some(entry)),
+            EntryKind::Directory if self.ancestors.iter().any(|ancestor| ancestor == real) => {
+                self.leave_out(path, link_loop_error(path)).map(|()| None)
+            }
             EntryKind::Directory => self.import_dir(path, real, entry).map(Some),
-            EntryKind::Submodule => self.leave_out(path, real, entry.id).map(|()| None),
+            EntryKind::Submodule => self.skip_submodule(path, real, entry.id).map(|()| None),
             EntryKind::Link => {
-                let resolved = self.resolve(real)?;
+                let resolved = match self.resolve(real)? {
+                    Ok(resolved) => resolved,
+                    Err(error) => return self.leave_out(path, error).map(|()| None),
+                };
                 self.record_link(path, entry)?;
                 if let Some((real, target)) = resolved {
                     return self.import_entry(path, &real, target);
@@ -358,7 +408,7 @@ impl Importer<'_> {
     /// Follows all symlinks in `path` within the commit, and returns the real path and the entry
     /// there. Returns `None` if the path does not exist. A path that leads into a submodule that
     /// was not fetched resolves to that submodule.
-    fn resolve(&mut self, path: &str) -> Result<Option<(String, Entry)>, RepositoryError> {
+    fn resolve(&mut self, path: &str) -> Result<Resolved, RepositoryError> {
         let outside_error = || {
             RepositoryError::Refused(format!(
                 "{path} is a symbolic link to a path outside the repository; commit the target \
@@ -377,7 +427,9 @@ impl Importer<'_> {
             match name.as_str() {
                 "" | "." => continue,
                 ".." => {
-                    real.pop().ok_or_else(outside_error)?;
+                    if real.pop().is_none() {
+                        return Ok(Err(outside_error()));
+                    }
                     continue;
                 }
                 _ => {}
@@ -386,12 +438,10 @@ impl Importer<'_> {
             // Look the name up in the directory that was reached so far.
             let parent = real.last().map_or(top, |(_, entry)| *entry);
             if parent.kind != EntryKind::Directory {
-                return Ok(None);
+                return Ok(Ok(None));
             }
-            let Some(entry) =
-                self.view.dir(parent.id, &mut self.budget)?.entries.get(&name).copied()
-            else {
-                return Ok(None);
+            let Some(entry) = self.dir(parent.id, None)?.entries.get(&name).copied() else {
+                return Ok(Ok(None));
             };
             if entry.kind == EntryKind::Submodule {
                 let dirs = real.iter().map(|(dir, _)| dir.as_str());
@@ -411,12 +461,12 @@ impl Importer<'_> {
             // The entry is a symlink: continue with the components of its target.
             links_followed += 1;
             if links_followed > LINKS_MAX {
-                return Err(link_loop_error(path));
+                return Ok(Err(link_loop_error(path)));
             }
 
             let target = self.budget.read(self.view.repository(), entry.id, ObjectKind::Blob)?;
             if target.starts_with(b"/") || target.len() > PATH_BYTES_MAX {
-                return Err(outside_error());
+                return Ok(Err(outside_error()));
             }
 
             remaining.extend(String::from_utf8_lossy(&target).rsplit('/').map(String::from));
@@ -426,7 +476,7 @@ impl Importer<'_> {
         let entry = real.last().map_or(top, |(_, entry)| *entry);
         let real = real.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("/");
         split_path(&real)?;
-        Ok(Some((real, entry)))
+        Ok(Ok(Some((real, entry))))
     }
 }
 
@@ -435,5 +485,5 @@ pub(crate) fn link_loop_error(path: &str) -> RepositoryError {
 }
 
 pub(crate) fn dangling_link_note(path: &str) -> String {
-    format!("{path} has no content because it is a broken symbolic link")
+    format!("{path} is a broken symbolic link, so only `keep_symlinks` can copy it")
 }

@@ -20,6 +20,7 @@
 
 pub mod boundary;
 mod budget;
+pub mod content;
 pub mod dir;
 mod draft;
 mod engine;
@@ -30,6 +31,7 @@ mod memory;
 mod overlay;
 pub mod passes;
 mod recent;
+pub mod roots;
 mod scratch;
 mod serve;
 mod stream;

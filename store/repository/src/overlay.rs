@@ -69,8 +69,20 @@ impl Merge<'_> {
                 }
             }
 
+            // A path that an earlier layer has left out hides this layer's, as it would in Salt.
             for (name, entry) in entries {
-                by_name.entry(name).or_default().push((layer, entry));
+                if !self.modes.left_out.0.contains_key(&join(path, &name)) {
+                    by_name.entry(name).or_default().push((layer, entry));
+                }
+            }
+
+            for (left_out, message) in entries_below(&self.layer_modes[layer].left_out.0, path) {
+                self.budget.step()?;
+                let name = left_out[path.len()..].trim_start_matches('/');
+                let is_hidden = by_name.get(name).is_some_and(|found| found[0].1.kind.is_file());
+                if !name.contains('/') && !is_hidden {
+                    self.modes.left_out.0.insert(left_out.clone(), message.clone());
+                }
             }
         }
 
@@ -94,10 +106,11 @@ impl Merge<'_> {
 
         // The entry comes from one layer. Copy that layer's modes for it and for everything below
         // it.
-        let Modes { permissions, links } = &self.layer_modes[layer];
+        let Modes { permissions, links, left_out } = &self.layer_modes[layer];
         self.modes.permissions.extend(permissions.get(path).map(|mode| (path.to_owned(), *mode)));
         self.modes.permissions.extend(copy_below(permissions, path));
         self.modes.links.extend(copy_below(links, path));
+        self.modes.left_out.0.extend(copy_below(&left_out.0, path));
         Ok(first)
     }
 }

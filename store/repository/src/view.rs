@@ -5,10 +5,10 @@ use crate::engine::{Repository, RepositoryError};
 use crate::recent::ObjectCache;
 use saltern_system::lock::PrivateMutex;
 use saltern_wire::files::{
-    Commit, Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, split_path,
+    Commit, Entry, EntryKind, LeftOut, Modes, ObjectId, ObjectKind, Root, Tree, split_path,
 };
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The maximum memory for parsed directories in one [`TreeCache`], in bytes. The largest allowed
 /// directory fits.
@@ -48,6 +48,7 @@ pub struct View {
     repository: Arc<dyn Repository>,
     root: Root,
     cache: Arc<TreeCache>,
+    left_out: OnceLock<LeftOut>,
 }
 
 impl View {
@@ -72,11 +73,11 @@ impl View {
         cache: Arc<TreeCache>,
     ) -> Result<Self, RepositoryError> {
         let root = read_root(&*repository, revision)?;
-        Ok(Self { repository, root, cache })
+        Ok(Self { repository, root, cache, left_out: OnceLock::new() })
     }
 
     pub(crate) fn from_root(repository: Arc<dyn Repository>, root: Root) -> Self {
-        Self { repository, root, cache: Arc::default() }
+        Self { repository, root, cache: Arc::default(), left_out: OnceLock::new() }
     }
 
     /// Returns the repository that this view reads from.
@@ -218,6 +219,17 @@ impl View {
     /// Fails if the list of modes is missing or malformed.
     pub fn modes(&self) -> Result<Modes, RepositoryError> {
         read_modes(self.repository(), self.root)
+    }
+
+    /// Returns the paths that could not be published. The other methods treat them as absent.
+    ///
+    /// Fails if the list of modes is missing or malformed.
+    pub fn left_out(&self) -> Result<&LeftOut, RepositoryError> {
+        if let Some(left_out) = self.left_out.get() {
+            return Ok(left_out);
+        }
+        let modes = self.modes()?;
+        Ok(self.left_out.get_or_init(|| modes.left_out))
     }
 
     /// Returns the directory `id`. Reading it is charged to `budget`, unless it is cached.

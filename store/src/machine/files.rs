@@ -28,15 +28,15 @@ use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::{AuditTarget, truncate_audit_text};
 use saltern_model::binary::architecture_of;
 use saltern_model::environment::{
-    Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
-    SOURCE_NAME_BYTES_MAX, SOURCES_MAX,
+    Advance, ENVIRONMENTS_MAX, FILE_WARNINGS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX,
+    REVISIONS_KEPT, SOURCE_NAME_BYTES_MAX, SOURCES_MAX,
 };
 use saltern_model::refusal::FilesRefusal;
 use saltern_wire::binary::{BINARIES_KEPT, BinaryId};
 use saltern_wire::fetch::{RevisionAge, RevisionAges, Revisions};
 use saltern_wire::files::{Environment, ObjectId, Source, SourceKind, TreeKind};
 use saltern_wire::master::MasterList;
-use saltern_wire::stale::{REASON_CHARS_MAX, StaleSource, Staleness};
+use saltern_wire::stale::{MissingSource, REASON_CHARS_MAX, StaleSource, Staleness};
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,6 +104,13 @@ pub(super) fn apply(
             removed_kinds.retain(|kind| advance.sources.iter().all(|source| source.kind != *kind));
             row.stale.retain(|stale| !removed_kinds.contains(&stale.kind));
 
+            // A source is missing only until its first revision.
+            row.stale.retain(|stale| {
+                let is_same =
+                    |source: &Source| source.kind == stale.kind && source.name == stale.source;
+                stale.missing.is_none() || !advance.sources.iter().any(is_same)
+            });
+
             // The operator of a rollback is remembered only while its revision is kept.
             let kept = &row.revisions;
             row.rollback_actors
@@ -113,6 +120,7 @@ pub(super) fn apply(
             }
 
             row.hidden = advance.hidden.iter().take(HIDDEN_FILES_MAX).cloned().collect();
+            row.warnings = advance.warnings.iter().take(FILE_WARNINGS_MAX).cloned().collect();
             if revision.is_staged {
                 staging::stage(tx, row, revision);
             } else {
@@ -132,7 +140,8 @@ pub(super) fn apply(
             require_not_frozen(tx.index, &row)?;
             staging::require_unprotected(&row)?;
             row.retire_current(tx.time);
-            store_and_announce(tx, EnvironmentRow { removed: true, stale: Vec::new(), ..row });
+            row.stale.retain(|stale| stale.missing.is_some());
+            store_and_announce(tx, EnvironmentRow { removed: true, ..row });
         }
         FilesCommand::Protect { tree, environment, protected, newest } => {
             staging::set_protected(tx, *tree, environment, *protected, *newest)?;
@@ -140,8 +149,8 @@ pub(super) fn apply(
         FilesCommand::Promote { tree, environment, version } => {
             staging::promote(tx, *tree, environment, *version)?;
         }
-        FilesCommand::SetStale { tree, environment, kind, reasons } => {
-            set_stale(tx, *tree, environment, *kind, reasons);
+        FilesCommand::SetStale { tree, environment, kind, reasons, missing } => {
+            set_stale(tx, *tree, environment, *kind, reasons, missing);
         }
         FilesCommand::Forget { lost } => drop_lost_revisions(tx, lost),
         FilesCommand::Freeze { tree, environment, reason } => {
@@ -379,7 +388,7 @@ pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, 
         FilesCommand::Promote { tree, environment, version } => {
             ("files.promote", staging::describe_promotion(index, *tree, environment, *version))
         }
-        FilesCommand::SetStale { tree, environment, kind, reasons } => (
+        FilesCommand::SetStale { tree, environment, kind, reasons, .. } => (
             if reasons.is_empty() { "files.current" } else { "files.stale" },
             AuditTarget::Sources { tree: *tree, environment: environment.clone(), kind: *kind },
         ),
@@ -428,19 +437,7 @@ pub(super) fn require_unchanged(
     name: &Environment,
     previous: Option<u64>,
 ) -> Result<EnvironmentRow, CommandError> {
-    let row = index.environments.get(&(tree, name.clone())).cloned();
-    let row = row.unwrap_or_else(|| EnvironmentRow {
-        tree,
-        name: name.clone(),
-        removed: true,
-        protected: false,
-        creator: None,
-        revisions: Vec::new(),
-        stale: Vec::new(),
-        hidden: Vec::new(),
-        rollback_actors: Vec::new(),
-    });
-
+    let row = row_or_empty(index, tree, name);
     if row.newest().map(|newest| newest.version) == previous {
         return Ok(row);
     }
@@ -456,6 +453,22 @@ pub(super) fn require_unchanged(
         None => FilesRefusal::RemovedMeanwhile { tree, environment },
     };
     Err(refusal.into())
+}
+
+fn row_or_empty(index: &Index, tree: TreeKind, name: &Environment) -> EnvironmentRow {
+    let row = index.environments.get(&(tree, name.clone())).cloned();
+    row.unwrap_or_else(|| EnvironmentRow {
+        tree,
+        name: name.clone(),
+        removed: true,
+        protected: false,
+        creator: None,
+        revisions: Vec::new(),
+        stale: Vec::new(),
+        hidden: Vec::new(),
+        warnings: Vec::new(),
+        rollback_actors: Vec::new(),
+    })
 }
 
 /// Fails if the environment in `row` is frozen.
@@ -648,25 +661,33 @@ fn check_holders(
 }
 
 /// Replaces the stale sources of `kind` in an environment with those in `reasons`. Does nothing if
-/// the environment does not exist or is frozen.
+/// the environment is frozen. One that does not exist records only the `missing` sources.
 fn set_stale(
     tx: &mut Transaction<'_>,
     tree: TreeKind,
     name: &Environment,
     kind: SourceKind,
     reasons: &BTreeMap<String, String>,
+    missing: &BTreeMap<String, MissingSource>,
 ) {
-    let row = tx.index.environments.get(&(tree, name.clone()));
+    let mut row = row_or_empty(tx.index, tree, name);
     let is_frozen = of_environment(&tx.index.freezes, tree, name).is_some();
-    let Some(mut row) = row.filter(|row| !row.removed && !is_frozen).cloned() else { return };
+    if is_frozen || (row.removed && row.stale.is_empty() && missing.is_empty()) {
+        return;
+    }
 
     let before: Vec<_> = row.stale.extract_if(.., |stale| stale.kind == kind).collect();
     for (source, reason) in reasons.iter().take(SOURCES_MAX) {
+        let missing = missing.get(source).copied();
+        if row.removed && missing.is_none() {
+            continue;
+        }
+
         let source = format!("{source:.SOURCE_NAME_BYTES_MAX$}");
         let earlier = before.iter().find(|stale| stale.source == source);
         let since = earlier.map_or(tx.time, |stale| stale.since);
         let reason = format!("{reason:.REASON_CHARS_MAX$}");
-        row.stale.push(StaleSource { kind, source, since, reason });
+        row.stale.push(StaleSource { kind, source, since, reason, missing });
     }
 
     environment::put(&mut tx.overlay, &mut tx.index.environments, row);

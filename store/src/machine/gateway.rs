@@ -9,7 +9,8 @@ use crate::error::StoreError;
 use crate::gateway::{Claim, GatewayCommand, GatewayKey, RECENT_CLAIMS_MAX};
 use crate::index::Index;
 use crate::pillar::{SealedSecret, SealedValue};
-use crate::table::{gateway, meta};
+use crate::table::overlay::Read;
+use crate::table::{self, gateway, meta};
 use saltern_model::access::Actor;
 use saltern_model::audit::AuditTarget;
 use saltern_model::key::{KeyRecord, KeyState};
@@ -17,8 +18,11 @@ use saltern_model::refusal::KeyRefusal;
 use saltern_model::secret::{SecretReaders, SecretRecord};
 use saltern_model::stock::{ParkedKey, StockKey};
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::stock::MinionKind;
-use saltern_wire::{MinionId, Ordinal};
+use saltern_wire::fetch::Revisions;
+use saltern_wire::job::Job;
+use saltern_wire::plan::needs_exact_revisions;
+use saltern_wire::stock::{MinionKind, is_state_run};
+use saltern_wire::{JobId, MinionId, Ordinal};
 
 /// Applies a command that concerns the gateway. [`GatewayCommand`] says when each one is refused.
 pub(super) fn apply(
@@ -248,8 +252,8 @@ fn switch(
     key::put(tx, &record);
     tx.effects.push(Effect::Key { record: Box::new(record), deleted: false });
     super::mine::reset_stamps(tx, ordinal)?;
-    crate::table::template_answers::delete(&mut tx.overlay, ordinal)?;
-    crate::table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
+    table::template_answers::delete(&mut tx.overlay, ordinal)?;
+    table::last_good::delete(&mut tx.overlay, &mut tx.index.hosts_by_revision, ordinal)?;
     super::minion::expect_new_incarnation(tx, ordinal)?;
 
     // A native minion starts a job before the masters learn of it, so the other minion must not get
@@ -278,7 +282,9 @@ fn claim(tx: &mut Transaction<'_>, claim: Claim) -> Result<bool, StoreError> {
     }
 
     // The job is offered again, and can be claimed once the earlier run is known to have ended.
-    if super::given_up::blocking_run(&tx.overlay, tx.index, jid, minion)?.is_some() {
+    if super::given_up::blocking_run(&tx.overlay, tx.index, jid, minion)?.is_some()
+        || conflicting_run(&tx.overlay, tx.index, jid, minion)?.is_some()
+    {
         return Ok(false);
     }
 
@@ -287,4 +293,57 @@ fn claim(tx: &mut Transaction<'_>, claim: Claim) -> Result<bool, StoreError> {
     gateway::put_claims(&mut tx.overlay, minion, claims);
     job::accept(tx, &[(jid, minion)])?;
     Ok(true)
+}
+
+/// Returns a job that the stock minion `ordinal` must finish before the job `jid` can be claimed
+/// for it, because one of the two [needs exact revisions](needs_exact_revisions). That job has been
+/// sent already, so two jobs never wait for each other.
+///
+/// Fails if a job's row cannot be read.
+pub(crate) fn conflicting_run(
+    read: &impl Read,
+    index: &Index,
+    jid: JobId,
+    ordinal: Ordinal,
+) -> Result<Option<JobId>, StoreError> {
+    let reader = |jid: JobId| -> Result<Option<Job>, StoreError> {
+        let Some(row) = table::job::get(read, jid)? else { return Ok(None) };
+        Ok(Some(table::job::decode_job(jid, &row.job)?).filter(reads_revisions))
+    };
+
+    let running = index.open.iter().filter(|(_, open)| open.accepted.contains(ordinal.0));
+    let given_up = index.given_up.get(&ordinal).into_iter().flatten();
+    let mut others: Vec<JobId> = running.map(|(other, _)| *other).collect();
+    others.extend(given_up.filter(|(_, run)| run.is_state_run).map(|(other, _)| *other));
+    others.retain(|other| *other != jid);
+    if others.is_empty() || !is_stock(index, ordinal) {
+        return Ok(None);
+    }
+
+    let Some(own) = reader(jid)? else { return Ok(None) };
+    for other in others {
+        if let Some(job) = reader(other)?
+            && (excludes(index, &own, &job) || excludes(index, &job, &own))
+        {
+            return Ok(Some(other));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether a stock minion requests files or pillar for `job`. The check of a rollout names
+/// revisions, but is only a ping there.
+fn reads_revisions(job: &Job) -> bool {
+    is_state_run(&job.function) || (job.revisions.is_some() && !job.function.starts_with("state."))
+}
+
+/// Returns whether `job` must not run beside `reader`, which would get its files and pillar. The
+/// current ones do no harm to a job that runs no states.
+fn excludes(index: &Index, job: &Job, reader: &Job) -> bool {
+    let is_current = |own: &Revisions| {
+        let current = super::files::current_revisions(index);
+        own.files == current.files && own.pillar == current.pillar
+    };
+    needs_exact_revisions(&job.function, &job.keywords)
+        && (is_state_run(&reader.function) || !job.revisions.as_ref().is_none_or(is_current))
 }

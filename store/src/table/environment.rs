@@ -5,7 +5,7 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_model::access::Actor;
-use saltern_model::environment::{FileRevision, HiddenFile, current_of};
+use saltern_model::environment::{FileRevision, FileWarning, HiddenFile, current_of};
 use saltern_wire::LogicalTime;
 use saltern_wire::codec::Encoded;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
@@ -21,8 +21,8 @@ pub(crate) type Environments = BTreeMap<(TreeKind, Environment), EnvironmentRow>
 pub(crate) struct EnvironmentRow {
     pub(crate) tree: TreeKind,
     pub(crate) name: Environment,
-    /// Whether the environment was removed. Its row stays while an open job uses one of its
-    /// revisions.
+    /// Whether the environment was removed or never published. Its row stays while an open job uses
+    /// one of its revisions, or while a source is missing.
     pub(crate) removed: bool,
     /// Whether a new revision is only staged, until it is promoted (ADR 129).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -31,7 +31,7 @@ pub(crate) struct EnvironmentRow {
     /// added it. Each token may add only a limited number of environments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) creator: Option<String>,
-    /// The usable revisions, newest first. A stored row always has at least one.
+    /// The usable revisions, newest first. Only a row with a missing source may have none.
     pub(crate) revisions: Vec<FileRevision>,
     /// The sources whose changes are not being published.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -39,6 +39,9 @@ pub(crate) struct EnvironmentRow {
     /// Up to 20 files that are not served because another source has the same path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) hidden: Vec<HiddenFile>,
+    /// Up to 20 files that were left out, or that were published although they are broken.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<FileWarning>,
     /// The version of each rollback by an operator, with that operator, whose permissions decide
     /// which waiting runs it stops.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -87,9 +90,9 @@ impl EnvironmentRow {
 }
 
 /// Stores an environment's row in both the table and `all`, its in-memory copy. A row without
-/// revisions is deleted from both instead.
+/// revisions and without missing sources is deleted from both instead.
 pub(crate) fn put(overlay: &mut Overlay, all: &mut Environments, row: EnvironmentRow) {
-    if row.revisions.is_empty() {
+    if row.revisions.is_empty() && row.stale.iter().all(|stale| stale.missing.is_none()) {
         overlay.delete(Table::Environments, row.key());
         all.remove(&(row.tree, row.name));
     } else {

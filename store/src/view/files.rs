@@ -16,6 +16,7 @@ use saltern_wire::binary::BinaryId;
 use saltern_wire::fetch::{EnvironmentStop, RevisionAge, Revisions};
 use saltern_wire::files::{Environment, ObjectId, SourceKind, TreeKind};
 use saltern_wire::job::Job;
+use saltern_wire::stale::StaleSource;
 use saltern_wire::{LogicalTime, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -40,6 +41,25 @@ impl Tables {
     pub fn environment(&self, tree: TreeKind, name: &Environment) -> Option<EnvironmentRecord> {
         let live = self.live();
         environment_record(&live.index, live.index.environments.get(&(tree, name.clone()))?)
+    }
+
+    /// Returns the stale sources of an environment, which need not exist.
+    pub fn stale_sources(&self, tree: TreeKind, name: &Environment) -> Vec<StaleSource> {
+        let live = self.live();
+        let row = live.index.environments.get(&(tree, name.clone()));
+        row.map(|row| row.stale.clone()).unwrap_or_default()
+    }
+
+    /// Returns the configured sources of the pillar that have never been published, each with its
+    /// environment.
+    pub fn missing_pillar_sources(&self) -> Vec<(Environment, StaleSource)> {
+        let live = self.live();
+        let mut found = Vec::new();
+        for row in live.index.environments.values().filter(|row| row.tree == TreeKind::Pillar) {
+            let missing = row.stale.iter().filter(|stale| stale.missing.is_some());
+            found.extend(missing.map(|stale| (row.name.clone(), stale.clone())));
+        }
+        found
     }
 
     /// Returns the environments that have watched directories, each with its tree and the name of
@@ -188,6 +208,7 @@ fn environment_record(index: &Index, row: &EnvironmentRow) -> Option<Environment
         earlier,
         stale: row.stale.clone(),
         hidden: row.hidden.clone(),
+        warnings: row.warnings.clone(),
         freeze: of_environment(&index.freezes, row.tree, &row.name).map(|row| row.freeze.clone()),
     })
 }

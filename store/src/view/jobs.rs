@@ -4,6 +4,7 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::job_catalog::{JobKind, JobSearch};
 use crate::kv::{Kv, Table};
+use crate::machine::gateway::conflicting_run;
 use crate::machine::given_up::blocking_run;
 use crate::returns::{ReturnDefect, decode_opaque_body};
 use crate::table::{job, returns};
@@ -486,6 +487,18 @@ impl Tables {
         ordinal: Ordinal,
     ) -> Result<Option<JobId>, StoreError> {
         self.read_checked(|live| blocking_run(&live.kv, &live.index, jid, ordinal))
+    }
+
+    /// Returns the job that the stock minion `ordinal` must finish before it can be sent the job
+    /// `jid`, because one of the two belongs to a plan or a rollout.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn conflicting_run(
+        &self,
+        jid: JobId,
+        ordinal: Ordinal,
+    ) -> Result<Option<JobId>, StoreError> {
+        self.read_checked(|live| conflicting_run(&live.kv, &live.index, jid, ordinal))
     }
 
     /// Returns the minions that may accept the job `jid` but have not yet, so that it can be

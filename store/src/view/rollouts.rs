@@ -19,6 +19,7 @@ use saltern_model::rollout::{
 };
 use saltern_wire::health_check::{HEALTH_TAG, UNCHECKED_KEY};
 use saltern_wire::job::OutcomeKind;
+use saltern_wire::stock::STOCK_KEY;
 use saltern_wire::{JobId, Ordinal, Value, cast};
 
 /// The maximum number of returns that one view reads to explain failures, or for a notice.
@@ -159,6 +160,14 @@ impl Tables {
             if record.outcome.kind == OutcomeKind::OutputDropped {
                 first_dropped.get_or_insert(record.minion);
                 continue;
+            }
+
+            if record.outcome.value[HEALTH_TAG].get(STOCK_KEY).is_some() {
+                return Ok(Some(format!(
+                    "stock minions such as {} run no health checks, so the rollout only verifies \
+                     that their states succeed and that they keep answering",
+                    record.minion
+                )));
             }
 
             let is_unchecked = record.outcome.value[HEALTH_TAG][UNCHECKED_KEY] == true;

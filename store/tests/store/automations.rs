@@ -49,6 +49,7 @@ fn cause(revision: u64) -> Cause {
         event: event(revision),
         tag: "shop".into(),
         earlier_rules: Vec::new(),
+        calls: Vec::new(),
         due_ms: None,
         metadata: None,
         step: None,

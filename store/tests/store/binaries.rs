@@ -41,6 +41,7 @@ fn upload_of(number: u8) -> Advance {
         subject: format!("version {number}"),
         forced: false,
         hidden: Vec::new(),
+        warnings: Vec::new(),
         restores: None,
         replaces: None,
     }

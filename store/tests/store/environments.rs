@@ -51,6 +51,7 @@ fn advance(replica: &TestReplica, number: u8) -> Advance {
         subject: format!("change {number}"),
         forced: false,
         hidden: Vec::new(),
+        warnings: Vec::new(),
         restores: None,
         replaces: None,
     }
@@ -314,6 +315,7 @@ fn a_rollback_freezes_its_environment() {
             environment: Environment::base(),
             kind: SourceKind::Remote,
             reasons: [("states.git".to_owned(), "no route".to_owned())].into(),
+            missing: [].into(),
         })
     };
     replica.run(set_stale()).unwrap();

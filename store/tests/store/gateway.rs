@@ -1,5 +1,6 @@
 //! Tests the rules for stock minions: claims, imported keys, and the switch of an adopted host.
 
+use crate::staging::{Scene, commit};
 use crate::wording::refusal_kind;
 use crate::world::{
     TestReplica, TestStorage, bootstrap, job, minion_id, outcome, public_key, record_return,
@@ -10,6 +11,7 @@ use saltern_model::stock::StockKey;
 use saltern_store::command::{Command, JobCommand, KeyCommand, RefusalKind, Reply};
 use saltern_store::gateway::{Claim, GatewayCommand, RECENT_CLAIMS_MAX};
 use saltern_store::pillar::SealedValue;
+use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::stock::MinionKind;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
@@ -220,4 +222,73 @@ fn an_adopted_host_switches_both_ways_and_no_job_goes_to_both_minions() {
     replica.run(switch(MinionKind::Stock, false)).unwrap();
     assert!(!wins(&mut replica, offered, 3), "the native minion may have started the job");
     assert_eq!(replica.tables.key(&minion_id("web")), Some(stock));
+}
+
+#[test]
+fn a_plan_never_overlaps_with_another_state_run() {
+    let mut replica = cluster();
+    let finish = |replica: &mut TestReplica, jid| {
+        replica.run(record_return(1, return_parts(jid, &outcome("done", true)))).unwrap();
+    };
+    let earlier = open_state_run(&mut replica, 1);
+    let plan = Job { function: "state.plan".into(), ..job(replica.now, 2, &[1], 60_000) };
+    replica.run(Command::Job(JobCommand::Open { job: sign(&plan) })).unwrap();
+    let later = open_state_run(&mut replica, 3);
+    let ping = replica.open_job(4, &[1]);
+
+    assert_eq!([earlier, plan.jid].map(|jid| wins(&mut replica, jid, 1)), [true, false]);
+    finish(&mut replica, earlier);
+    assert_eq!([plan.jid, later, ping].map(|jid| wins(&mut replica, jid, 2)), [true, false, true]);
+    finish(&mut replica, plan.jid);
+    assert!(wins(&mut replica, later, 3));
+}
+
+/// Returns a cluster with the stock minion `web`, in which commit 1 is current and 2 is staged.
+fn cluster_with_staged_revision() -> TestReplica {
+    let mut scene = Scene::new();
+    scene.push([2]);
+    scene.0.run(import(&[("web", Accepted)])).unwrap();
+    scene.0
+}
+
+/// Opens a job of `function` for `web`, with the files of the commit `number` if there is one.
+fn open_at(replica: &mut TestReplica, slot: u64, function: &str, number: Option<u8>) -> JobId {
+    let revisions = number.map(|number| {
+        let mut revisions = replica.tables.revisions();
+        revisions.files.insert(Environment::base(), commit(number));
+        revisions
+    });
+    let job = Job { function: function.into(), revisions, ..job(replica.now, slot, &[1], 60_000) };
+    replica.run(Command::Job(JobCommand::Open { job: sign(&job) })).unwrap();
+    job.jid
+}
+
+#[test]
+fn a_staged_plan_never_overlaps_with_a_job_that_reads_files_or_pillar() {
+    let mut replica = cluster_with_staged_revision();
+    let script = open_at(&mut replica, 1, "cmd.script", Some(1));
+    let plan = open_at(&mut replica, 2, "state.plan", Some(2));
+    let pillar = open_at(&mut replica, 3, "pillar.items", Some(1));
+    let kill = open_at(&mut replica, 4, "saltutil.kill_job", None);
+    let check = open_at(&mut replica, 5, "state.check", Some(2));
+
+    assert_eq!([script, plan].map(|jid| wins(&mut replica, jid, 1)), [true, false]);
+    give_up(&mut replica, script);
+    assert_eq!([plan, pillar].map(|jid| wins(&mut replica, jid, 2)), [true, false]);
+    assert_eq!([kill, check].map(|jid| wins(&mut replica, jid, 3)), [true, true]);
+
+    give_up(&mut replica, plan);
+    assert!(!wins(&mut replica, pillar, 4), "the plan still decides the minion's revisions");
+    replica.run(record_return(1, return_parts(plan, &outcome("done", true)))).unwrap();
+    assert!(wins(&mut replica, pillar, 5));
+}
+
+#[test]
+fn a_plan_with_the_current_revisions_runs_beside_scripts() {
+    let mut replica = cluster_with_staged_revision();
+
+    for (slot, function) in [(1, "cmd.script"), (2, "state.plan"), (3, "cmd.script")] {
+        let jid = open_at(&mut replica, slot, function, Some(1));
+        assert!(wins(&mut replica, jid, slot), "{function}");
+    }
 }

@@ -62,6 +62,7 @@ fn an_event_has_the_cause_of_its_job_only_if_the_job_targets_the_sender() {
         event: Cursor { revision: 2, position: 0 },
         tag: "b".into(),
         earlier_rules: Vec::new(),
+        calls: Vec::new(),
         due_ms: None,
         metadata: None,
         step: None,

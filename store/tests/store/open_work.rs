@@ -529,6 +529,7 @@ fn a_freeze_of_dev_pauses_work_that_does_not_name_it_only_for_those_who_control_
             subject: "first".into(),
             forced: false,
             hidden: Vec::new(),
+            warnings: Vec::new(),
             restores: None,
             replaces: None,
         };

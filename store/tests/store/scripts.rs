@@ -331,7 +331,8 @@ impl ScriptRunner {
                     reasons.insert(source.to_owned(), reason.to_owned());
                 }
                 let tree = TreeKind::Files;
-                Command::Files(FilesCommand::SetStale { tree, environment, kind, reasons })
+                let missing = BTreeMap::new();
+                Command::Files(FilesCommand::SetStale { tree, environment, kind, reasons, missing })
             }
             "bootstrap" => bootstrap(),
             // `token SECRET` creates a join token for new masters. `ttl` is in seconds.
@@ -487,6 +488,7 @@ impl ScriptRunner {
             rule,
             event,
             earlier_rules: Vec::new(),
+            calls: Vec::new(),
             due_ms: None,
             metadata: None,
             step: None,
@@ -546,6 +548,7 @@ impl ScriptRunner {
             subject: "a change".into(),
             forced: false,
             hidden: Vec::new(),
+            warnings: Vec::new(),
             restores: None,
             replaces: None,
         };

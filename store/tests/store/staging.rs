@@ -69,6 +69,7 @@ impl Scene {
             subject: format!("change {number}"),
             forced: false,
             hidden: Vec::new(),
+            warnings: Vec::new(),
             restores,
             replaces: None,
         }

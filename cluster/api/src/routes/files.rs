@@ -53,7 +53,7 @@ pub async fn environments(
         let protected = record.protected;
         let staged = record.staged.first().cloned();
         let staged_for_ms = record.staged.last().map(|first| cast::millis(now.since(first.time)));
-        let EnvironmentRecord { tree, name, current, stale, hidden, freeze, .. } = record;
+        let EnvironmentRecord { tree, name, current, stale, hidden, warnings, freeze, .. } = record;
         let holders = masters
             .iter()
             .filter(|master| survey.holds(master.id, tree, current.commit) == Some(true));
@@ -67,6 +67,7 @@ pub async fn environments(
             current,
             stale,
             hidden,
+            warnings,
             freeze,
         }
     };

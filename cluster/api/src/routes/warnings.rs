@@ -4,7 +4,7 @@ use super::Api;
 use saltern_api_types::ClusterWarning;
 use saltern_api_types::reactor::{failure_text, is_failing, is_rule, pause_text};
 use saltern_api_types::stall::{RuleLoop, STALL_CHECK, Stall, StallKind};
-use saltern_model::access::ReadScope;
+use saltern_model::access::{Provider, ReadScope};
 use saltern_model::automation::orchestration::OrchestrationSummary;
 use saltern_model::automation::window::WindowView;
 use saltern_model::automation::{Automation, DefinitionKind, PauseReason};
@@ -16,9 +16,9 @@ use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum number of environments whose hidden files get a warning. Branches tend to repeat
-/// those of `base`.
-const HIDDEN_WARNINGS_MAX: usize = 5;
+/// The maximum number of environments whose hidden or broken files get a warning. Branches tend to
+/// repeat those of `base`.
+const ENVIRONMENT_WARNINGS_MAX: usize = 5;
 
 /// The maximum number of automations that get a warning.
 const RULE_WARNINGS_MAX: usize = 5;
@@ -77,6 +77,8 @@ pub(super) fn collect(
         });
     }
     warnings.extend(hidden_sls_files(api));
+    warnings.extend(broken_files(api));
+    warnings.extend(missing_providers(api, master_list));
     warnings.extend(super::certificates::warnings(api));
     warnings.extend(super::clock::warning(super::clock::status(api)));
 
@@ -145,6 +147,34 @@ pub(super) fn collect(
     warnings
 }
 
+/// Returns a warning for each identity provider that an access rule names, and that this master
+/// lacks. A restore brings back the rules, but not the master's configuration.
+fn missing_providers(api: &Api, master_list: &MasterList) -> Vec<ClusterWarning> {
+    let rules = api.consensus.tables().access_rules();
+    let mut warnings = Vec::new();
+    for (provider, is_configured) in [
+        (Provider::Ldap, api.providers.ldap.is_some()),
+        (Provider::Pam, api.providers.pam.is_some()),
+        (Provider::Oidc, api.providers.oidc.is_some()),
+    ] {
+        if !is_configured && rules.rules.iter().any(|rule| rule.provider == provider) {
+            warnings.push(ClusterWarning {
+                check: "access".into(),
+                subject: master_name(Some(master_list), api.consensus.id()),
+                text: format!(
+                    "access rules name the provider {provider}, which this master lacks, so their \
+                     users cannot sign in here"
+                ),
+                remedy: format!(
+                    "set auth_{provider} in master.yaml and restart, or remove the rules"
+                ),
+                is_error: false,
+            });
+        }
+    }
+    warnings
+}
+
 /// Returns a warning for each environment in which one source hides an SLS file of another. Other
 /// files get none, because most repositories have a README.
 fn hidden_sls_files(api: &Api) -> Vec<ClusterWarning> {
@@ -161,7 +191,24 @@ fn hidden_sls_files(api: &Api) -> Vec<ClusterWarning> {
             is_error: false,
         })
     });
-    warnings.take(HIDDEN_WARNINGS_MAX).collect()
+    warnings.take(ENVIRONMENT_WARNINGS_MAX).collect()
+}
+
+/// Returns a warning for each environment with files that are broken or were left out.
+fn broken_files(api: &Api) -> Vec<ClusterWarning> {
+    let environments = api.consensus.tables().environments();
+    let warnings = environments.iter().filter_map(|record| {
+        Some(ClusterWarning {
+            check: "sources".into(),
+            subject: format!("{}/{}", record.tree, record.name),
+            text: record.warnings.first()?.message.clone(),
+            remedy: "fix the file, or exempt it with sls_check_ignore or file_ignore_glob; \
+                     `saltern files environments` lists such files"
+                .into(),
+            is_error: false,
+        })
+    });
+    warnings.take(ENVIRONMENT_WARNINGS_MAX).collect()
 }
 
 /// Returns a warning for the first few `stalls`, and one that counts the others.

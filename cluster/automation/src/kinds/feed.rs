@@ -87,6 +87,7 @@ pub(super) fn skip_gap(row: &Automation, gap: Cursor) -> Step {
         event: gap,
         tag: "salt/gap".into(),
         earlier_rules: Vec::new(),
+        calls: Vec::new(),
         due_ms: None,
         metadata: None,
         step: None,

@@ -168,7 +168,7 @@ impl RuleKind {
         let mut reasons = Vec::new();
         let mut to_render = Vec::new();
         for event in events {
-            let mut reason = skip_reason(tables, id, &self.rule, filter, event, now)?
+            let mut reason = skip_reason(tables, &self.rule, filter, event, now)?
                 .or_else(|| exceeded_quota(&*context.replica, event));
             if reason.is_none() && self.has_just_reacted(tables, &builder.step, event, now)? {
                 reason = Some(SkipReason::OnceWithin);
@@ -188,9 +188,15 @@ impl RuleKind {
             }
 
             // An earlier event of this batch may have come from the same sender.
-            let calls = rendered.next().unwrap_or_default();
+            let mut calls = rendered.next().unwrap_or_default();
             if self.has_just_reacted(tables, &builder.step, event, now)? {
                 builder.push(skip(cause, SkipReason::OnceWithin))?;
+                continue;
+            }
+
+            let has_cycle = reaction::remove_cycles(&row.definition, event, &mut calls);
+            if has_cycle && calls.is_empty() {
+                builder.push(skip(cause, SkipReason::OwnCause))?;
                 continue;
             }
 
@@ -206,6 +212,11 @@ impl RuleKind {
             if acts && self.rule.once_within_ms.is_some() {
                 let time = Value::from(now.unix_micros());
                 builder.step.memory.insert(sender_name(event), Some(time.into()));
+            }
+
+            // The record lists the calls that were made. The rule's totals show that one was not.
+            if has_cycle {
+                builder.push(skip(cause_of(id, event), SkipReason::OwnCause))?;
             }
         }
         Ok(())

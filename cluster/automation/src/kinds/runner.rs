@@ -304,6 +304,7 @@ fn final_step(
         tag: String::new(),
         rule: row.definition.id.clone(),
         earlier_rules: Vec::new(),
+        calls: Vec::new(),
         due_ms: None,
         metadata: None,
         step: None,

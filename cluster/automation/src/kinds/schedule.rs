@@ -329,6 +329,7 @@ fn cause(id: &AutomationId, due_ms: u64) -> Cause {
         event: Cursor::default(),
         tag: String::new(),
         earlier_rules: Vec::new(),
+        calls: Vec::new(),
         due_ms: Some(due_ms),
         metadata: None,
         step: None,

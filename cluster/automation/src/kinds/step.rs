@@ -82,6 +82,7 @@ pub(super) fn without_event(row: &Automation, action: Action) -> Decision {
         event: Cursor::default(),
         tag: String::new(),
         earlier_rules: Vec::new(),
+        calls: Vec::new(),
         due_ms: None,
         metadata: None,
         step: None,

@@ -71,6 +71,7 @@ pub(super) struct Execution {
     /// The positions of the finished states, in the order in which they finished.
     finished: Vec<u32>,
     finished_set: BTreeSet<u32>,
+    warnings: Vec<String>,
 }
 
 impl Execution {
@@ -79,6 +80,7 @@ impl Execution {
         let states: Vec<Arc<State>> = low.states().cloned().map(Arc::new).collect();
         let positions = states.iter().map(|state| state.tag()).zip(0..).collect();
         let mut execution = Self {
+            warnings: low.warnings.clone(),
             main: Run::new(low, options),
             main_pending: None,
             lanes: Vec::new(),
@@ -99,6 +101,11 @@ impl Execution {
     /// Returns the pending call of the state at `position`, if it has one.
     pub(super) fn pending_at(&self, position: u32) -> Option<&Pending> {
         self.pending().find(|pending| pending.position == position).map(Arc::as_ref)
+    }
+
+    /// Returns the mistakes that were tolerated when the states were rendered.
+    pub(super) fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// Returns the states, by position.

@@ -480,17 +480,18 @@ impl Session {
     fn report_next(&mut self, round: &Round<'_>, draft: &mut Draft) {
         let Some((position, finished)) = self.execution.finished(self.reported) else { return };
 
-        // As in a state run, the first result has the warnings about stale environments.
-        let mut stale = Vec::new();
+        // As in a state run, the first result has the warnings about the whole run.
+        let mut of_run = Vec::new();
         if self.reported == 0 {
-            stale = self.arguments.stale_warnings(&self.revisions);
+            of_run = self.arguments.stale_warnings(&self.revisions);
+            of_run.extend_from_slice(self.execution.warnings());
         }
 
         let stored = &mut self.steps[position as usize];
         let entry = result_entry(round, finished, &stored.step, |entry| {
-            if !stale.is_empty() {
+            if !of_run.is_empty() {
                 let mut warnings = entry["warnings"].as_array().cloned().unwrap_or_default();
-                warnings.extend(stale.into_iter().map(Value::String));
+                warnings.extend(of_run.into_iter().map(Value::String));
                 entry["warnings"] = warnings.into();
             }
             self.values.mask_result(entry, position as usize);

@@ -233,6 +233,7 @@ async fn the_first_step_warns_about_a_stale_environment() {
         source: "the directories on master m1".into(),
         since: saltern_wire::LogicalTime::ZERO,
         reason: "they could not be checked".into(),
+        missing: None,
     });
     let jid = scene.world.jobs.new_jid();
     let run = Command::Automation(AutomationCommand::Run(RunnerAction { jid, call, work }));

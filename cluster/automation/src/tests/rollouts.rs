@@ -104,6 +104,7 @@ pub(super) fn publish(world: &World, number: u8) {
         subject: format!("change {number}"),
         forced: false,
         hidden: Vec::new(),
+        warnings: Vec::new(),
         restores: None,
         replaces: None,
     };

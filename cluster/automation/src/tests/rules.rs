@@ -301,6 +301,35 @@ async fn a_rule_that_triggers_itself_stops_at_once_or_after_eight_reactions() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cycle_does_not_stop_the_other_calls_of_its_rule() {
+    let world = World::new(&shop("shop/*", json!({ "files": ["echo.sls", "job.sls"] })));
+    let _driver = world.start();
+
+    let order = world.send("shop/order");
+    pass(1).await;
+
+    let [echo] = &world.events("shop/echo")[..] else { panic!("the cycle has not been stopped") };
+    assert_eq!(world.causes(), [order, echo.cursor()]);
+    assert_eq!(world.skipped(SkipReason::OwnCause), 1);
+    assert_eq!(world.record(echo.cursor()).skipped, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_trigger_each_other_are_made_once_in_each_chain() {
+    let world = World::new(&json!({ "reactor": [
+        { "start": "job.sls" },
+        { "salt/job/*/new": { "name": "shop", "files": ["a.sls", "b.sls"] } },
+    ]}));
+    let _driver = world.start();
+
+    world.send("start");
+    pass(5).await;
+
+    // The first job is followed by `a` and then `b`, and by `b` and then `a`.
+    assert_eq!(world.opened().len(), 1 + 4);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failure_affects_only_its_own_file_and_event() {
     let world = World::new(&shop("shop/*", json!({ "files": ["broken.sls", "job.sls"] })));
     let _driver = world.start();

@@ -481,3 +481,22 @@ impl Replica for SetClocks {
         self.replica.propose(request).await
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_that_starts_paused_catches_nothing_up_and_no_push_changes_its_pause() {
+    let definitions = |argument: &str| {
+        every_ten_seconds(&json!({ "start_paused": true, "missed": "all", "args": [argument] }))
+    };
+    let world = World::new(&definitions("first"));
+    let _driver = world.start();
+    world.push(&definitions("edited"));
+    pass(35).await;
+    assert!(world.opened().is_empty());
+
+    world.apply(AutomationCommand::SetPaused { id: id("shop"), paused: false });
+    world.push(&definitions("edited"));
+    world.push(&definitions("first"));
+    pass(15).await;
+
+    assert_eq!(world.due_seconds(), [0, 10]);
+}

@@ -11,12 +11,13 @@ use super::calls::Caller;
 use super::{RETRY_AFTER_MS, Sessions, SessionsState};
 use crate::inbox::unreadable_table_error;
 use crate::submit::{JobOrigin, JobSpec, Jobs};
+use crate::watch::changes::planned_outcome;
 use saltern_model::freeze::NAMED_MAX;
 use saltern_store::Tables;
 use saltern_system::lock::Mutex;
 use saltern_wire::freeze::{Blocks, FreezeOwner, MinionFreezes};
 use saltern_wire::function::Invocation;
-use saltern_wire::plan::{HASH_KEY, PlanId, STARTUP_KEYWORD, StartupStates};
+use saltern_wire::plan::{HASH_KEY, NOT_IN_PLAN, PlanId, STARTUP_KEYWORD, StartupStates};
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogIndex, Map, Ordinal, RequestId};
@@ -129,9 +130,7 @@ pub(super) async fn plan(
             "the plan exceeds the limit of {HASHES_MAX} states for this minion; plan fewer SLS \
              files at a time"
         ),
-        None => "the plan has no states for this minion, because the minion was offline or failed \
-                 during planning, or the plan has expired; make a new plan with `saltern plan`"
-            .into(),
+        None => NOT_IN_PLAN.into(),
     };
 
     Err(CallError::Invalid(reason))
@@ -146,21 +145,11 @@ fn read_plan_hashes(
     id: PlanId,
     ordinal: Ordinal,
 ) -> Result<Option<Vec<String>>, CallError> {
-    let Some(record) =
-        tables.return_of(&id.jid, ordinal).map_err(|error| unreadable_table_error(&error))?
-    else {
+    let outcome =
+        planned_outcome(tables, id, ordinal).map_err(|error| unreadable_table_error(&error))?;
+    let Some(states) = outcome.as_ref().and_then(|outcome| outcome.value.as_object()) else {
         return Ok(None);
     };
-
-    if let Some(within) = id.within {
-        let opened =
-            tables.job_opened_at(&id.jid).map_err(|error| unreadable_table_error(&error))?;
-        if opened.is_none_or(|opened| record.recorded.since(opened) > within) {
-            return Ok(None);
-        }
-    }
-
-    let Some(states) = record.outcome.value.as_object() else { return Ok(None) };
     Ok(states
         .values()
         .map(|entry| entry[HASH_KEY].as_str()?.get(..HASH_BYTES).map(str::to_owned))

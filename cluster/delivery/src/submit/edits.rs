@@ -10,7 +10,7 @@ use saltern_model::access::Actor;
 use saltern_wire::LogIndex;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
-use saltern_wire::plan::APPLY_PLAN;
+use saltern_wire::plan::{APPLY_PLAN, STAGED_KEYWORD};
 use saltern_wire::stale::Staleness;
 use saltern_wire::target::{Budget, Target};
 
@@ -54,10 +54,17 @@ impl Jobs {
         call: &Invocation,
         targets: &RoaringBitmap,
     ) -> bool {
+        // A plan keeps this argument, and needs a permission for it, only if a revision is staged.
+        let without_staged = || {
+            let mut call = call.clone();
+            call.keywords.shift_remove(STAGED_KEYWORD);
+            call
+        };
+
         matches!(revisions, RevisionSource::Current | RevisionSource::Latest)
             && Revisions::are_needed_by(call)
             && call.function != APPLY_PLAN
-            && !is_forbidden(self.replica.tables(), actor, call, targets)
+            && !is_forbidden(self.replica.tables(), actor, &without_staged(), targets)
     }
 
     /// Returns whether `target` needs the pillar, as far as the budget for inline work can tell.

@@ -330,6 +330,7 @@ fn cause_of_machine_job(started: &StartedRunner) -> Cause {
     let step = WorkflowStep { name: started.call.function.clone(), user: started.user().into() };
     Cause {
         earlier_rules: started.cause.iter().flat_map(Cause::rules).cloned().collect(),
+        calls: started.cause.as_ref().map(|cause| cause.calls.clone()).unwrap_or_default(),
         step: Some(Box::new(step)),
         payer: started.cause.as_ref().and_then(|cause| cause.payer.clone()),
         ..Cause::of(AutomationId::of_runner(started.jid))

@@ -19,6 +19,7 @@ use saltern_store::view::PlanFinding;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::cast;
 use saltern_wire::fetch::Revisions;
+use saltern_wire::job::Outcome;
 use saltern_wire::plan::{AT_KEYWORD, PLAN, PlanId};
 use saltern_wire::state_run::{fingerprint, outline};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
@@ -97,6 +98,23 @@ pub fn changes(
         unmatched_of_job(tables, &stored.job).into_iter().filter(|one| scope.contains(&one.minion)),
     );
     Ok(Some(changes))
+}
+
+/// Returns the outcome of the plan `id` on the minion `ordinal`. Returns `None` if the minion has
+/// not returned, or only after the plan's cut-off.
+///
+/// Fails if the tables cannot be read.
+pub fn planned_outcome(
+    tables: &Tables,
+    id: PlanId,
+    ordinal: Ordinal,
+) -> Result<Option<Outcome>, StoreError> {
+    let Some(record) = tables.return_of(&id.jid, ordinal)? else { return Ok(None) };
+    let Some(within) = id.within else { return Ok(Some(record.outcome)) };
+
+    let opened = tables.job_opened_at(&id.jid)?;
+    let is_timely = opened.is_some_and(|opened| record.recorded.since(opened) <= within);
+    Ok(is_timely.then_some(record.outcome))
 }
 
 /// Returns the drift of the minions in `scope`, which is the states that a plan (a dry run) found

@@ -51,6 +51,8 @@ pub struct HistoryFacts {
     pub behind: Option<JobId>,
     /// The given-up state run because of which a stock minion cannot be sent this job.
     pub given_up_run: Option<JobId>,
+    /// The job that a stock minion must finish first, because a plan has to run alone.
+    pub conflicting_run: Option<JobId>,
     /// Whether the job is offered to no further minion, because its rule is paused.
     pub is_held_by_pause: bool,
     /// Whether the job is not offered, because of an unconfirmed jump of the masters' clocks.
@@ -116,6 +118,7 @@ pub fn gather_facts(
         ordered: stored.batch_policy.is_some_and(|policy| policy.ordered),
         behind: tables.blocking_job(jid, ordinal),
         given_up_run: tables.blocking_given_up_run(jid, ordinal)?,
+        conflicting_run: tables.conflicting_run(jid, ordinal)?,
         is_held_by_pause: tables.is_held_by_pause(&jid),
         is_suspended: tables.is_suspended(&jid),
         progress,
@@ -230,6 +233,12 @@ fn opened_step(facts: &HistoryFacts) -> HistoryStep {
 fn slot_step(facts: &HistoryFacts) -> Option<HistoryStep> {
     if let (Some(earlier), Progress::Waiting) = (facts.given_up_run, facts.progress.0) {
         let text = format!("the minion must first finish job {earlier}, which was given up");
+        return Some(step(None, HistoryStepKind::Slot, text));
+    }
+    if let (Some(earlier), Progress::Waiting | Progress::Expired) =
+        (facts.conflicting_run, facts.progress.0)
+    {
+        let text = format!("the stock minion must first finish job {earlier}");
         return Some(step(None, HistoryStepKind::Slot, text));
     }
     if let Some(earlier) = facts.behind {
@@ -640,6 +649,7 @@ mod tests {
             ordered: false,
             behind: None,
             given_up_run: None,
+            conflicting_run: None,
             is_held_by_pause: false,
             is_suspended: false,
             progress: (Progress::Waiting, at(0)),

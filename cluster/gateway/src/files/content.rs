@@ -23,7 +23,7 @@ use std::sync::Arc;
 use tokio::sync::OnceCell;
 
 /// The size of each part of a download except the last, in bytes. It is Salt's `file_buffer_size`.
-const PART_BYTES: usize = 1 << 20;
+pub(super) const PART_BYTES: usize = 1 << 20;
 
 /// The number of parts whose successors are remembered. It allows for a download by every minion
 /// of a large fleet at once.
@@ -184,7 +184,7 @@ fn compress(data: &[u8], level: u32) -> io::Result<Vec<u8>> {
 }
 
 /// Reads [`PART_BYTES`] of a file from `offset` on, or less at the end of the file.
-async fn read_part(
+pub(super) async fn read_part(
     context: &Context,
     minion: &Minion,
     revision: ObjectId,

@@ -3,7 +3,7 @@
 use super::unanswered;
 use saltern_fileserver::Files;
 use saltern_repository::{Listing, ObjectCache, View};
-use saltern_wire::files::{EntryKind, Modes, ObjectId, TreeKind, entries_below};
+use saltern_wire::files::{EntryKind, LeftOut, Modes, ObjectId, TreeKind, entries_below};
 use saltern_wire::session::CallError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,10 +71,18 @@ impl Index {
         Some((entry.id, mode.unwrap_or(entry.kind.default_mode())))
     }
 
-    /// Returns the files whose paths begin with `prefix`.
+    /// Returns the paths that could not be published.
+    pub(super) fn left_out(&self) -> &LeftOut {
+        &self.modes.left_out
+    }
+
+    /// Returns the files whose paths begin with `prefix`. The paths that were left out follow, so
+    /// that neither a glob nor a list of sources skips them in silence.
     pub(super) fn files<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         let entries = beginning_with(&self.entries, prefix);
-        entries.filter(|(_, entry)| entry.kind.is_file()).map(|(path, _)| path)
+        let published = entries.filter(|(_, entry)| entry.kind.is_file()).map(|(path, _)| path);
+        let left_out = beginning_with(&self.left_out().0, prefix).map(|(path, _)| path);
+        published.chain(left_out)
     }
 
     /// Returns the directories whose paths begin with `prefix`.
@@ -98,8 +106,9 @@ impl Index {
 
     /// Estimates the memory that the index uses, in bytes.
     fn bytes(&self) -> usize {
-        let Modes { permissions, links } = &self.modes;
+        let Modes { permissions, links, left_out } = &self.modes;
         let paths = self.entries.keys().chain(permissions.keys()).chain(links.keys());
+        let paths = paths.chain(left_out.0.keys()).chain(left_out.0.values());
         paths.chain(links.values()).fold(ENTRY_BYTES, |sum, path| sum + path.len() + ENTRY_BYTES)
     }
 }

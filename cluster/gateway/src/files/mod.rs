@@ -11,13 +11,16 @@ mod upload;
 use crate::context::{Context, Minion, parse};
 use crate::memo::Memo;
 use crate::pinning::{self, RunningJob};
-use content::{Downloads, File, Hashes};
+use content::{Downloads, File, Hashes, PART_BYTES, read_part};
 use index::{Index, Indexes};
 use lru::LruCache;
 use saltern_salt_protocol::{Packed, packed};
+use saltern_sls::data;
 use saltern_system::lock::Mutex;
+use saltern_system::panic;
 use saltern_wire::fetch::{FileRequest, FileResponse, Revisions};
-use saltern_wire::files::{Environment, split_path};
+use saltern_wire::files::{Environment, ObjectId, split_path};
+use saltern_wire::health_check::{MISSPELLED_TEST_SUFFIX, TEST_SUFFIX, sls_of};
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::{Map, Ordinal, Value, master_options};
 use serde::Deserialize;
@@ -144,6 +147,37 @@ impl FileService {
         }
     }
 
+    /// Returns the paths of the test files in `revision` that have health checks for an SLS that
+    /// `is_wanted`. Fails if this master cannot read the revision now.
+    pub(crate) async fn health_checks(
+        &self,
+        context: &Context,
+        minion: &Minion,
+        revision: ObjectId,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<String>, CallError> {
+        let index = self.indexes.get(&context.files, revision).await?;
+        let paths: Vec<&str> = (index.files(""))
+            .filter(|path| path.ends_with(TEST_SUFFIX) || path.ends_with(MISSPELLED_TEST_SUFFIX))
+            .filter(|path| is_wanted(&sls_of(path)))
+            .collect();
+
+        let mut with_checks = Vec::new();
+        for path in paths {
+            // A test file that was left out may have checks.
+            if index.file(path).is_none() {
+                with_checks.push(path.to_owned());
+                continue;
+            }
+
+            let content = read_part(context, minion, revision, path, 0).await?;
+            if panic::spawn_blocking(move || may_have_checks(&content)).await.unwrap_or(true) {
+                with_checks.push(path.to_owned());
+            }
+        }
+        Ok(with_checks)
+    }
+
     /// Returns the revisions from which `minion` is served now, and whether a job has pinned them.
     async fn revisions_for(
         &self,
@@ -181,6 +215,9 @@ impl FileService {
 
     /// Returns the index of the requested environment, which is empty if there is no such
     /// environment, and the requested file if it exists.
+    ///
+    /// Fails with `Invalid` if the file, or a part of the directory that `file.recurse` lists, was
+    /// left out.
     async fn look_up(
         &self,
         context: &Context,
@@ -193,6 +230,14 @@ impl FileService {
         };
 
         let index = self.indexes.get(&context.files, revision).await?;
+        let refuse = |error: std::io::Error| CallError::Invalid(error.to_string());
+        if index.file(&path).is_none() {
+            index.left_out().check(&path).map_err(refuse)?;
+        }
+        if let Some(dir) = request.prefix.as_ref().filter(|prefix| prefix.ends_with('/')) {
+            index.left_out().check_directory(dir).map_err(refuse)?;
+        }
+
         let file = index.file(&path).map(|(id, mode)| File { revision, path, id, mode });
         Ok((index, file))
     }
@@ -224,6 +269,14 @@ impl FileService {
             _ => Err(CallError::Invalid(format!("{cmd:.80} is not a request for files"))),
         }
     }
+}
+
+/// Returns whether the test file that begins with `content` has a `check` section, or is invalid.
+fn may_have_checks(content: &[u8]) -> bool {
+    let test = data::load(&String::from_utf8_lossy(content), true).map(|test| data::to_json(&test));
+    let Ok(Value::Object(sections)) = test else { return true };
+    content.len() == PART_BYTES
+        || sections.keys().any(|name| !matches!(name.as_str(), "given" | "render" | "apply"))
 }
 
 /// Fails with `Invalid` if the freeze of a restore stands, and the request `cmd` belongs to no job.

@@ -9,7 +9,6 @@
 //! authenticated minion, whatever the fields of the request say.
 
 mod events;
-mod last_good;
 mod mine;
 mod peers;
 mod returns;
@@ -18,6 +17,7 @@ pub(crate) use events::is_direct_event;
 pub(crate) use returns::record;
 
 use crate::context::{Context, Minion, parse};
+use crate::files::FileService;
 use crate::pillar::PillarService;
 use saltern_salt_protocol::{Packed, packed};
 use saltern_wire::session::CallError;
@@ -33,10 +33,11 @@ pub(crate) struct Reports {
 }
 
 /// The minion that has sent a request, and the services that the request needs.
-struct Sender<'a> {
-    context: &'a Context,
-    pillar: &'a PillarService,
-    minion: &'a Minion,
+pub(crate) struct Sender<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) files: &'a FileService,
+    pub(crate) pillar: &'a PillarService,
+    pub(crate) minion: &'a Minion,
 }
 
 /// A field in which Salt accepts a text or a list of texts.
@@ -48,19 +49,16 @@ enum Texts {
 }
 
 impl Reports {
-    /// Serves the request `cmd` of `minion`, and returns the reply.
+    /// Serves the request `cmd` of `sender`, and returns the reply.
     ///
     /// Fails with `Invalid` if the request is unknown, malformed or refused, and with another
     /// `CallError` if the cluster cannot serve it now.
     pub(crate) async fn handle(
         &self,
-        context: &Context,
-        pillar: &PillarService,
-        minion: &Minion,
+        sender: &Sender<'_>,
         cmd: &str,
         fields: Map,
     ) -> Result<Packed, CallError> {
-        let sender = &Sender { context, pillar, minion };
         let done = |()| Value::Bool(true);
 
         let reply = match cmd {

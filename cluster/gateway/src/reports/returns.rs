@@ -1,16 +1,17 @@
 //! Records the returns of stock minions: those of jobs, and those of runs that the minion has
 //! started itself, which get a job first.
 //!
-//! **Invariants.** An outcome depends only on the return's value, `retcode` and `success`. A return
-//! that is repeated, or recovered through another master, is therefore a duplicate and no conflict.
+//! **Invariants.** An outcome depends only on the job, and on the return's value, `retcode` and
+//! `success`. A return that is repeated, or recovered through another master, is thus a duplicate.
 //! The exception is a return whose value a master has withheld, because it could not mask it.
 
 use super::{Sender, hash, invalid, is_trimmed, unexpected_response};
 use crate::context::{Context, Minion, unreadable};
 use crate::pillar::{MaskError, mask_texts};
+use crate::plans;
 use saltern_model::sealed_call::mask_reported_call;
 use saltern_wire::function::Invocation;
-use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict, ScheduledRun};
+use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart, ReturnVerdict, ScheduledRun};
 use saltern_wire::lowstate::KEYWORDS_MARK;
 use saltern_wire::run_report::{RunReport, RunVerdict, SALT_CALL, UNNUMBERED};
 use saltern_wire::sealed_call::hidden_in_return;
@@ -21,6 +22,7 @@ use saltern_wire::value::MASK;
 use saltern_wire::{JobId, Value, catalog};
 use serde::Deserialize;
 use serde_json::json;
+use std::time::Duration;
 
 /// The functions that return the arguments of a minion's running jobs.
 const JOB_LISTS: [&str; 3] = ["saltutil.find_job", "saltutil.is_running", "saltutil.running"];
@@ -40,6 +42,9 @@ const PARTS_PER_CALL: usize = 4;
 /// The number of times that the parts of a return are sent. One round may not complete a return
 /// during which the minion's quota runs out.
 const SEND_ATTEMPTS: usize = 3;
+
+/// The time that this master may take to catch up with the one that has sent a job.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The fields of the request `_return`.
 #[derive(Default, Deserialize)]
@@ -84,20 +89,31 @@ fn mask_listed_jobs(jobs: &mut Value) {
     listed.extend((!call.keywords.is_empty()).then(|| call.keywords.into()));
 }
 
-/// Masks the credentials among the arguments of the job `jid` in `value`, which is its return.
+/// Returns the job `jid`, or `None` if it is no longer stored. The job decides how its return is
+/// judged, so a master that lacks it first catches up with the log.
+async fn read_job(context: &Context, jid: JobId) -> Result<Option<Job>, CallError> {
+    let read = || context.tables().decoded_job(&jid).map_err(unreadable);
+    if let Some(job) = read()? {
+        return Ok(Some(job));
+    }
+
+    context.consensus.confirm(CATCH_UP_TIMEOUT).await.map_err(|_| CallError::NoQuorum)?;
+    read()
+}
+
+/// Masks the credentials among the arguments of `job` in `value`, which is its return.
 ///
-/// Fails if the job cannot be read, or if this master lacks the key for its arguments.
+/// Fails if this master lacks the key for the job's arguments.
 async fn mask_credentials(
     context: &Context,
-    jid: JobId,
+    job: Option<&Job>,
     value: &mut Value,
 ) -> Result<(), CallError> {
-    let job = context.tables().decoded_job(&jid).map_err(unreadable)?;
     let Some(job) = job.filter(|job| sensitive::is_among(&job.arguments, &job.keywords)) else {
         return Ok(());
     };
 
-    match context.opened_call(&job) {
+    match context.opened_call(job) {
         Ok(call) => mask_texts(hidden_in_return(&call), value).await,
         Err(SensitiveError::NoKey(_)) => Err(CallError::Unknown),
         Err(_) => Ok(()),
@@ -147,11 +163,15 @@ pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(),
         }
         None => sent.jid.parse().map_err(invalid)?,
     };
-    mask_credentials(sender.context, jid, &mut sent.value).await?;
+    let job = read_job(sender.context, jid).await?;
+    mask_credentials(sender.context, job.as_ref(), &mut sent.value).await?;
 
-    let outcome = crate::translate::check_outcome(sender.context, jid, sent.into_outcome())?;
+    let mut outcome = crate::translate::check_outcome(job.as_ref(), sent.into_outcome());
+    if let Some(job) = &job {
+        plans::complete(sender.context, sender.files, sender.minion, job, &mut outcome).await?;
+    }
     if is_state_run {
-        super::last_good::note_return(sender.context, sender.minion, jid, &outcome).await;
+        crate::last_good::note_return(sender.context, sender.minion, jid, &outcome).await;
     }
     record(sender.context, sender.minion, jid, &outcome).await
 }

@@ -7,8 +7,10 @@
 mod pace;
 mod recovery;
 
-use crate::context::{Context, Minion};
+use crate::context::{Context, Minion, unreadable};
 use crate::keys::Keys;
+use crate::last_good;
+use crate::outcomes::refusal;
 use crate::queries::Query;
 use crate::reports;
 use crate::services::{BUSY, Services, crypto_failed, network};
@@ -16,7 +18,6 @@ use crate::translate::{Translation, translate};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use pace::Pace;
-use saltern_delivery::inbox::unreadable_table_error;
 use saltern_delivery::sessions::stock::StockSession;
 use saltern_model::stock::{Finding, QueryAnswer};
 use saltern_pubsub::zmq::stock::PublishConnection;
@@ -24,6 +25,7 @@ use saltern_salt_protocol::{ProtocolError, Publication, Recipient};
 use saltern_store::gateway::Claim;
 use saltern_wire::io::draw;
 use saltern_wire::job::{Job, Progress};
+use saltern_wire::plan::needs_exact_revisions;
 use saltern_wire::session::{CallError, ToMinion};
 use saltern_wire::stock::{StockConfig, StockReport};
 use saltern_wire::{JobId, Map, MinionId, Value, fault_point};
@@ -223,13 +225,24 @@ impl Subscription<'_> {
         }
 
         // The claim would be refused, and would cost a log entry each time the job is offered.
-        let earlier = context.tables().blocking_given_up_run(job.jid, self.minion.ordinal);
-        if earlier.map_err(|error| unreadable_table_error(&error))?.is_some() {
+        let tables = context.tables();
+        if tables.blocking_given_up_run(job.jid, self.minion.ordinal).map_err(unreadable)?.is_some()
+            || tables.conflicting_run(job.jid, self.minion.ordinal).map_err(unreadable)?.is_some()
+        {
             return Ok(());
         }
 
         // An answer needs the claim too, because another master may decide differently.
-        let translation = translate(context, self.minion, job).await?;
+        let mut translation = translate(context, self.minion, job).await?;
+        if matches!(translation, Translation::Publish { .. })
+            && self.would_redirect_own_run(job).await?
+        {
+            translation = Translation::Answer(refusal(
+                "this stock minion is running states of its own, which would get the revisions of \
+                 this job; try again when that run has ended",
+            ));
+        }
+
         let claim = Claim {
             jid: job.jid,
             minion: self.minion.ordinal,
@@ -242,6 +255,9 @@ impl Subscription<'_> {
 
         match translation {
             Translation::Answer(outcome) => {
+                if outcome.success {
+                    last_good::note_return(context, self.minion, job.jid, &outcome).await;
+                }
                 reports::record(context, self.minion, job.jid, &outcome).await?;
             }
             Translation::Publish { function, arguments, keywords } => {
@@ -252,10 +268,24 @@ impl Subscription<'_> {
         Ok(())
     }
 
+    /// Returns whether `job` belongs to a plan or a rollout with other revisions than the current
+    /// ones, while the minion runs states of its own. That run would continue with the job's files.
+    ///
+    /// Fails if the minion does not answer.
+    async fn would_redirect_own_run(&self, job: &Job) -> Result<bool, CallError> {
+        let is_exact = needs_exact_revisions(&job.function, &job.keywords);
+        let Some(own) = job.revisions.as_ref().filter(|_| is_exact) else { return Ok(false) };
+        let current = self.services.context.tables().revisions();
+        if own.files == current.files && own.pillar == current.pillar {
+            return Ok(false);
+        }
+        Ok(self.ask(Query::FindOwnRun).await.ok_or(BUSY)? == Finding::Found)
+    }
+
     /// Returns whether job `jid` waits for a master to claim it for the minion.
     fn is_unclaimed(&self, jid: JobId) -> Result<bool, CallError> {
         let progress = self.services.context.tables().progress_of(&jid, self.minion.ordinal);
-        let progress = progress.map_err(|error| unreadable_table_error(&error))?;
+        let progress = progress.map_err(unreadable)?;
         Ok(matches!(progress, Some((Progress::Waiting, _))))
     }
 

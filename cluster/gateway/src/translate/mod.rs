@@ -3,6 +3,7 @@
 //! A native minion enforces some of the cluster's rules itself. Salt knows none of them, so the
 //! gateway applies them just before it claims the job:
 //!
+//! - [`plans`] turns the jobs of plans and rollouts into calls that Salt has.
 //! - `unsupported` refuses the functions and arguments that Salt lacks or would ignore.
 //! - The [`authoriser`] applies what the catalog declares differently for stock minions.
 //! - `arguments` makes Salt bind the arguments in the way in which they were authorized.
@@ -16,13 +17,14 @@ mod tests;
 mod unsupported;
 
 use crate::context::{Context, Minion};
-use saltern_delivery::inbox::unreadable_table_error;
+use crate::outcomes::{outcome, refusal};
+use crate::plans;
 use saltern_wire::authoriser;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::freeze::RunSource;
 use saltern_wire::function::Invocation;
-use saltern_wire::job::{Job, Outcome, OutcomeKind};
-use saltern_wire::plan::DEPLOY;
+use saltern_wire::job::{Job, Outcome};
+use saltern_wire::plan::{DEPLOY, PLAN, needs_exact_revisions};
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::state_run::{
@@ -59,10 +61,7 @@ pub(crate) async fn translate(
 
     let call = match opened.and_then(|call| call_for_salt(call, job.may_run_anything)) {
         Ok(call) => call,
-        Err(reason) => {
-            let value = format!("{REFUSED_PREFIX}{reason}").into();
-            return Ok(Translation::Answer(outcome(value, false)));
-        }
+        Err(reason) => return Ok(Translation::Answer(refusal(&reason))),
     };
 
     if applies_states(&call) {
@@ -70,6 +69,10 @@ pub(crate) async fn translate(
         if let Some(outcome) = stopped_run(&minion.id, RunSource::of(job), restrictions) {
             return Ok(Translation::Answer(outcome));
         }
+    }
+
+    if let Some(outcome) = plans::answer(context, minion, job)? {
+        return Ok(Translation::Answer(outcome));
     }
 
     let Invocation { function, arguments, keywords } = with_job_variable(call, job.jid);
@@ -88,47 +91,34 @@ fn with_job_variable(mut call: Invocation, jid: JobId) -> Invocation {
     call
 }
 
-/// Returns the outcome to record for job `jid`. That is `returned`, unless Salt reports a success
-/// for a state run that has failed, for a disabled highstate, or for a deployment that the minion's
-/// test mode has turned into a dry run.
-///
-/// Fails if the tables cannot be read.
-pub(crate) fn check_outcome(
-    context: &Context,
-    jid: JobId,
-    returned: Outcome,
-) -> Result<Outcome, CallError> {
-    let read_job =
-        || context.tables().decoded_job(&jid).map_err(|error| unreadable_table_error(&error));
+/// Returns the outcome to record for `job`, which is `None` if it is no longer stored. That is
+/// `returned`, unless Salt reports a success for a state run that has failed, for a disabled
+/// highstate, or for a deployment, an applied plan or a rollback that the minion's test mode has
+/// turned into a dry run.
+pub(crate) fn check_outcome(job: Option<&Job>, returned: Outcome) -> Outcome {
     let verdict = returned.judge_state_run();
-    if verdict == StateRunVerdict::LeftOut
-        && read_job()?.is_none_or(|job| can_be_left_out(&job.function))
-    {
-        return Ok(left_out(returned.value));
-    }
-    if verdict == StateRunVerdict::Failed
-        && returned.success
-        && read_job()?.is_some_and(|job| job.excerpt.state_call.is_some())
-    {
-        return Ok(outcome(returned.value, false));
+    if verdict == StateRunVerdict::LeftOut && job.is_none_or(|job| can_be_left_out(&job.function)) {
+        return left_out(returned.value);
     }
 
+    let Some(job) = job.filter(|_| returned.success) else { return returned };
+    let is_exact = needs_exact_revisions(&job.function, &job.keywords);
+    if verdict == StateRunVerdict::Failed && (is_exact || job.excerpt.state_call.is_some()) {
+        return outcome(returned.value, false);
+    }
+
+    let must_apply = job.function == DEPLOY || (is_exact && job.function != PLAN);
     let states = outline(&returned.value).unwrap_or_default();
-    if !returned.success || states.iter().all(StateOutline::is_in_order) {
-        return Ok(returned);
-    }
-
-    let job = read_job()?;
     let has_changed = states.iter().any(|state| state.status == StateStatus::Changed);
-    if has_changed || job.is_none_or(|job| job.function != DEPLOY) {
-        return Ok(returned);
+    if !must_apply || has_changed || states.iter().all(StateOutline::is_in_order) {
+        return returned;
     }
 
     let refusal = format!(
         "{REFUSED_PREFIX}no state was applied, because the minion did only a dry run; remove \
-         `test: true` from its configuration, grains, pillar or states, and deploy again"
+         `test: true` from its configuration, grains, pillar or states, and try again"
     );
-    Ok(outcome(vec![refusal].into(), false))
+    outcome(vec![refusal].into(), false)
 }
 
 /// Returns the call with which Salt does what `call` asks for. `may_run_anything` is whether the
@@ -136,6 +126,7 @@ pub(crate) fn check_outcome(
 ///
 /// Fails with the reason for the operator if there is no such call, or the caller may not make it.
 fn call_for_salt(call: Invocation, may_run_anything: bool) -> Result<Invocation, String> {
+    let call = plans::rewrite(call)?;
     unsupported::check_function(&call)?;
     authoriser::check_for_stock(&call, may_run_anything).map_err(|denied| denied.to_string())?;
 
@@ -183,9 +174,4 @@ fn stopped_run(
 /// Returns the outcome of a state run that was left out, with `value` as its reason.
 fn left_out(value: Value) -> Outcome {
     Outcome { retcode: RETCODE_LEFT_OUT, ..outcome(value, false) }
-}
-
-fn outcome(value: Value, success: bool) -> Outcome {
-    let retcode = i32::from(!success);
-    Outcome { kind: OutcomeKind::Finished, success, retcode, value, duration_ms: 0 }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use saltern_wire::LogicalTime;
 use saltern_wire::freeze::{Blocks, Freeze, FreezeOwner, MinionFreezes};
+use saltern_wire::health_check::HEALTH_KEYWORD;
 use saltern_wire::state_run::was_not_attempted;
 use serde_json::json;
 
@@ -45,6 +46,29 @@ fn calls_are_rewritten_into_salts_form() {
 }
 
 #[test]
+fn a_plan_is_a_dry_run_and_its_application_leaves_the_test_mode_to_the_minion() {
+    let queue = arguments::QUEUE_LENGTH;
+    let real = json!(["state.apply", [], {"mods": "web", "queue": queue}]);
+    let dry = |mods: &str| json!(["state.apply", [], {"mods": mods, "queue": queue, "test": true}]);
+
+    let of_rollout = |line: &str| {
+        let mut call = typed(line);
+        call.keywords.insert(HEALTH_KEYWORD.into(), json!(0.0));
+        call
+    };
+
+    for (call, expected) in [
+        (typed("state.plan web leftovers=True at=7 staged=files/base"), dry("web")),
+        (positional("state.plan", &json!(["test=False", null, null])), dry("test=False")),
+        (of_rollout("state.apply_plan 1 web at=7"), real.clone()),
+        (of_rollout("state.apply mods=web queue=True"), real),
+        (of_rollout("state.check mods=web"), json!(["test.ping", [], {}])),
+    ] {
+        assert_eq!(published(call), expected);
+    }
+}
+
+#[test]
 fn a_positional_argument_never_becomes_a_keyword() {
     for hostile in [json!("runas=root"), json!("é.1=\n"), json!({"__kwarg__": true, "a": 1})] {
         let named = published(positional("cmd.run", &json!([hostile])));
@@ -82,8 +106,14 @@ fn mine_send_does_not_fall_back_to_a_function_that_was_not_authorized() {
 #[test]
 fn what_salt_lacks_or_would_ignore_is_refused_by_name() {
     for (line, part) in [
-        ("state.plan web", "plans"),
-        ("state.apply web __healthy_for__=5", "rollouts"),
+        ("state.plan web test=False", "no argument test"),
+        ("state.plan web Test=False", "no argument Test"),
+        ("state.plan web localconfig=/a", "no argument localconfig"),
+        ("state.plan web mods=db", "too many positional"),
+        ("state.plan web time_limit=5", "time_limit"),
+        ("state.apply_plan 1 web mock=True", "no argument mock"),
+        ("state.check web", "tests of states"),
+        ("state.apply web __healthy_for__=5", "--healthy-for"),
         ("schedule.job_status", "schedule.list"),
         ("state.deploy web time_limit=5", "time_limit"),
         ("state.apply failhard=True", "failhard"),
@@ -136,6 +166,8 @@ fn only_what_salt_takes_for_a_dry_run_passes_a_freeze() {
     for (line, expected) in [
         ("state.apply", true),
         ("state.deploy web", true),
+        ("state.apply_plan 1 web", true),
+        ("state.plan web False", false),
         ("state.apply Test=True test=False", true),
         ("state.apply Mock=True", true),
         ("state.single test.nop a mock=True", true),

@@ -6,18 +6,17 @@
 use saltern_sls::data::from_json;
 use saltern_wire::binary::UPGRADE;
 use saltern_wire::function::Invocation;
-use saltern_wire::health_check::HEALTH_KEYWORD;
-use saltern_wire::plan::{APPLY_PLAN, PLAN};
 
 /// The remedy for a feature that has no counterpart in Salt.
 const ADOPT: &str = "switch the host to the native minion with `saltern minion adopt`";
 
 /// The arguments of built-in functions that Salt accepts and ignores. Each row has the beginning of
 /// the functions' names, the parameter and the remedy.
-const IGNORED_BY_SALT: [(&str, &str, &str); 7] = [
+const IGNORED_BY_SALT: [(&str, &str, &str); 8] = [
     ("cmd.script", "source_hash", "fetch the script with file.managed, and use cmd.run"),
     ("pkg.", "lock_timeout", "remove it"),
     ("state.", "failhard", "set failhard in the states or in the minion's configuration"),
+    ("state.", "strict", "remove it, or target only native minions"),
     ("state.", "time_limit", "remove it, and end a long run with `saltern job kill`"),
     ("state.run_request", "test", "see the dry run with state.check_request"),
     ("state.sls_id", "exclude", "remove it"),
@@ -29,10 +28,6 @@ pub(super) fn check_function(call: &Invocation) -> Result<(), String> {
     let function = call.function.as_str();
     let has_arguments = !call.arguments.is_empty() || !call.keywords.is_empty();
     let (feature, remedy) = match function {
-        _ if call.keywords.contains_key(HEALTH_KEYWORD) => {
-            ("rollouts", "run state.apply with --batch")
-        }
-        PLAN | APPLY_PLAN => ("plans", "run state.apply with test=True, and then without it"),
         "state.check" => ("tests of states", ADOPT),
         "state.shadow" => ("shadow mode", ADOPT),
         "state.dismiss_leftovers" => ("leftovers", ADOPT),

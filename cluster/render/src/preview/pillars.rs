@@ -30,6 +30,8 @@ struct RenderedPillar {
     external: Vec<Value>,
     /// The SLS names from `master_tops`, by environment.
     tops: BTreeMap<String, Vec<String>>,
+    /// The mistakes that were tolerated, as the caller may read them.
+    warnings: Vec<String>,
 }
 
 impl Session {
@@ -67,7 +69,11 @@ impl Session {
             }
         }
 
+        let mut warnings = branch.as_ref().map(|new| new.warnings.clone()).unwrap_or_default();
+        warnings.retain(|new| current.as_ref().is_ok_and(|old| !old.warnings.contains(new)));
+
         Ok(MinionData {
+            warnings,
             grains,
             secrets,
             may_hide_change: branch.as_ref().is_some_and(|new| new.has_placeholders || !is_real),
@@ -174,8 +180,25 @@ impl Session {
             external.push(placeholder::for_pillar(&data, &data));
         }
 
+        let describe = |warning: &RenderError| match warning {
+            RenderError::Broken { place, .. } if !self.is_admin() => {
+                format!("{}: only admins see this warning", place.as_deref().unwrap_or("pillar"))
+            }
+            RenderError::Broken { cause, .. } | RenderError::Later(cause) => {
+                format!("pillar: {cause}")
+            }
+        };
+        let warnings = merged.warnings.iter().map(describe).collect();
+
         let has_listed = host.reads.lock().lists.contains_key(environment);
-        Ok(RenderedPillar { data: merged.data, paths, has_listed, external, ..Default::default() })
+        Ok(RenderedPillar {
+            data: merged.data,
+            paths,
+            has_listed,
+            external,
+            warnings,
+            ..Default::default()
+        })
     }
 
     /// Returns whether the rendering of `pillar` has read anything that differs in the branch.

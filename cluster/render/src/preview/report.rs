@@ -6,8 +6,9 @@ use roaring::RoaringBitmap;
 use saltern_api_types::preview::{Preview, PreviewChange, PreviewGroup, PreviewReason};
 use saltern_sls::secrets::Secrets;
 use saltern_wire::MinionId;
+use saltern_wire::text::plural;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum total size of the distinct changes, in bytes.
 const CHANGES_BYTES_MAX: usize = 4 << 20;
@@ -35,6 +36,10 @@ pub(super) struct ReportBuilder {
     cut: RoaringBitmap,
     /// The changed minions, by the reason why their changes may be inaccurate.
     doubts: Reasons,
+    /// The minions for which the branch has new warnings, by warning.
+    warnings: Reasons,
+    /// Those of `changed` that are reported as failed, because one of their states would fail.
+    partly_failed: BTreeSet<MinionId>,
 }
 
 /// A change as the first of its minions has it.
@@ -56,13 +61,22 @@ impl ReportBuilder {
             Verdict::Unchanged => self.unchanged.push(minion),
             Verdict::Failed(reason) => self.failed.add(minion, &reason),
             Verdict::Unknown(reason) => self.unknown.add(minion, &reason),
-            Verdict::Changed { changes, is_cut, doubt } => {
+            Verdict::Warned(verdict, warnings) => {
+                for warning in BTreeSet::from_iter(warnings) {
+                    self.warnings.add(minion.clone(), &warning);
+                }
+                self.add(minion, *verdict);
+            }
+            Verdict::Changed { changes, is_cut, doubt, failure } => {
                 let index = self.changed.len() as u32;
                 for found in changes {
                     self.add_change(index, found);
                 }
                 self.cut.extend(is_cut.then_some(index));
-                if let Some(doubt) = doubt {
+                if let Some(failure) = failure {
+                    self.failed.add(minion.clone(), &format!("{failure} (this fails one state)"));
+                    self.partly_failed.insert(minion.clone());
+                } else if let Some(doubt) = doubt {
                     self.doubts.add(minion.clone(), &doubt);
                 }
                 self.changed.push(minion);
@@ -91,6 +105,12 @@ impl ReportBuilder {
             uncertain.extend(minions);
         }
         uncertain.sort();
+
+        for PreviewReason { reason, minions } in self.warnings.finish() {
+            let minions = plural(minions.len() as u64, "minion");
+            notices.push(format!("new warning for {minions}: {reason}"));
+        }
+        self.changed.retain(|minion| !self.partly_failed.contains(minion));
 
         Preview {
             groups,

@@ -240,6 +240,7 @@ impl MasterAccess for ReactionHost {
                 }
                 paths.into_iter().collect()
             }
+            (WorkerRequest::MasterOption(name), Some(_)) => self.master.option(&name)?,
             (WorkerRequest::Now, _) => io.clock.wall_unix_micros().into(),
             (WorkerRequest::Random, _) => u64::from_be_bytes(draw(&*io.entropy)).into(),
             (WorkerRequest::Log { level, message: says }, _) => {
@@ -268,6 +269,8 @@ impl MasterAccess for ReactionHost {
                 WorkerRequest::Has(_)
                 | WorkerRequest::Call(_)
                 | WorkerRequest::Foreign { .. }
+                | WorkerRequest::MasterOption(_)
+                | WorkerRequest::RootHas { .. }
                 | WorkerRequest::Hide(_)
                 | WorkerRequest::Preview(_)
                 | WorkerRequest::Gpg(_)

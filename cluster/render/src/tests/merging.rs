@@ -82,20 +82,48 @@ async fn a_source_that_fails_fails_the_pillar_and_its_output_is_only_for_admins(
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_command_gets_no_shell_if_python_shell_is_zero() {
+/// Returns the output of `cmd.run` with `arguments` in a pillar template, or the error.
+async fn output_of_command(arguments: &str) -> Result<String, String> {
     let config = PillarConfig { host_access: true, ..PillarConfig::default() };
     let fixture = Fixture::with_config(config).await;
-    fixture.push_app("app: {{ salt['cmd.run']('echo a; echo b', python_shell=0) | json }}").await;
+    fixture.push_app(&format!("app: {{{{ salt.cmd.run({arguments}) | json }}}}")).await;
 
     let revisions = fixture.pillars.current_revisions().await.unwrap();
     let request = RenderRequest::plain(&fixture.minion, &revisions);
     let rendering =
         Rendering::prepare(&fixture.pillars.master, request, RenderPermit::new(None)).unwrap();
     let render = move || rendering.render(None).map(|merged| unpack_to_json(merged.data));
-    let pillar = tokio::task::spawn_blocking(render).await.unwrap().unwrap();
+    let pillar = tokio::task::spawn_blocking(render).await.unwrap();
+    Ok(pillar.map_err(|error| format!("{error:?}"))?["app"].as_str().unwrap().to_owned())
+}
 
-    assert_eq!(pillar["app"], "a; echo b");
+#[tokio::test(start_paused = true)]
+async fn a_command_obeys_and_ignores_the_arguments_that_salt_does() {
+    for (arguments, expected) in [
+        ("'echo a; echo b', python_shell=0, user='ignored'", "a; echo b"),
+        ("'pwd', cwd='/usr', quiet=True", "/usr"),
+        ("'pwd; cat', '/usr', 'input', python_shell=True", "/usr\ninput"),
+        ("'echo $0', shell='/bin/bash', python_shell=True", "/bin/bash"),
+        ("'echo $A-$B-$C', env={'A': 1, 'B': None, 'C': True}, python_shell=True", "1--True"),
+        ("'echo $A$B', env=[{'A': 'a'}, {'B': 'b'}], python_shell=True", "ab"),
+        ("'pwd', runas=salt.cmd.run('id -un')", "/"),
+    ] {
+        assert_eq!(output_of_command(arguments).await.expect(arguments), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_fails_for_an_argument_that_is_neither_obeyed_nor_safe_to_ignore() {
+    for (name, value) in [
+        ("runas", "'other'"),
+        ("run_as", "'other'"),
+        ("test", "True"),
+        ("umask", "77"),
+        ("cwd", "'usr'"),
+    ] {
+        let error = output_of_command(&format!("'pwd', {name}={value}")).await.unwrap_err();
+        assert!(error.contains(&format!("the argument {name} ")), "{error}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,13 +5,17 @@ mod caching;
 mod environments;
 mod errors;
 mod jobs;
+mod left_out;
+mod master_options;
 mod merging;
+mod missing;
 mod options;
 mod orchestrations;
 mod preview;
 mod reactions;
 mod repositories;
 mod secrets;
+mod warnings;
 
 use crate::Pillars;
 use saltern_config::pillar::PillarConfig;

@@ -290,3 +290,17 @@ async fn a_map_of_machines_takes_neither_syntax_nor_secrets_from_its_pillar() {
     assert!(render("b.map").await.unwrap_err()[0].contains("b.map contains a secret"));
     assert!(render("c.map").await.unwrap_err()[0].contains("base has no file c.map"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_tolerated_mistake_is_stored_with_the_states_or_refused_under_strict() {
+    let fixture = Fixture::start().await;
+    let source = "a: {test.nop: [], require: [test: b]}\nb: test.nop";
+
+    let request = fixture.orchestration(source).await;
+    let low = fixture.pillars.reactions().compile_orchestration(request).await.unwrap().unwrap();
+    assert!(low.warnings[0].starts_with("o.sls:1: "), "{:?}", low.warnings);
+
+    fixture.set(json!({"strict": true})).await;
+    let request = fixture.orchestration(source).await;
+    assert!(fixture.errors_of(request).await.starts_with(&low.warnings[0]));
+}

@@ -232,7 +232,7 @@ async fn a_placeholder_excuses_only_an_unknown_name_that_it_may_have_produced() 
     ] {
         let sls = format!("{current}\n{added}");
         let preview = fixture.preview(Grant::viewer(), TreeKind::Files, &[("app.sls", &sls)]).await;
-        assert_starts(&text(&preview), expected);
+        assert_starts(text(&preview).lines().last().unwrap(), expected);
     }
 }
 
@@ -580,4 +580,31 @@ async fn a_placeholder_makes_a_change_uncertain_only_if_it_can_reach_the_changed
         assert_eq!(preview.changed.len(), 1, "{more_states}: {preview:?}");
         assert_eq!(preview.uncertain.is_empty(), is_certain, "{more_states}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_that_would_fail_hides_no_other_change() {
+    for broken in ["test.nop: [require: [absent]]", "file.managed: [source: 'salt://absent']"] {
+        let both = format!("a: {{{broken}}}\nb: test.nop");
+        let alone = format!("a: {{{broken}}}");
+
+        let newly = effect(&[("app.sls", "")], &[("app.sls", &both)]).await;
+        let already = effect(&[("app.sls", &alone)], &[("app.sls", &both)]).await;
+
+        assert_eq!(already, "web-1:\nAdded b\narguments\n+name: \"b\"");
+        assert_starts(&newly, &format!("{already}\nfailed web-1: app.sls:1: "));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_warning_is_a_notice_or_a_failure_under_strict() {
+    let fixture = Fixture::with_three_minions().await;
+    fixture.push_states(&[("app.sls", "a: test.nop")]).await;
+    let branch = [("app.sls", "a: {test.nop: [], require: [test: b]}")];
+
+    let expected = "unchanged db-1 web-1 web-2\nnew warning for 3 minions: app.sls:1: ";
+    assert_starts(&fixture.preview_states(&branch).await, expected);
+
+    fixture.set(json!({"strict": true})).await;
+    assert_starts(&fixture.preview_states(&branch).await, "failed db-1 web-1 web-2: app.sls:1: ");
 }

@@ -275,3 +275,20 @@ async fn a_function_that_reactions_lack_fails_with_advice() {
         assert!(error.contains(advice), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_option_of_the_master_has_its_value_or_fails_the_reaction() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("").await;
+    let known = printing("opts.pillar_roots | list");
+    let unknown = printing("opts.get('worker_threads')");
+    fixture
+        .cluster
+        .push(TreeKind::Reactor, "base", &[("a.sls", &known), ("b.sls", &unknown)])
+        .await;
+
+    let files = fixture.react(&["a.sls", "b.sls"], &[json!({})]).await.remove(0);
+
+    assert_eq!(call_of(&files[0]).keywords["value"], json!(["base"]));
+    assert!(files[1].calls.as_ref().unwrap_err().contains("'worker_threads' of Salt's master"));
+}

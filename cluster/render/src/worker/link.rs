@@ -14,8 +14,8 @@ const LOG_LINES_MAX: usize = 200;
 
 /// The connection of one task to the master.
 ///
-/// Only requests for files, functions and decryption can fail on the master, and a worker that
-/// loses its master exits. All methods but [`Self::request`] can therefore ignore errors.
+/// Only requests for files, options, functions and decryption can fail on the master, and a worker
+/// that loses its master exits. The other requests can therefore ignore errors.
 pub(super) struct MasterLink {
     master: Arc<dyn MasterAccess>,
     log_lines: AtomicUsize,
@@ -31,9 +31,22 @@ impl MasterLink {
         self.master.handle(request).map(MasterResponse::into_value)
     }
 
+    /// Implements [`saltern_sls::Host::master_option`].
+    pub(super) fn option(&self, name: &str) -> Option<Result<Value, saltern_sls::Error>> {
+        match self.request(WorkerRequest::MasterOption(name.into())) {
+            Ok(Value::Null) => None,
+            response => Some(response.map_err(saltern_sls::Error::other)),
+        }
+    }
+
     /// Returns whether the master lets the template call `function`.
     pub(super) fn has_function(&self, function: &str) -> bool {
         self.request(WorkerRequest::Has(function.into())).is_ok_and(|has| has == true)
+    }
+
+    /// Returns the advice with which the master answers instead of `false` if it lacks `function`.
+    pub(super) fn advice_for_missing_function(&self, function: &str) -> Option<String> {
+        self.request(WorkerRequest::Has(function.into())).ok()?.as_str().map(String::from)
     }
 
     /// Returns the master's time, in UTC.

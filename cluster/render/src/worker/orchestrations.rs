@@ -2,7 +2,7 @@
 
 use super::protocol::{MasterAccess, TaskInputs};
 use super::remote::{CachedFiles, MasterProxy};
-use crate::error::sanitize_message;
+use crate::error::{sanitize_message, take_warnings};
 use saltern_sls::compile::High;
 use saltern_sls::data::{from_json, to_json, unpack};
 use saltern_sls::orchestration::{self, Source};
@@ -63,6 +63,7 @@ pub(super) fn perform(
     if let Source::Map(path) = &source {
         let render = || orchestration::render_map(&renderer, &environment, path);
         let map = refuse_withheld_keys(&renderer, &withheld_keys, render)?;
+        let map = map.and_then(|map| take_warnings(&renderer).map(|_| map));
         let encoded = map.and_then(|map| encode_map(path, &map, &proxy.secrets));
         return encoded.map_err(|error| messages(&[error], &proxy.secrets));
     }
@@ -71,7 +72,7 @@ pub(super) fn perform(
     let gathered = refuse_withheld_keys(&renderer, &withheld_keys, gather)?;
     let encoded = gathered.and_then(|mut high| {
         high.exclude_argument(&exclude);
-        encode(high, stage, &minion.pillar, &proxy.secrets)
+        encode(&renderer, high, stage, &minion.pillar, &proxy.secrets)
     });
     encoded.map_err(|errors| messages(&errors, &proxy.secrets))
 }
@@ -101,21 +102,26 @@ fn refuse_withheld_keys<T>(
 
 /// Brings `high` to `stage`, and returns it as JSON text. `pillar` is what its templates saw.
 ///
-/// Fails if it does not compile, contains one of the `secrets` or is too large.
+/// Fails if it does not compile, contains one of the `secrets` or is too large. Under `strict`,
+/// also fails if `renderer` has a warning.
 fn encode(
+    renderer: &Renderer,
     high: High,
     stage: Stage,
     pillar: &saltern_sls::data::Value,
     secrets: &Secrets,
 ) -> Result<String, Vec<Error>> {
+    let warnings = || take_warnings(renderer).map_err(|error| vec![error]);
     let text = match stage {
         Stage::High => {
             let mut shown = to_json(&high.show()?);
+            warnings()?;
             secrets.mask_json(&mut shown);
             shown.to_string()
         }
         Stage::Low => {
             let mut low = high.compile()?;
+            low.warnings = messages(&warnings()?, secrets);
             low.record_checked_pillar(pillar);
             for state in low.states() {
                 if state.chunk.values().any(|value| has_secret(&to_json(value), secrets)) {

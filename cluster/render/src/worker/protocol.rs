@@ -77,6 +77,8 @@ pub(crate) struct TaskOutput {
     pub weight: usize,
     /// The files and lines that set the requested pillar key.
     pub origins: Vec<PillarOrigin>,
+    /// The mistakes in the pillar files that were tolerated.
+    pub warnings: Vec<RenderError>,
     /// The locations where a grain decides who gets pillar data.
     pub exposed: Vec<String>,
     /// The paths that templates have read or looked for, by environment.
@@ -105,6 +107,13 @@ pub(crate) enum WorkerRequest {
     },
     List {
         environment: String,
+    },
+    /// Asks for an option of the master. The response is null if the master does not provide it.
+    MasterOption(String),
+    RootHas {
+        environment: String,
+        root: String,
+        path: String,
     },
     Has(String),
     Call(Invocation),

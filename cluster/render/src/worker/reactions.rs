@@ -3,7 +3,7 @@
 use super::link::MasterLink;
 use super::protocol::{MasterAccess, WorkerRequest};
 use super::remote::weigh;
-use crate::error::sanitize_message;
+use crate::error::{sanitize_message, take_warnings};
 use jiff::ZonedDateTime;
 use lru::LruCache;
 use saltern_sls::data::{from_json, map_of};
@@ -17,7 +17,7 @@ use saltern_wire::id::MASTER_ID;
 use saltern_wire::reaction::{REMOVE_SIGNATURE_CHECK, RenderedCall, SIGNATURE_FUNCTION};
 use saltern_wire::{Map, Value};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -68,6 +68,8 @@ struct ReactionTree {
     master: Arc<dyn MasterAccess>,
     version: TreeVersion,
     contents: Mutex<BTreeMap<String, Option<Vec<u8>>>>,
+    /// The locations for which a warning has been logged.
+    warned: Mutex<BTreeSet<String>>,
 }
 
 /// The host of reaction templates. It has no secrets, no decrypter and no further renderers.
@@ -98,6 +100,10 @@ impl ReactionTemplates {
                 Trigger { tag, data, variables: &task.variables, is_trusted: task.trusts_data };
             let files = task.files.iter().zip(&renderers).map(|((version, path), renderer)| {
                 let calls = reactor::render(renderer, version.environment.as_str(), path, trigger);
+                let calls = take_warnings(renderer).and_then(|warnings| {
+                    self.log_once(version, &warnings);
+                    calls
+                });
                 calls.map(shorten_errors).map_err(|error| describe(&error))
             });
             results.push(files.collect());
@@ -116,6 +122,18 @@ impl ReactionTemplates {
         results.map(|result| result.map_err(|error| shorten(&error.message))).collect()
     }
 
+    /// Logs those `warnings` about the files of `version` whose line has had none in this worker.
+    /// A busy rule would otherwise fill the log.
+    fn log_once(&self, version: &TreeVersion, warnings: &[saltern_sls::Error]) {
+        let Some((tree, _)) = self.trees.peek(version) else { return };
+        for warning in warnings {
+            if tree.warned.lock().insert(warning.location.to_string()) {
+                let link = MasterLink::new(Arc::clone(&self.master));
+                link.log("warning", &warning.to_string(), &Secrets::default());
+            }
+        }
+    }
+
     /// Creates a renderer for the files of `version`, with cached templates if possible.
     fn renderer(&mut self, version: &TreeVersion, options: &Map) -> Renderer {
         let master = Arc::clone(&self.master);
@@ -124,6 +142,7 @@ impl ReactionTemplates {
                 master: Arc::clone(&master),
                 version: version.clone(),
                 contents: Mutex::default(),
+                warned: Mutex::default(),
             });
             (Arc::clone(&tree), Arc::new(TemplateCache::new(tree)))
         };
@@ -189,6 +208,10 @@ impl Host for ReactionProxy {
         self.link.has_function(function)
     }
 
+    fn advice_for_missing_function(&self, function: &str) -> Option<String> {
+        self.link.advice_for_missing_function(function)
+    }
+
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
         weigh(call.arguments.iter().chain(call.keywords.values()))
             .and_then(|_| self.link.request(WorkerRequest::Call(call)))
@@ -206,6 +229,10 @@ impl Host for ReactionProxy {
             return Err(saltern_sls::Error::other(REMOVE_SIGNATURE_CHECK));
         }
         Ok(false)
+    }
+
+    fn master_option(&self, name: &str) -> Option<Result<Value, saltern_sls::Error>> {
+        self.link.option(name)
     }
 
     fn now(&self) -> ZonedDateTime {

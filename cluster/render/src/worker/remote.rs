@@ -226,6 +226,10 @@ impl Host for MasterProxy {
         self.link.has_function(function)
     }
 
+    fn advice_for_missing_function(&self, function: &str) -> Option<String> {
+        self.link.advice_for_missing_function(function)
+    }
+
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
         weigh(call.arguments.iter().chain(call.keywords.values()))
             .map_err(saltern_sls::Error::other)?;
@@ -239,6 +243,21 @@ impl Host for MasterProxy {
         sls: &SlsSource<'_>,
     ) -> Option<Result<Value, RendererFailure>> {
         self.bridge.then(|| self.render_with_salt(minion, sls).map_err(RendererFailure))
+    }
+
+    fn master_option(&self, name: &str) -> Option<Result<Value, saltern_sls::Error>> {
+        self.link.option(name)
+    }
+
+    fn pillar_root_has(
+        &self,
+        environment: &str,
+        root: &str,
+        path: &str,
+    ) -> Result<bool, saltern_sls::Error> {
+        let [environment, root, path] = [environment, root, path].map(String::from);
+        let response = self.link.request(WorkerRequest::RootHas { environment, root, path });
+        response.map(|has| has == true).map_err(saltern_sls::Error::other)
     }
 
     fn now(&self) -> ZonedDateTime {

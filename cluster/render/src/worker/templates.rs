@@ -5,7 +5,7 @@ use super::preview::StateComparer;
 use super::protocol::{MasterAccess, TaskInputs, TaskOutput, WorkerTask};
 use super::reactions::ReactionTemplates;
 use super::remote::{CachedFiles, MasterProxy, weigh};
-use crate::error::RenderError;
+use crate::error::{RenderError, take_warnings};
 use crate::snapshot::Revisions;
 use lru::LruCache;
 use saltern_api_types::pillar::PillarOrigin;
@@ -113,8 +113,9 @@ impl Templates {
         key: Option<&str>,
     ) -> Result<TaskOutput, RenderError> {
         let (renderer, proxy) = self.renderer(inputs);
-        let tree = pillar::gather(&renderer, environment)
-            .map_err(|error| RenderError::of_template(&error, &proxy.secrets))?;
+        let convert = |error| RenderError::of_template(&error, &proxy.secrets);
+        let tree = pillar::gather(&renderer, environment).map_err(convert)?;
+        let warnings = take_warnings(&renderer).map_err(convert)?;
         let origins: Vec<PillarOrigin> =
             tree.sources.iter().filter_map(|source| origin(source, key?)).collect();
 
@@ -130,6 +131,7 @@ impl Templates {
             data,
             weight,
             origins,
+            warnings: warnings.into_iter().map(convert).collect(),
             files: proxy.take_paths().map_err(RenderError::public_error)?,
             ..TaskOutput::default()
         })

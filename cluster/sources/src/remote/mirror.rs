@@ -244,6 +244,7 @@ impl Mirror {
                     mountpoint: &mapping.mountpoint,
                     keeps_history: false,
                     submodules: Some(&known),
+                    is_tolerant: true,
                 };
                 layer::from_commit(mirror, commit, options)
             };

@@ -22,6 +22,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Repositories;
 use saltern_model::environment::ENVIRONMENTS_MAX;
 use saltern_wire::files::{Environment, ObjectId, ObjectKind, Source, SourceKind, TreeKind};
+use saltern_wire::stale::MissingScope;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -111,6 +112,15 @@ impl Remotes {
         for environment in &wanted {
             published.entry(environment.clone()).or_default();
         }
+        if tree == TreeKind::Pillar {
+            // Visit the environments that miss a remote, whose branch or entry may be gone.
+            for (environment, _) in sources.consensus().tables().missing_pillar_sources() {
+                published.entry(environment).or_default();
+            }
+            if !is_retry {
+                failures.extend(self.announce_branches(sources, &listings).await.err());
+            }
+        }
         published.retain(|environment, _| !sources.is_frozen(tree, environment));
 
         // Build and publish one change per environment. `base` must not wait for any branch.
@@ -141,7 +151,13 @@ impl Remotes {
                 }
             };
 
-            if stale.is_empty() || !is_retry {
+            // Neither a follower nor a remote that is away can tell that a missing source is gone.
+            let missing = sources.recorded_missing(tree, &environment, KIND);
+            let may_clear = missing
+                .values()
+                .all(|source| !is_retry && (!is_unsure || source.scope == MissingScope::Merged));
+            let should_record = if stale.is_empty() { may_clear } else { !is_retry };
+            if should_record {
                 failures.extend(sources.record_stale(tree, &environment, KIND, &stale).await.err());
             }
 
@@ -155,6 +171,25 @@ impl Remotes {
         }
 
         failures
+    }
+
+    /// Records the refs in `listings` that have never been published as missing, because they are
+    /// published one after another. Fails if a record cannot be committed.
+    async fn announce_branches(
+        &self,
+        sources: &Sources,
+        listings: &[RemoteListing],
+    ) -> Result<(), ApiError> {
+        for (remote, listing) in sources.config.remotes(self.tree).iter().zip(listings) {
+            let Ok((refs, environments)) = listing else { continue };
+            for environment in environments {
+                let Some(mapping) = RefMapping::of(remote, environment) else { continue };
+                if refs.find(&mapping).is_some() {
+                    sources.announce(self.tree, environment, KIND, vec![mapping.name]).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Lists every remote. Returns one listing for each, and the problems that the listings show.

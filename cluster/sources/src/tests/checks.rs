@@ -15,6 +15,7 @@ async fn a_syntax_error_refuses_the_push_and_leaves_the_current_revision() {
 
     assert_eq!(error.code, ApiErrorCode::Invalid);
     assert!(error.message.contains("db.sls:1") && error.message.contains("web.sls:1"), "{error}");
+    assert!(error.message.ends_with("add it to sls_check_ignore"), "{error}");
     assert_eq!(fixture.read("web.sls").unwrap(), "a: 1");
 }
 
@@ -72,7 +73,25 @@ async fn a_pointer_of_git_lfs_is_refused() {
 async fn a_syntax_error_in_a_watched_pillar_quotes_nothing_of_the_file() {
     let fixture = Fixture::with_config(TreeKind::Pillar, SourcesConfig::default()).await;
 
-    let error = fixture.publish(SourceKind::Roots, &[("db.sls", "{% hunter2 %}")]).await;
+    let pushed = fixture.publish(SourceKind::Roots, &[("db.sls", "{% hunter2 %}")]).await;
 
-    assert_eq!(error.unwrap_err().message, "db.sls:1: syntax error");
+    assert_eq!(pushed.unwrap().warnings, ["db.sls:1: syntax error"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_file_of_a_configured_source_is_a_warning_until_it_is_fixed() {
+    for kind in [SourceKind::Roots, SourceKind::Remote] {
+        let fixture = Fixture::start().await;
+        for (unused, motd, count) in
+            [("{% endif %}", "1", 1), ("{% endif %}", "2", 1), ("", "3", 0)]
+        {
+            fixture.publish(kind, &[("unused.sls", unused), ("motd", motd)]).await.unwrap();
+
+            assert_eq!(fixture.read("motd").unwrap(), motd);
+            assert_eq!(
+                fixture.sources.consensus().tables().environments()[0].warnings.len(),
+                count
+            );
+        }
+    }
 }

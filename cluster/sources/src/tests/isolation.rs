@@ -32,7 +32,7 @@ async fn record(fixture: &Fixture, reason: Option<&str>) {
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_remote_keeps_its_files_while_a_sound_one_is_published() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::strict().await;
     publish(&fixture, &[("a", "a.sls", "a: 1"), ("b", "b.sls", "b: 1")]).await;
 
     let failed = publish(&fixture, &[("a", "a.sls", "{% if %}"), ("b", "b.sls", "b: 2")]).await;
@@ -44,7 +44,7 @@ async fn a_broken_remote_keeps_its_files_while_a_sound_one_is_published() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_environment_is_not_published_without_one_of_its_remotes() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::strict().await;
 
     let failed = publish(&fixture, &[("a", "a.sls", "{% if %}"), ("b", "b.sls", "b: 1")]).await;
 

@@ -15,6 +15,7 @@ use saltern_fileserver::testing::TestCluster;
 use saltern_model::access::{Actor, Grant, Role};
 use saltern_render::Pillars;
 use saltern_repository::View;
+use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::files::{Environment, Source, SourceKind, TreeKind};
 use std::sync::Arc;
 
@@ -31,6 +32,14 @@ impl Fixture {
         // quota would be measured with git.
         let config = SourcesConfig { repository_bytes_max: 1 << 30, ..SourcesConfig::default() };
         Self::with_config(TreeKind::Files, config).await
+    }
+
+    /// Starts a master with the setting `strict`.
+    async fn strict() -> Self {
+        let fixture = Self::start().await;
+        let set = SettingsCommand::Set { name: "strict".into(), value: true.into() };
+        fixture.cluster.master.apply(Command::Settings(set)).await;
+        fixture
     }
 
     async fn with_config(tree: TreeKind, config: SourcesConfig) -> Self {

@@ -136,6 +136,7 @@ pub async fn roll_back(
         subject: restored.subject,
         forced: false,
         hidden: Vec::new(),
+        warnings: Vec::new(),
         restores: Some(restored.version),
         replaces: Some(record.current.version),
     };

@@ -4,6 +4,7 @@ pub mod api;
 mod automations;
 mod demo;
 mod events;
+mod imported;
 mod orchestration_states;
 mod orchestrations;
 mod reactor;

@@ -206,10 +206,13 @@ impl Scenario {
         let line = "git checkout -q .; sed -i s/file.managed/file.manage/ salt/db.sls; ci .";
         self.check(line, 1, &["Failed on 2 minions", "'file.manage' is not built in"])?;
 
-        // No minion uses this file, but it would keep the merge from being published.
+        // No minion uses this file, so only `strict` keeps the merge from being published.
         let line = "git checkout -q .; echo '{% if %}' > salt/unused.sls; ci .";
         self.check(line, 66, &["git does not track unused.sls, which the branch's templates"])?;
+        self.check("ci . --untracked", 3, &["unused.sls:1"])?;
+        self.run("saltern config set strict true")?;
         self.check("ci . --untracked", 1, &["The masters would refuse this branch", "unused.sls"])?;
+        self.run("saltern config set strict false")?;
         self.run("both . --exclude unused.sls; git clean -qf").map(drop)
     }
 

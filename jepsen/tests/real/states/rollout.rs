@@ -74,6 +74,45 @@ async fn a_failed_canary_stops_a_rollout_whatever_its_budget_and_concurrency() -
     scenario.the_concurrency_may_exceed_the_budget()
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_shows_its_problems_and_a_rollout_refuses_a_faulty_state() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let scenario = RolloutScenario { shell: Shell::of(&test_cluster)?, test_cluster };
+    let warning = "app.sls:1: file.managed has no argument 'mod'";
+
+    for state in [
+        "file.managed: [name: $LAB/never, source: salt://gone]",
+        "test.nop: [require: [test: nosuch]]",
+        "cmd.run: [name: touch $LAB/never, provider: other]",
+    ] {
+        let good = "$LAB/{{ grains.id }}/good: {file.managed: [contents: a, mod: 600]}";
+        scenario
+            .run(&format!("mkdir -p salt; echo \"{good}\nbad: {{{state}}}\" > salt/app.sls"))?;
+        scenario.shell.retry("saltern files push $LAB/salt")?;
+
+        let plan = "saltern plan '*' app -t 120";
+        scenario.check(&format!("{plan} strict=True"), 1, &["no state ran:", warning])?;
+        let output = scenario.check(&format!("{plan} 2>&1"), 1, &[" and 1 more)"])?;
+        ensure!(output.matches(warning).count() == 1, "{output}");
+
+        let id = output.split_whitespace().next_back().context("no plan id")?;
+        let refusal = "cannot succeed on minion-1, minion-2: 'bad' (app.sls:2)";
+        scenario.check(&format!("saltern rollout start {id} --yes"), 64, &[refusal])?;
+
+        scenario.check(&format!("saltern apply {id} -t 120"), 1, &[warning])?;
+        scenario.check("saltern drift '*' app -t 120 -o json 2>/dev/null", 1, &[warning])?;
+        scenario.run("rm minion-1/good minion-2/good && test ! -e never")?;
+    }
+
+    // A warning may quote any rendered text.
+    scenario.run("printf Zebra7word | saltern secret set word --minion 'minion-*'")?;
+    scenario.run("echo \"/: {file.exists: [{{ secret('word') }}: 1]}\" > salt/app.sls")?;
+    scenario.shell.retry("saltern files push $LAB/salt")?;
+    let output = scenario.check("saltern plan '*' app -t 120 2>&1", 0, &["has no argument"])?;
+    ensure!(!output.contains("Zebra7word"), "{output}");
+    Ok(())
+}
+
 impl RolloutScenario {
     /// Starts the cluster, and applies the version `one` to all minions.
     async fn start() -> anyhow::Result<Self> {

@@ -23,7 +23,7 @@ echo shop-1 > /etc/salt/minion_id
 echo 'role: web' > /etc/salt/grains
 echo "grep -m1 -o 'salt[a-z]*-minion.service' /proc/self/cgroup >> /var/lib/runs" > /var/lib/log-run
 cat > /etc/salt/minion <<END
-master: 10.78.0.1
+master: [10.78.0.1, 10.78.0.2, 10.78.0.3]
 master_port: $port
 cache_jobs: true
 acceptance_wait_time: 2
@@ -40,16 +40,21 @@ WantedBy=multi-user.target
 END
 systemctl enable --now salt-minion"#;
 
-/// Publishes a state that only Salt renders while the host has the file `/var/lib/differ`.
+/// Publishes a state that only Salt renders while the host has the file `/var/lib/differ`, and one
+/// that the native minion renders unless it follows the cluster's `salt_compatibility`.
 const PUSH_STATES: &str = r#"
 mkdir $LAB/salt && cd $LAB/salt
 echo "base: {'*': [app]}" > top.sls
 cat > app.sls <<END
 /etc/role: {file.managed: [{contents: "{{ grains.role }}"}]}
-{% if 'saltpath' in grains and salt['file.file_exists']('/var/lib/differ') %}
+{% if 'zmqversion' in grains and salt['file.file_exists']('/var/lib/differ') %}
 /srv/legacy: file.directory
 {% endif %}
+{% if 'saltpath' not in grains and opts.get('salt_compatibility') != 3006 %}
+/srv/incompatible: file.directory
+{% endif %}
 END
+saltern config set salt_compatibility 3006
 saltern files push ."#;
 
 /// A machine with a stock minion, and its cluster.
@@ -60,8 +65,8 @@ struct Host {
 
 impl Host {
     async fn start(release: Release) -> anyhow::Result<Self> {
-        let addresses = master_addresses(1);
-        let options = RealClusterOptions { masters: 1, addresses, ..RealClusterOptions::default() };
+        let addresses = master_addresses(3);
+        let options = RealClusterOptions { masters: 3, addresses, ..RealClusterOptions::default() };
         let fleet = StockFleet::start_with(options).await?;
         fleet.shell.run(PUSH_STATES)?;
 
@@ -165,11 +170,28 @@ async fn a_host_is_compared_adopted_and_given_back() -> anyhow::Result<()> {
         host.adopt("--dry-run", 0, &["shop-1: ready"])?;
         machine.run("test ! -e /etc/saltern; touch /var/lib/differ").await?;
 
-        host.adopt("", 1, &["shop-1: different", "'/srv/legacy': Salt would make changes"])?;
+        host.adopt(
+            "--accept-difference state:/etc/role",
+            1,
+            &["shop-1: different", "'/srv/legacy': Salt would make changes"],
+        )?;
         host.check_managers(&[STOCK]).await?;
         machine.run("test ! -e /etc/role").await?;
 
-        host.adopt("--accept-differences", 0, &["shop-1: adopted", "/srv/legacy"])?;
+        let plan = fleet.shell.start_job("shop-1 state.plan")?;
+        fleet.wait_for_return(plan.parse()?).await?;
+        host.adopt(
+            "--accept-difference state:/srv/legacy",
+            0,
+            &["shop-1: adopted", "/srv/legacy"],
+        )?;
+        for line in [format!("apply {plan} -t 120"), format!("rollout start {plan} --yes")] {
+            fleet.shell.check_output(
+                &format!("! saltern {line}"),
+                0,
+                &["adopted or given back"],
+            )?;
+        }
         host.check_managers(&[STOCK, NATIVE]).await?;
         fleet.shell.run("salt -C 'G@role:web and G@labels:tier:gold' state.apply")?;
         assert_eq!(machine.run("cat /etc/role; rm /var/lib/differ").await?, "web");

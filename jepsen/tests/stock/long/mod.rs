@@ -3,6 +3,7 @@
 mod adopt;
 mod cuts;
 mod drill;
+mod migration;
 mod mixed_fleet;
 mod releases;
 mod slow;

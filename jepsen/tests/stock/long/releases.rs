@@ -3,7 +3,7 @@
 
 use crate::failover::{check_every_fault, check_long_outage};
 use crate::fleet::Masters;
-use crate::{jobs, keys, promises, reports, silence, states};
+use crate::{jobs, keys, plans, promises, reports, silence, states};
 
 /// Defines the module `$name` with a test for each release, which calls `$check` with the release.
 macro_rules! for_releases {
@@ -38,6 +38,8 @@ for_older_releases!(jobs_run, jobs::check_jobs);
 for_older_releases!(killed_jobs_are_interrupted, jobs::check_interruptions);
 for_older_releases!(queued_jobs_are_found, silence::check_silent_jobs);
 for_older_releases!(states_are_applied, states::check);
+for_older_releases!(plans_are_applied, plans::check_plans);
+for_older_releases!(plans_are_rolled_out, plans::check_rollouts);
 
 for_all_releases!(reports_arrive, reports::check);
 for_all_releases!(promises_hold, promises::check);

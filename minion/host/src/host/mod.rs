@@ -23,9 +23,11 @@ pub use read::cannot;
 pub use tree::{BinarySource, NoTree, Template, Tree, TreeEntry};
 pub use write::{CACHE_DIR, Permissions};
 
+use crate::limit::Layer;
 use crate::process::{self, LiveTarget, Program, ProgramOutput};
 use crate::{Context, FunctionError};
 use saltern_wire::Value;
+use saltern_wire::master_options::SaltVersion;
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -106,6 +108,12 @@ impl Host {
     /// Returns the grain `name`, or `None` if it is absent or not a string.
     pub fn grain(&self, name: &str) -> Option<&str> {
         self.context.grains.get(name).and_then(Value::as_str)
+    }
+
+    /// Returns the release of Salt to follow where the releases give conflicting results.
+    pub fn salt_version(&self) -> SaltVersion {
+        let option = self.tree().setting(Layer::Config, "salt_compatibility");
+        SaltVersion::from_option(&option.unwrap_or_default())
     }
 
     /// Returns the current grains. Unlike those of the context, they include the changes that

@@ -173,6 +173,16 @@ impl ContentSource {
         Ok(fetched)
     }
 
+    /// Downloads the source for the next [`Self::fetch`], which verifies it.
+    ///
+    /// Fails if the source cannot be downloaded.
+    pub fn download(&self, host: &Host) -> Result<(), FunctionError> {
+        let fetched =
+            self.downloaded.take().map_or_else(|| self.fetch_unverified(host, &self.url), Ok)?;
+        drop(self.downloaded.replace(Some(fetched)));
+        Ok(())
+    }
+
     /// Checks that `fetched` has the hash that the state specifies, if any.
     ///
     /// Fails if the hash differs, the expected hash cannot be determined, or the file cannot be

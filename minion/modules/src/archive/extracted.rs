@@ -124,6 +124,15 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         });
     }
 
+    // The comparison needs an archive whose members are not recorded. An earlier state may still
+    // make its download possible, for example by installing curl.
+    if extraction.origin.is_remote()
+        && extraction.needs_download(host)?
+        && let Err(FunctionError::Failed(problem)) = extraction.origin.download(host)
+    {
+        return CheckOutcome::missing_prerequisite(problem);
+    }
+
     extraction.compare(host)
 }
 
@@ -184,6 +193,12 @@ impl Extraction {
             self.set_owner(host, &wrong_owner)?;
             self.record.write(host, &version, &list).map(|()| report)
         })))
+    }
+
+    /// Returns whether a remote archive must be downloaded to learn its version or its members.
+    fn needs_download(&self, host: &Host) -> Result<bool, FunctionError> {
+        let is_hashed = self.args.flag("use_etag", false)? && self.origin.checksum(host)?.is_none();
+        Ok(is_hashed || !self.record.has_version(&self.version(host)?))
     }
 
     /// Returns the result that a dry run reports when the archive would be extracted.

@@ -22,6 +22,7 @@ mod status;
 
 pub use statistic::{NoSamples, StatisticsReading, StatisticsSource};
 
+use crate::argument_names::is_safeguard_option;
 use crate::{Args, FunctionError, HostMut};
 use options::Options;
 use saltern_wire::event::check_tag;
@@ -53,6 +54,10 @@ const NAME_BYTES_MAX: usize = 100;
 
 /// The option that limits a beacon to reporting changes.
 const ON_CHANGE_ONLY: &str = "onchangeonly";
+
+/// The options that all beacons have, and that their modules do not get.
+const COMMON_OPTIONS: [&str; 5] =
+    ["beacon_module", "disable_during_state_run", "enabled", "interval", "run_once"];
 
 /// The built-in beacons, sorted by name.
 const BUILT_IN: [(&str, ParseFn); 13] = [
@@ -276,6 +281,61 @@ fn parse_entry(name: &str, config: &Value) -> Result<BeaconConfig, String> {
         disable_during_state_run,
         options,
     })
+}
+
+/// Removes the options that Salt's version of the beacon `name` would not read from its `config`,
+/// and returns their names. A misspelt safeguard stays.
+pub fn drop_unread_options(name: &str, config: &mut Value) -> Vec<String> {
+    let items = config.as_array().filter(|items| items.iter().all(Value::is_object));
+    let mut given: Map =
+        items.into_iter().flatten().filter_map(Value::as_object).flat_map(Map::clone).collect();
+    let module = given.get("beacon_module").and_then(Value::as_str).unwrap_or(name).to_owned();
+
+    // Salt has no such beacon, so nothing that was written for it needs to be tolerated.
+    if module == "statistic" {
+        return Vec::new();
+    }
+
+    let mut names = drop_unread_item_options(&module, &mut given);
+    for (key, value) in unread_options(&module, given.clone()) {
+        if !is_safeguard_option(&key, &value) {
+            given.shift_remove(&key);
+            names.push(key);
+        }
+    }
+    if !names.is_empty() {
+        *config = given.into_iter().map(|option| Value::Object(Map::from_iter([option]))).collect();
+    }
+    names
+}
+
+/// Returns those of the `given` options that the beacon `module` does not have. Returns none if the
+/// beacon is not built in, or if another option is invalid.
+pub(crate) fn unread_options(module: &str, mut given: Map) -> Map {
+    let Some((_, parse_options)) = BUILT_IN.iter().find(|(name, _)| *name == module) else {
+        return Map::new();
+    };
+
+    drop_unread_item_options(module, &mut given);
+    given.retain(|key, _| !COMMON_OPTIONS.contains(&key.as_str()));
+    let mut options = Options::from_list(&[given.into()]);
+    match parse_options(&mut options) {
+        Ok(Some(_)) => options.take_items(),
+        Ok(None) | Err(_) => Map::new(),
+    }
+}
+
+/// Removes the unknown options of the items, such as files or services, from the `given` options of
+/// the beacon `module`. Returns their names.
+pub(crate) fn drop_unread_item_options(module: &str, given: &mut Map) -> Vec<String> {
+    let mut names = Vec::new();
+    while let Err(error) = create_monitor(module, &[Value::Object(given.clone())])
+        && let Some(name) =
+            given.values_mut().find_map(|value| options::remove_unknown(value, &error))
+    {
+        names.push(name);
+    }
+    names
 }
 
 /// Takes the option `interval`. As in Salt, zero means `default`.

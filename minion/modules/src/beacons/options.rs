@@ -104,6 +104,28 @@ impl Options {
     }
 }
 
+/// Removes from `value` the option of an item that `error` of [`Options::finish`] calls unknown.
+/// Returns the option's name, or `None` if the error is about something else.
+pub(super) fn remove_unknown(value: &mut Value, error: &str) -> Option<String> {
+    if let Some(list) = value.as_array_mut() {
+        return list.iter_mut().find_map(|item| remove_unknown(item, error));
+    }
+
+    let (path, _) = error.strip_prefix("unknown option ")?.rsplit_once("; use ")?;
+    for (item, options) in value.as_object_mut()? {
+        let key = path.rsplit_once(format!(".{item}.").as_str()).map(|(_, key)| key);
+        if let (Some(key), Some(options)) = (key, options.as_object_mut())
+            && options.shift_remove(key).is_some()
+        {
+            return Some(key.to_owned());
+        }
+        if let Some(key) = remove_unknown(options, error) {
+            return Some(key);
+        }
+    }
+    None
+}
+
 /// Compiles a regular expression in Python's syntax.
 pub(super) fn regex(pattern: &str) -> Result<Regex, String> {
     Regex::new(pattern).map_err(|error| error.to_string())

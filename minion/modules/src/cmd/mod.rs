@@ -157,17 +157,18 @@ fn build_program(host: &Host, args: &Args, words: Vec<String>) -> Result<Program
         stdin = stdin.map(|text| text.replace("\\n", "\n"));
     }
 
+    let has_timeout = args.get("timeout").is_some_and(crate::python::is_true);
     Ok(host.with_login(Program {
         words,
         runas: args.text("runas")?,
         group: args.text("group")?,
-        cwd: args.text("cwd")?,
+        cwd: args.non_empty_text("cwd")?,
         umask: args.text("umask")?,
         env,
         keeps_locale: !args.flag("reset_system_locale", true)?,
         clean_env: args.flag("clean_env", false)?,
         stdin,
-        timeout: args.seconds("timeout")?,
+        timeout: if has_timeout { args.seconds("timeout")? } else { None },
         merges_output: args.flag("redirect_stderr", false)?,
         keeps_line_breaks: !args.flag("rstrip", true)?,
         output_encoding: output_encoding(args)?,

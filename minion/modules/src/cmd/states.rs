@@ -123,7 +123,7 @@ fn command_line(args: &Args) -> String {
 fn shell_program(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     args.required_text("name")?;
     let shell = args
-        .get("shell")
+        .non_empty("shell")
         .and_then(Value::as_str)
         .or_else(|| host.grain("shell"))
         .unwrap_or("/bin/sh");
@@ -178,24 +178,16 @@ fn execute(
     }
 
     if args.flag("bg", false)? {
-        // As in Salt, a background command gets no input.
-        let program = Program { stdin: None, ..program };
+        // As in Salt, a background command gets no input and has no time limit.
+        let program = Program { stdin: None, timeout: None, ..program };
         return Ok(StateResult::new(comment, super::start_in_background(host, program)?));
     }
 
-    let has_runas = program.runas.is_some();
     let output = super::run_with_success_rules(host, args, program)?;
-    let mut report = StateResult {
+    let report = StateResult {
         result: Some(output.retcode == 0),
         ..StateResult::new(comment, output.to_value())
     };
-    if args.get("user").is_some() && !has_runas {
-        report.warnings.push(
-            "The argument 'user' has no effect, as in Salt. Use 'runas' to run the command as \
-             another user."
-                .into(),
-        );
-    }
 
     Ok(if args.non_empty("stateful").is_some() {
         stateful_result(report, &output.stdout, &output.stderr)

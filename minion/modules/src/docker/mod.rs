@@ -34,7 +34,9 @@ pub(crate) const LIMITS: &[Limit] = &[
         Some("a fixed API version in docker.version".to_owned())
     })
     .of_states(&["docker_*"]),
-    Limit::arguments(&["insecure_registry"]).of_states(&["docker_image.present"]),
+    Limit::arguments(&["networking_config", "platform", "use_config_proxy"])
+        .of_states(&["docker_container.running"]),
+    Limit::arguments(&["insecure_registry", "sls"]).of_states(&["docker_image.present"]),
     Limit::arguments(&["timeout"]).of_states(&["docker_container.stopped"]),
 ];
 
@@ -62,7 +64,7 @@ pub const STATES: &[StateFunction] = &[
         "docker_image.present",
         parameters!(
             "name, tag=None, build=None, load=None, force=False, insecure_registry=False, \
-             client_timeout=60, dockerfile=None, kwargs=None"
+             client_timeout=60, dockerfile=None, kwargs=None, **others"
         ),
         image::present,
     )
@@ -81,7 +83,7 @@ pub const STATES: &[StateFunction] = &[
              driver_opts=None, check_duplicate=True, internal=False, labels=None, \
              enable_ipv6=False, ipv6=False, attachable=False, scope=None, ingress=False, \
              ipam=None, ipam_driver=None, ipam_opts=None, ipam_pools=None, subnet=None, \
-             iprange=None, ip_range=None, gateway=None, aux_addresses=None, aux_address=None"
+             iprange=None, ip_range=None, gateway=None, aux_addresses=None, aux_address=None, **kwargs"
         ),
         network::present,
     ),

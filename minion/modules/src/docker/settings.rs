@@ -134,9 +134,11 @@ const PARAMETER_COUNT: usize =
 /// All parameters of `docker_container.running`.
 ///
 /// Salt accepts the settings through `**kwargs`. Listing each by name allows an unknown setting to
-/// be rejected before the run starts.
-pub(super) const PARAMETERS: [Parameter; PARAMETER_COUNT] = {
-    let mut all = [catalog::value("").or("None"); PARAMETER_COUNT];
+/// be told apart, because only that ends up in `**kwargs`.
+pub(super) const PARAMETERS: [Parameter; PARAMETER_COUNT + 1] = {
+    let mut all = [catalog::value("").or("None"); PARAMETER_COUNT + 1];
+    all[PARAMETER_COUNT].name = "kwargs";
+    all[PARAMETER_COUNT].form = catalog::ParameterKind::Keywords;
 
     // Concatenate the four tables by index, because iterators are not available in constants.
     let config_start = STATE_PARAMETERS.len();

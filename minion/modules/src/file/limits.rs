@@ -35,9 +35,6 @@ pub(crate) const LIMITS: &[Limit] = &[
     Limit::arguments(&["binary"])
         .of_functions(&["file.read"])
         .never_bridged("copy the file with cp.push, or print it with the program base64"),
-    Limit::arguments(&["beacon"])
-        .of_states(&["file.directory", "file.managed"])
-        .never_bridged("remove it, and add an inotify beacon with beacon.present"),
     Limit::check(empty_mode)
         .of_states(&["file.directory", "file.managed", "file.recurse", "file.serialize"])
         .never_bridged("Salt reads it as 0000, so give that or another mode, or remove it"),

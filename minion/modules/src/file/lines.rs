@@ -17,11 +17,12 @@ pub(super) fn append(host: &Host, args: &Args) -> CheckResult {
     };
     let addition = missing_chunks(args, &file.text, chunks)?;
     let new = text::appended(&file.text, &addition);
-    file.plan_content(
+    let outcome = file.plan_content(
         new,
         &format!("File {name} is in correct state"),
         &format!("Appended {} lines", addition.lines().count()),
-    )
+    )?;
+    Ok(with_encoding_warning(outcome, args, &addition))
 }
 
 /// Checks the `file.prepend` state, which adds the pieces of text that the file does not contain
@@ -48,11 +49,22 @@ pub(super) fn prepend(host: &Host, args: &Args) -> CheckResult {
     };
 
     let new = format!("{addition}{}", file.text);
-    file.plan_content(
+    let outcome = file.plan_content(
         new,
         &format!("File {name} is in correct state"),
         &format!("Prepended {} lines", addition.lines().count()),
-    )
+    )?;
+    Ok(with_encoding_warning(outcome, args, &addition))
+}
+
+/// Adds a warning to `outcome` if `encoding` gives `addition` other bytes than Salt would write.
+fn with_encoding_warning(outcome: CheckOutcome, args: &Args, addition: &str) -> CheckOutcome {
+    let differs = args.non_empty("encoding").is_some()
+        && text::encode(args, addition).is_ok_and(|bytes| bytes != addition.as_bytes());
+    if !differs {
+        return outcome;
+    }
+    outcome.with_warning("The new text has the file's encoding. Salt 3006 adds it as UTF-8")
 }
 
 /// Returns the pieces of text to add: the rendered sources, or else the items of `text`. Each piece

@@ -7,6 +7,7 @@ use crate::host::{CACHE_DIR, Permissions, cannot};
 use crate::paths::TemporaryFile;
 use crate::source::ContentSource;
 use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateResult};
+use saltern_wire::master_options::SaltVersion;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::fs::Metadata;
@@ -33,16 +34,6 @@ struct ManagedFile {
 /// Checks the `file.managed` state. A remote source is downloaded only if it is needed for the
 /// comparison.
 pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
-    let outcome = check_file(host, args)?;
-    Ok(if args.keywords().contains_key("file_mode") && !args.was_passed("mode") {
-        outcome.with_warning("file.managed has no argument file_mode. Use mode instead")
-    } else {
-        outcome
-    })
-}
-
-/// Compares the file with the content that the arguments of `file.managed` describe.
-fn check_file(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["source", "contents", "contents_pillar", "contents_grains"])?;
     let has_source = args.non_empty("source").is_some();
     let keeps_mode =
@@ -126,8 +117,14 @@ pub(super) fn serialize(host: &Host, args: &Args) -> CheckResult {
     if args.flag("show_changes", true)? && host.tree().option("obfuscate_templates")?.is_none() {
         file.data_diff = data_diff.flatten();
     }
-    let outcome = file.compare(host, content)?;
+    let mut outcome = file.compare(host, content)?;
 
+    if args.non_empty("check_cmd").is_some() && host.salt_version() == SaltVersion::V3006 {
+        outcome = outcome.with_warning(
+            "check_cmd gets the new file before that is installed. Salt 3006 runs the command \
+             afterwards, and without the file's name",
+        );
+    }
     if args.non_empty("deserializer_opts").is_some() && !args.flag("merge_if_exists", false)? {
         return Ok(outcome.with_warning(
             "The 'deserializer_opts' option is ignored unless merge_if_exists is set to True.",

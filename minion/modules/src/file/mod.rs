@@ -66,7 +66,7 @@ pub(super) const STATES: &[StateFunction] = &[
         parameters!(
             "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', \
              sources=None, source_hashes=None, defaults=None, context=None, \
-             ignore_whitespace=True, show_changes=True"
+             ignore_whitespace=True, show_changes=True, encoding=None, encoding_errors='strict'"
         ),
         lines::append,
     ),
@@ -92,7 +92,10 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.comment",
-        parameters!("name, regex, char='#', backup='.bak', ignore_missing=False"),
+        parameters!(
+            "name, regex, char='#', backup='.bak', ignore_missing=False, encoding=None, \
+             encoding_errors='strict'"
+        ),
         lines::comment,
     ),
     StateFunction::new(
@@ -186,7 +189,7 @@ pub(super) const STATES: &[StateFunction] = &[
         parameters!(
             "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', \
              sources=None, source_hashes=None, defaults=None, context=None, header=None, \
-             show_changes=True"
+             show_changes=True, encoding=None, encoding_errors='strict'"
         ),
         lines::prepend,
     ),

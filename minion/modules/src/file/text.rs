@@ -240,7 +240,14 @@ pub(crate) fn render_sources(host: &Host, args: &Args) -> Result<Vec<String>, Fu
 pub(super) fn encode(args: &Args, text: &str) -> Result<Vec<u8>, FunctionError> {
     let errors = args.choice(
         "encoding_errors",
-        &["strict", "ignore", "replace", "xmlcharrefreplace", "backslashreplace"],
+        &[
+            "strict",
+            "ignore",
+            "replace",
+            "xmlcharrefreplace",
+            "backslashreplace",
+            "surrogateescape",
+        ],
     )?;
     let encoded = encoding(args)?.encode(text, errors.unwrap_or("strict"));
     encoded.map_err(|character| {

@@ -19,12 +19,14 @@ pub const DIFFERING_GRAINS: &[DifferingGrain] = &[
     differing("fqdn_ip6", "DNS is not queried for a host that is listed in /etc/hosts"),
     differing("package", "it is always None, because no Salt package is installed"),
     differing("pid", "it is not reported to the masters, so targets and pillar cannot use it"),
-    absent("pythonexecutable"),
-    absent("pythonpath"),
-    differing("pythonversion", "it has only the major and minor version of /usr/bin/python3"),
-    absent("saltpath"),
+    differing("pythonexecutable", OTHER_PYTHON),
+    differing("pythonpath", OTHER_PYTHON),
+    differing("pythonversion", OTHER_PYTHON),
+    differing("saltpath", OTHER_PYTHON),
     absent("zmqversion"),
 ];
+
+const OTHER_PYTHON: &str = "it describes the system's Python unless Salt's package is installed";
 
 const fn absent(name: &'static str) -> DifferingGrain {
     DifferingGrain { name, is_absent: true, reason: "it describes Salt's own Python installation" }

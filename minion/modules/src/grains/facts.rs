@@ -10,7 +10,7 @@
 //! when the agent starts and on `saltutil.refresh_grains`, never while it is idle.
 
 use super::platform::Platform;
-use super::{addresses, distribution, hardware, system, virtualization};
+use super::{addresses, distribution, hardware, python, system, virtualization};
 use crate::dir::MinionDataDir;
 use saltern_wire::limits::FACTS_BYTES_MAX;
 use saltern_wire::{Map, MinionId, Value};
@@ -84,6 +84,7 @@ fn collect(platform: &Platform) -> Map {
     distribution::add(&mut facts, &uname.machine().to_string_lossy());
     hardware::add(&mut facts);
     addresses::add(&mut facts);
+    python::add(&mut facts);
     system::add(&mut facts, &platform.systemd);
     virtualization::add(&mut facts, &platform.virtualization);
     facts.sort_keys();

@@ -10,6 +10,7 @@ mod hardware;
 mod lookup;
 mod platform;
 mod probe;
+mod python;
 mod states;
 mod system;
 mod virtualization;

@@ -162,10 +162,4 @@ fn add_versions(facts: &mut Map) {
 
     // This is Salt's default. The configuration overrides it if it names masters.
     insert(facts, "master", "salt");
-
-    // Take the Python version from the link's target, such as `python3.11`, without running it.
-    let python = std::fs::canonicalize("/usr/bin/python3").unwrap_or_default();
-    if let Some((_, version)) = python.to_string_lossy().rsplit_once("python") {
-        insert(facts, "pythonversion", version_parts(version));
-    }
 }

@@ -8,6 +8,7 @@ mod states;
 
 pub use container::{Container, DEFAULT_PATH, State};
 pub use source::Source;
+pub(crate) use source::ineffective_arguments;
 pub(crate) use states::STATES;
 
 use crate::{Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut, Limit};

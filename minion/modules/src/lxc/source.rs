@@ -108,6 +108,23 @@ impl Source {
     }
 }
 
+/// Returns those of `args` that have no effect with the chosen origin and storage.
+pub(crate) fn ineffective_arguments(args: &Args) -> Vec<&'static str> {
+    let is_clone = args.non_empty("clone_from").is_some();
+    let mut names = if is_clone { TEMPLATE_ARGUMENTS.to_vec() } else { vec!["snapshot"] };
+
+    let implied = (!is_clone && args.non_empty("vgname").is_some()).then_some("lvm");
+    let backing = args.choice("backing", BACKINGS).ok().flatten().or(implied);
+    for (name, _, backings) in STORAGE_ARGUMENTS {
+        if !backing.is_some_and(|backing| backings.contains(&backing)) && !names.contains(name) {
+            names.push(*name);
+        }
+    }
+
+    names.retain(|name| args.non_empty(name).is_some());
+    names
+}
+
 fn storage_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
     let backing = args.choice("backing", BACKINGS)?.or(args.non_empty("vgname").map(|_| "lvm"));
     let mut options: Vec<_> = backing.iter().map(|backing| format!("-B{backing}")).collect();

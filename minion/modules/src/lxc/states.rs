@@ -24,7 +24,9 @@ pub(crate) const STATES: &[StateFunction] = &[
 
 fn check_present(host: &Host, args: &Args) -> CheckResult {
     let container = container_of(args)?;
-    let source = Source::parse(&path_of(args)?, args)?;
+    let ignored = super::ineffective_arguments(args).into_iter();
+    let effective = ignored.fold(args.clone(), |args, name| args.with(name, json!(null)));
+    let source = Source::parse(&path_of(args)?, &effective)?;
     let running = args.optional_flag("running")?;
     let wanted = if running == Some(true) { State::Running } else { State::Stopped };
 

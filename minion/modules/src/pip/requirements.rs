@@ -13,8 +13,7 @@ use tempfile::TempDir;
 
 /// Salt's parameters for options that no maintained version of pip has, separated by spaces.
 const REMOVED_PARAMETERS: &str = "mirrors build download pip_download no_install no_download \
-                       allow_all_external allow_external allow_unverified process_dependency_links \
-                       repo";
+                       allow_all_external allow_external allow_unverified process_dependency_links";
 
 /// The boolean parameters, each with the pip option that it enables.
 const SWITCHES: &[(&str, &str)] = &[
@@ -71,18 +70,12 @@ pub(super) struct InstallRequest {
 impl InstallRequest {
     /// Translates `args` into the options for installing `specifiers` with `pip`.
     ///
-    /// Fails if an argument is malformed, or if it needs an option that pip has removed.
+    /// Fails if an argument is malformed.
     pub(super) fn new(
         pip: Pip,
         specifiers: Vec<String>,
         args: &Args,
     ) -> Result<Self, ArgumentError> {
-        for name in REMOVED_PARAMETERS.split(' ') {
-            if args.non_empty(name).is_some() {
-                args.reject_keyword(name, "pip no longer has that option, so remove it")?;
-            }
-        }
-
         // Each table maps a Salt argument to a pip option. A switch is an option without a value.
         let mut options = args.options(OPTIONS)?;
         options.extend(
@@ -177,8 +170,8 @@ impl InstallRequest {
     ///
     /// Fails if pip fails.
     pub(super) fn install(&self, host: &HostMut) -> Result<[Vec<String>; 2], FunctionError> {
-        let before = self.pip.installed(host)?;
         let (install, _files) = self.install_command(host)?;
+        let before = self.pip.installed(host)?;
         host.run(&install)?.checked()?;
         let after = self.pip.installed(host)?;
         Ok([packages_not_in(&after, &before), packages_not_in(&before, &after)])
@@ -191,9 +184,19 @@ impl InstallRequest {
         host: &Host,
         command: Program,
     ) -> Result<(Program, TempDir), FunctionError> {
+        // As in Salt, these matter only once pip has something to do.
+        for name in removed_arguments(&self.args) {
+            self.args.reject_keyword(name, "pip no longer has that option, so remove it")?;
+        }
+
         let (files, dir) = requirement_options(host, &self.args)?;
         Ok((command.args(&self.options).args(files).arg("--").args(&self.specifiers), dir))
     }
+}
+
+/// Returns those of `args` that stand for an option that pip has removed.
+pub(crate) fn removed_arguments(args: &Args) -> Vec<&'static str> {
+    REMOVED_PARAMETERS.split(' ').filter(|name| args.non_empty(name).is_some()).collect()
 }
 
 /// Reads package specifiers from the argument `parameter`, which is a list or a comma-separated

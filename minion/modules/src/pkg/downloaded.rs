@@ -14,7 +14,7 @@ use std::os::unix::fs::MetadataExt;
 /// Checks the `pkg.downloaded` state. The change downloads the missing packages and their
 /// dependencies, and installs nothing.
 pub(super) fn downloaded(host: &Host, args: &Args) -> CheckResult {
-    let requested = RequestedPackage::read(host, args)?;
+    let requested = RequestedPackage::read_distinct(host, args)?;
     if requested.is_empty() {
         return CheckOutcome::in_sync("No packages to download provided");
     }

@@ -7,6 +7,7 @@ use crate::host::cannot;
 use crate::paths::private_directory;
 use crate::{Args, Fetched, FunctionError, Host, HostMut};
 use saltern_wire::Value;
+use saltern_wire::master_options::SaltVersion;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -84,9 +85,16 @@ impl InstallPlan {
             let item =
                 |package| to_install_item(host, package, &mut self.files, package_dir.path(), args);
             let items: Vec<InstallItem> = packages.iter().map(item).collect::<Result<_, _>>()?;
+
+            // As in Salt, a hold of dpkg does not protect a package from a request that names it.
+            // The holds of other packages stay in force.
+            let held = package_names(packages.iter().filter(|it| before.held.contains(&it.name)));
+            if !held.is_empty() {
+                provider.hold(host, &held, /* held */ false)?;
+            }
             let result = provider.install(host, &items, reinstall, args);
 
-            // Installing may release holds. Restore them even if the installation failed.
+            // Restore the released holds, even if the installation failed.
             let released: Vec<String> =
                 before.held.difference(&inventory(host)?.held).cloned().collect();
             if !released.is_empty() {
@@ -163,6 +171,7 @@ impl InstallPlan {
                     host,
                     &fetch(host, url, &mut self.files, args)?.path().to_string_lossy(),
                 )?;
+                let or_newer = or_newer && host.salt_version() == SaltVersion::V3006;
                 installed.split(',').any(|current| current == file_version)
                     || (or_newer && !is_newer_than_all(scheme, &file_version, installed))
             }

@@ -18,9 +18,6 @@ pub(crate) const LIMITS: &[Limit] = &[
     Limit::check(argument_of_provider).of_states(&["pkg.*"]),
     Limit::check(zypper_resource).of_states(&["pkg.*"]).of_functions(&["pkg.*"]),
     Limit::arguments(&["root", "diff_attr", "advisory_ids"]).of_states(&["pkg.*"]),
-    Limit::arguments(&["beacon"])
-        .of_states(&["pkg.*"])
-        .never_bridged("remove it, and add a pkg beacon with beacon.present"),
     Limit::arguments(&["root", "basedir", "ppa_auth", "keyid_ppa", "Trusted"])
         .of_states(&["pkgrepo.*"]),
     Limit::check(other_uri).of_states(&["pkgrepo.managed"]),

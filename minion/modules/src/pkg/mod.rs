@@ -115,7 +115,7 @@ fn is_newer_than_all(scheme: VersionScheme, version: &str, installed: &str) -> b
 /// `args`. Packages that are not installed are left out. If `purge` is set, packages that have only
 /// configuration files left are included.
 fn packages_to_remove(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, FunctionError> {
-    let requested = RequestedPackage::read(host, args)?;
+    let requested = RequestedPackage::read_distinct(host, args)?;
     let inventory = inventory(host)?;
     let scheme = provider(host)?.scheme();
     let mut names = Vec::new();

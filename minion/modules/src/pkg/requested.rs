@@ -6,6 +6,7 @@ use super::version::VersionConstraint;
 use crate::validate::checked_word;
 use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::Value;
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// A package that a `pkg` state or function requests.
@@ -37,11 +38,16 @@ impl RequestedPackage {
         args.at_most_one(&["pkgs", "sources"])?;
         let provider = provider(host)?;
 
+        // An empty list requests nothing, but any other empty value counts as unset.
+        let is_set = |name: &str| {
+            args.non_empty(name).is_some() || args.get(name).is_some_and(Value::is_array)
+        };
+
         // Collect pairs of a name and a version, or of a name and a URL for `sources`.
-        let uses_sources = args.get("sources").is_some() && args.non_empty("pkgs").is_none();
+        let uses_sources = is_set("sources") && args.non_empty("pkgs").is_none();
         let pairs = if uses_sources {
             args.texts_by_name("sources")?
-        } else if args.get("pkgs").is_some() {
+        } else if is_set("pkgs") {
             args.list("pkgs").iter().map(parse_pkgs_item).collect::<Result<_, _>>()?
         } else {
             let version = args.non_empty_text("version")?.unwrap_or_default();
@@ -68,6 +74,22 @@ impl RequestedPackage {
         };
 
         pairs.into_iter().map(parse_package).collect()
+    }
+
+    /// Does the same as [`Self::read`], but also fails if `pkgs` has a package twice.
+    ///
+    /// Salt fails such a state. Running it here would change packages that Salt has left alone.
+    pub(super) fn read_distinct(host: &Host, args: &Args) -> Result<Vec<Self>, FunctionError> {
+        let requested = Self::read(host, args)?;
+        let mut seen = BTreeSet::new();
+        if args.non_empty("pkgs").is_some()
+            && let Some(Self { name, .. }) = requested.iter().find(|one| !seen.insert(&one.name))
+        {
+            return Err(FunctionError::Failed(format!(
+                "pkgs has the package {name} twice; remove one"
+            )));
+        }
+        Ok(requested)
     }
 }
 

@@ -35,12 +35,12 @@ pub(crate) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "pkg.held",
-        parameters!("name, version=None, pkgs=None, replace=False"),
+        parameters!("name, version=None, pkgs=None, replace=False, **kwargs"),
         hold::held,
     ),
     StateFunction::new(
         "pkg.unheld",
-        parameters!("name, version=None, pkgs=None, all=False"),
+        parameters!("name, version=None, pkgs=None, all=False, **kwargs"),
         hold::unheld,
     ),
     StateFunction {
@@ -91,7 +91,7 @@ pub(crate) const STATES: &[StateFunction] = &[
 /// Checks the `pkg.installed` state. The change installs or reinstalls packages, and puts them on
 /// hold or releases them if the `hold` argument is given.
 fn installed(host: &Host, args: &Args) -> CheckResult {
-    let requested = RequestedPackage::read(host, args)?;
+    let requested = RequestedPackage::read_distinct(host, args)?;
     if requested.is_empty() {
         return CheckOutcome::in_sync("No packages to install provided");
     }
@@ -187,7 +187,7 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
 /// Checks the `pkg.latest` state, which refreshes the indexes to find the latest versions.
 fn latest(host: &Host, args: &Args) -> CheckResult {
     args.reject_keyword("sources", "use pkg.installed to install package files")?;
-    let requested = RequestedPackage::read(host, args)?.into_iter();
+    let requested = RequestedPackage::read_distinct(host, args)?.into_iter();
     let requested: Vec<RequestedPackage> = requested
         .map(|package| RequestedPackage { version: VersionRequest::Latest, ..package })
         .collect();

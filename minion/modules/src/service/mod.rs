@@ -24,9 +24,6 @@ const OPENRC_MARKER: &str = "/run/openrc/softlevel";
 /// The features of Salt's `service` module that are not built in.
 pub(crate) const LIMITS: &[Limit] = &[
     Limit::arguments(&["root"]).of_states(&["service.*"]),
-    Limit::arguments(&["beacon"])
-        .of_states(&["service.*"])
-        .never_bridged("remove it, and add a service beacon with beacon.present"),
     Limit::config(&["providers:service"]).of_states(&["service.*"]).of_functions(&["service.*"]),
 ];
 

@@ -32,10 +32,11 @@ pub(crate) struct CloudConversion {
 
 /// Converts the files in Salt's directory `dir`. Returns `None` if they define no provider.
 ///
-/// Fails if a file cannot be read or parsed.
+/// A file or a definition with a mistake is left out and reported. Fails if a directory cannot be
+/// listed.
 pub(crate) fn convert(dir: &Path) -> Result<Option<CloudConversion>, ConfigError> {
-    let config = CloudConfig::read(dir, &Value::Null)?;
-    if config.providers.by_name.is_empty() {
+    let (config, mut mistakes) = CloudConfig::read_valid_parts(dir, &Value::Null)?;
+    if config.providers.by_name.is_empty() && mistakes.is_empty() {
         return Ok(None);
     }
 
@@ -56,7 +57,10 @@ pub(crate) fn convert(dir: &Path) -> Result<Option<CloudConversion>, ConfigError
     })?;
     conversion.add_defaults(&config.defaults)?;
     for path in files(dir, "cloud.map", "cloud.maps.d/*")? {
-        conversion.add_map(dir, &path)?;
+        mistakes.extend(conversion.add_map(dir, &path).err());
+    }
+    for ConfigError { place, problem } in mistakes {
+        conversion.report(&place, Class::Unsupported, format!("it was left out: {problem}"), None);
     }
 
     conversion.findings.sort_by(|a, b| (a.class, &a.key).cmp(&(b.class, &b.key)));
@@ -161,7 +165,13 @@ impl CloudConversion {
     }
 
     fn report(&mut self, key: &str, class: Class, consequence: String, file: Option<&Path>) {
+        // The key of a provider or a profile has the form `KIND NAME`, which a part may follow.
+        let name = key.split(':').next().and_then(|subject| subject.rsplit(' ').next());
+        let text = file.and_then(|file| read_text(file).ok()).unwrap_or_default();
+        let line = text.lines().position(|line| line.split(':').next() == name);
+        let line = line.map(|index| index + 1);
+
         let file = file.map(Into::into);
-        self.findings.push(Finding { key: key.into(), class, consequence, file });
+        self.findings.push(Finding { key: key.into(), class, consequence, file, line });
     }
 }

@@ -77,26 +77,49 @@ impl CloudConfig {
     ///
     /// Fails if a file cannot be read or parsed, or if a name is defined twice.
     pub fn read(dir: &Path, pillar: &Value) -> Result<Self, ConfigError> {
-        let mut defaults = Vec::new();
-        let mut providers = Definitions { noun: "provider", by_name: BTreeMap::new() };
-        let mut profiles = Definitions { noun: "profile", by_name: BTreeMap::new() };
+        let (config, mistakes) = Self::read_valid_parts(dir, pillar)?;
+        mistakes.into_iter().next().map_or(Ok(config), Err)
+    }
 
-        for path in files(dir, "cloud", "cloud.conf.d/*.conf")? {
-            let mut keys = mapping(&parse(&path)?, path.display())?;
-            providers.add(&keys.shift_remove("providers").unwrap_or_default(), Some(&path))?;
-            profiles.add(&keys.shift_remove("profiles").unwrap_or_default(), Some(&path))?;
+    /// Does the same as [`Self::read`], but leaves out each file or definition with a mistake, and
+    /// returns the mistakes too. Fails if a directory cannot be listed.
+    fn read_valid_parts(
+        dir: &Path,
+        pillar: &Value,
+    ) -> Result<(Self, Vec<ConfigError>), ConfigError> {
+        let mut mistakes = Vec::new();
+        let mut read_files = |main: &str, pattern: &str| {
+            let mut documents = Vec::new();
+            for path in files(dir, main, pattern)? {
+                match parse(&path).and_then(|document| mapping(&document, path.display())) {
+                    Ok(keys) => documents.push((path, keys)),
+                    Err(mistake) => mistakes.push(mistake),
+                }
+            }
+            Ok::<_, ConfigError>(documents)
+        };
+
+        let mut defaults = Vec::new();
+        let mut providers = Vec::new();
+        let mut profiles = Vec::new();
+        for (path, mut keys) in read_files("cloud", "cloud.conf.d/*.conf")? {
+            providers
+                .push((keys.shift_remove("providers").unwrap_or_default(), Some(path.clone())));
+            profiles.push((keys.shift_remove("profiles").unwrap_or_default(), Some(path.clone())));
             defaults.push(Definition { place: path.display().to_string(), file: Some(path), keys });
         }
-        for path in files(dir, "cloud.providers", "cloud.providers.d/*.conf")? {
-            providers.add(&parse(&path)?, Some(&path))?;
+        for (path, keys) in read_files("cloud.providers", "cloud.providers.d/*.conf")? {
+            providers.push((Value::Object(keys), Some(path)));
         }
-        for path in files(dir, "cloud.profiles", "cloud.profiles.d/*.conf")? {
-            profiles.add(&parse(&path)?, Some(&path))?;
+        for (path, keys) in read_files("cloud.profiles", "cloud.profiles.d/*.conf")? {
+            profiles.push((Value::Object(keys), Some(path)));
         }
+        providers.push((pillar["providers"].clone(), None));
+        profiles.push((pillar["profiles"].clone(), None));
 
-        providers.add(&pillar["providers"], None)?;
-        profiles.add(&pillar["profiles"], None)?;
-        Ok(Self { defaults, providers, profiles })
+        let providers = Definitions::gather("provider", providers, &mut mistakes);
+        let profiles = Definitions::gather("profile", profiles, &mut mistakes);
+        Ok((Self { defaults, providers, profiles }, mistakes))
     }
 
     /// Returns the name of the provider of `profile`.
@@ -187,30 +210,58 @@ impl Definitions {
         Some((name, definition))
     }
 
-    /// Adds the definitions in `document`, which comes from `file` or else from the pillar.
-    fn add(&mut self, document: &Value, file: Option<&Path>) -> Result<(), ConfigError> {
-        let noun = self.noun;
-        let source =
-            file.map_or(format!("the pillar key cloud:{noun}s"), |path| path.display().to_string());
+    /// Gathers the valid definitions in `documents`, each of which comes from a file or else from
+    /// the pillar. Adds the others to `mistakes`.
+    fn gather(
+        noun: &'static str,
+        documents: Vec<(Value, Option<PathBuf>)>,
+        mistakes: &mut Vec<ConfigError>,
+    ) -> Self {
+        let mut definitions = Self { noun, by_name: BTreeMap::new() };
+        let mut invalid = Vec::new();
+        for (document, file) in documents {
+            let file = file.as_deref();
+            let source = file
+                .map_or(format!("the pillar key cloud:{noun}s"), |path| path.display().to_string());
+            let entries = mapping(&document, &source).map_err(|mistake| mistakes.push(mistake));
 
-        for (name, value) in mapping(document, &source)? {
-            let place = format!("{noun} {name} in {source}");
-            if let Some(earlier) = self.by_name.get(&name) {
-                let problem = format!("it is defined twice, also as {}; rename one", earlier.place);
+            for (name, value) in entries.unwrap_or_default() {
+                let place = format!("{noun} {name} in {source}");
+                if let Err(mistake) = definitions.add(&name, &value, place, file) {
+                    mistakes.push(mistake);
+                    invalid.push(name);
+                }
+            }
+        }
+
+        // Of a name that is defined twice, one definition alone may not be what Salt uses.
+        definitions.by_name.retain(|name, _| !invalid.contains(name));
+        definitions
+    }
+
+    /// Adds `value` as the definition of `name`. Fails if it is malformed or the name is taken.
+    fn add(
+        &mut self,
+        name: &str,
+        value: &Value,
+        place: String,
+        file: Option<&Path>,
+    ) -> Result<(), ConfigError> {
+        if let Some(earlier) = self.by_name.get(name) {
+            let problem = format!("it is defined twice, also as {}; rename one", earlier.place);
+            return Err(ConfigError::new(place, problem));
+        }
+
+        // In Salt, a provider may be a list with one entry for each driver.
+        let keys = match value.as_array().map(Vec::as_slice) {
+            None => mapping(value, &place)?,
+            Some([only]) => mapping(only, &place)?,
+            Some(_) => {
+                let problem = "it is a list; give each entry a name of its own";
                 return Err(ConfigError::new(place, problem));
             }
-
-            // In Salt, a provider may be a list with one entry for each driver.
-            let keys = match value.as_array().map(Vec::as_slice) {
-                None => mapping(&value, &place)?,
-                Some([only]) => mapping(only, &place)?,
-                Some(_) => {
-                    let problem = "it is a list; give each entry a name of its own";
-                    return Err(ConfigError::new(place, problem));
-                }
-            };
-            self.by_name.insert(name, Definition { place, file: file.map(Into::into), keys });
-        }
+        };
+        self.by_name.insert(name.into(), Definition { place, file: file.map(Into::into), keys });
         Ok(())
     }
 }

@@ -48,9 +48,10 @@ impl Converter<'_> {
         }
 
         self.report(key, Class::Converted, "it is one of Saltern's own keys, and takes effect");
-        if key == "salt_options" {
+        if let Some(section) = ["salt_options", "cli_defaults"].into_iter().find(|own| *own == key)
+        {
             for (name, value) in to_mapping(value) {
-                self.set_in("salt_options", &format!("{key}:{name}"), &name, value);
+                self.set_in(section, &format!("{key}:{name}"), &name, value);
             }
             return true;
         }
@@ -76,7 +77,10 @@ impl Converter<'_> {
             // Each entry is set by itself, so that an invalid one does not take the others with it.
             "schedule" | "beacons" if value.is_object() => {
                 let section = if key == "schedule" { "schedule" } else { "beacons" };
-                for (name, entry) in to_mapping(&value) {
+                for (name, mut entry) in to_mapping(&value) {
+                    if key == "schedule" {
+                        self.convert_schedule(&name, &mut entry);
+                    }
                     self.set_in(section, &format!("{key}:{name}"), &name, entry);
                 }
             }

@@ -11,20 +11,24 @@
 //!
 //! [`convert_minion`] has the rules of a minion. Those of a master are in `saltern-import`.
 
+mod assessment;
 mod minion;
 mod roots;
+mod schedule;
 
 pub use minion::convert_minion;
 pub use roots::{FILE_TREE, PILLAR_TREE, Tree};
 
-use crate::read::{SaltConfig, items};
+use crate::read::{SKIPPED, SaltConfig, items};
+use crate::version::{Installed, Release};
 use saltern_config_loader::salt::{self, Handling, Role};
+use saltern_wire::master_options::{SaltVersion, jinja_default};
 use saltern_wire::migration::{self, FindingKind};
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, cli_defaults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The unsupported keys with which Salt forbids something.
 const RESTRICTIONS: &str = "
@@ -33,6 +37,23 @@ const RESTRICTIONS: &str = "
     fileserver_ignoresymlinks fips_mode gitfs_saltenv_blacklist gitfs_saltenv_whitelist
     grains_blacklist lock_saltenv max_minions mine_get publisher_acl_blacklist renderer_blacklist
     renderer_whitelist sudo_acl sudo_user user whitelist_modules whitelist_state_modules";
+
+/// The keys whose entries do not depend on each other, so that a refused one is left out alone. A
+/// restriction must not be among them, because a part of it could allow more than the whole.
+const DIVISIBLE: [&str; 8] = [
+    "ext_pillar",
+    "file_roots",
+    "git_pillar",
+    "gitfs_remotes",
+    "master_tops",
+    "mine_functions",
+    "nodegroups",
+    "pillar_roots",
+];
+
+/// The keys whose loss cannot change the result of a call or a state run unnoticed.
+const APART_FROM_RUNS: [&str; 6] =
+    ["beacons", "engines", "mine_functions", "nodegroups", "reactor", "schedule"];
 
 /// The error for a configuration that the master or the minion would not load, with its message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -64,8 +85,10 @@ pub struct Finding {
     pub class: Class,
     /// The consequence for the operator.
     pub consequence: String,
-    /// The last of Salt's files that sets the key, if any does.
+    /// The file that the finding is about, if there is one.
     pub file: Option<PathBuf>,
+    /// The line in that file, counted from 1, if it is known.
+    pub line: Option<usize>,
 }
 
 /// Whether a key of Salt's configuration keeps its effect.
@@ -79,8 +102,16 @@ pub enum Class {
     Converted,
     /// The key was added, so that Saltern behaves as Salt does by default.
     Added,
+    /// The key stays readable for templates and Python modules. Nothing else obeys it.
+    Kept,
     /// The key was left out, and hosts get the same without it.
     NotNeeded,
+    /// Salt ignores this part of its configuration, and so does Saltern.
+    Ignored,
+    /// The import could not find out whether the behaviour stays the same.
+    Unchecked,
+    /// The behaviour differs from Salt's in the cases that the finding describes.
+    Differs,
     /// The key's effect is lost.
     Unsupported,
 }
@@ -101,6 +132,8 @@ struct Entry {
     section: Option<&'static str>,
     name: String,
     value: Value,
+    /// Whether `section` is a list, of which the entry is the next item.
+    is_item: bool,
 }
 
 impl Conversion {
@@ -109,9 +142,20 @@ impl Conversion {
         self.findings.iter().filter(|finding| finding.class == Class::Unsupported)
     }
 
-    /// Returns the keys whose effect is lost, as findings that count against a switch to Saltern.
-    pub fn obstacles(&self) -> Vec<migration::Finding> {
-        self.unsupported().map(|finding| finding.in_assessment(FindingKind::Refused)).collect()
+    /// Returns the other findings that an operator should read before a switch to Saltern.
+    pub fn differences(&self) -> Vec<migration::Finding> {
+        let assess = |finding: &Finding| match finding.class {
+            Class::Ignored | Class::Differs => Some(finding.in_assessment(FindingKind::Differs)),
+            Class::Unchecked => Some(finding.in_assessment(FindingKind::Unknown)),
+            Class::Converted
+            | Class::Added
+            | Class::Kept
+            | Class::NotNeeded
+            | Class::Unsupported => None,
+        };
+
+        // The only finding without a file is about the release, which an assessment names itself.
+        self.findings.iter().filter(|finding| finding.file.is_some()).filter_map(assess).collect()
     }
 
     /// Returns the text of Saltern's configuration file.
@@ -121,15 +165,28 @@ impl Conversion {
 }
 
 impl Finding {
-    /// Returns this finding as one of an assessment, at the line that sets the key.
-    pub fn in_assessment(&self, kind: FindingKind) -> migration::Finding {
-        let path = self.file.clone().unwrap_or_default();
-        let start = format!("{}:", self.key.split(':').next().unwrap_or_default());
-        let text = std::fs::read_to_string(&path).unwrap_or_default();
-        let index = text.lines().position(|line| line.starts_with(&start)).unwrap_or(0);
+    /// Creates a finding at the line of `salt` that sets `key`.
+    pub fn about(salt: &SaltConfig, key: &str, class: Class, consequence: String) -> Self {
+        let (file, line) = salt.locate(key).unzip();
+        Self { key: key.into(), class, consequence, file, line }
+    }
 
-        let file = path.display().to_string();
-        migration::Finding { kind, file, line: index + 1, message: self.to_string() }
+    /// Returns the file and the line as `FILE:LINE`, as far as they are known.
+    pub fn place(&self) -> Option<String> {
+        let file = self.file.as_ref()?.display();
+        Some(self.line.map_or_else(|| file.to_string(), |line| format!("{file}:{line}")))
+    }
+
+    /// Returns whether a call or a state run could silently have another result than in Salt.
+    pub fn affects_runs(&self) -> bool {
+        let key = self.key.split(':').next().unwrap_or_default();
+        self.class == Class::Unsupported && !APART_FROM_RUNS.contains(&key)
+    }
+
+    /// Returns this finding as one of an assessment.
+    pub fn in_assessment(&self, kind: FindingKind) -> migration::Finding {
+        let file = self.file.clone().unwrap_or_default().display().to_string();
+        migration::Finding { kind, file, line: self.line.unwrap_or(1), message: self.to_string() }
     }
 }
 
@@ -139,7 +196,11 @@ impl Class {
         match self {
             Self::Converted => "Converted",
             Self::Added => "Added",
+            Self::Kept => "Kept",
             Self::NotNeeded => "Not needed",
+            Self::Ignored => "Ignored",
+            Self::Unchecked => "Not checked",
+            Self::Differs => "Differs",
             Self::Unsupported => "Unsupported",
         }
     }
@@ -165,11 +226,11 @@ impl<'a> Converter<'a> {
     pub fn convert_key(&mut self, key: &str, value: &Value) -> Option<Value> {
         let role = self.salt.role;
         let row = salt::classify(role, key);
-        let handling = row.map_or(Handling::SaltOption, |row| row.handling);
+        let handling = row.map_or(Handling::Kept, |row| row.handling);
         let consequence = match (row, role) {
             (Some(row), _) => row.consequence,
             (None, Role::Minion) => {
-                "it is kept under `salt_options`, where modules and templates read it"
+                "it is not one of Salt's own keys; modules and templates find it in `salt_options`"
             }
             (None, Role::Master) => {
                 "it is kept under `salt_options`; pillar templates need `pillar_host_access` to \
@@ -196,7 +257,9 @@ impl<'a> Converter<'a> {
 
         let is_default = row.is_some() && salt::is_default(role, key, &value);
         let is_empty = !value.is_boolean() && !value.is_number() && !salt::is_true(&value);
-        if is_default && (is_empty || handling == Handling::Unsupported) {
+        let is_lost = matches!(handling, Handling::Differs | Handling::Unsupported);
+        let is_off = handling == Handling::CliDefault && key != "output_indent" && value == 0;
+        if is_default && (is_empty || is_lost || is_off) {
             self.report(key, Class::NotNeeded, "it has Salt's default value");
             return None;
         }
@@ -204,11 +267,17 @@ impl<'a> Converter<'a> {
         match handling {
             Handling::NotNeeded => self.report(key, Class::NotNeeded, consequence),
             Handling::Unsupported => self.report(key, Class::Unsupported, consequence),
-            Handling::Same | Handling::SaltOption | Handling::Rewritten
+            Handling::Differs => self.report(key, Class::Differs, consequence),
+            Handling::CliDefault => self.convert_cli_default(key, value, consequence),
+            Handling::Same | Handling::SaltOption | Handling::Kept | Handling::Rewritten
                 if refers_to_database(&value) =>
             {
                 let consequence = "`sdb://` values are not looked up; write the value itself";
                 self.report(key, Class::Unsupported, consequence);
+            }
+            Handling::Kept => {
+                self.report(key, Class::Kept, consequence);
+                self.set_in("salt_options", key, key, value);
             }
             Handling::SaltOption => {
                 self.report(key, Class::Converted, consequence);
@@ -223,6 +292,20 @@ impl<'a> Converter<'a> {
         None
     }
 
+    /// Moves the default of a command's flag to `cli_defaults`.
+    fn convert_cli_default(&mut self, key: &str, value: Value, consequence: &str) {
+        // Salt ignores the case of `state_output`.
+        let value = value.as_str().map(|text| text.to_lowercase().into()).unwrap_or(value);
+        if let Err(error) = cli_defaults::to_flag(key, &value) {
+            let limits_jobs = key.starts_with("batch") || key == "subset";
+            let class = if limits_jobs { Class::Unsupported } else { Class::Differs };
+            return self.report(key, class, format!("it was left out: {error}"));
+        }
+
+        self.report(key, Class::Converted, format!("under `cli_defaults`, {consequence}"));
+        self.set_in("cli_defaults", key, key, value);
+    }
+
     /// Rewrites a key that is treated alike for all programs, and then returns `None`. Returns the
     /// value of any other key.
     fn rewrite(&mut self, key: &str, value: Value) -> Option<Value> {
@@ -235,7 +318,27 @@ impl<'a> Converter<'a> {
                 self.report(key, Class::Unsupported, consequence);
             }
             "file_roots" | "pillar_roots" | "reactor" | "presence_events" => {}
+            // Salt's `salt` also takes this key for its option `--failhard`.
+            "failhard" if value == true && self.salt.role == Role::Master => {
+                self.set_in("cli_defaults", key, key, value.clone());
+                return Some(value);
+            }
+            "jinja_env" | "jinja_sls_env" if value.is_object() => {
+                for (name, option) in to_mapping(&value) {
+                    let origin = format!("{key}:{name}");
+                    let section = if key == "jinja_env" { "jinja_env" } else { "jinja_sls_env" };
+                    if jinja_default(&name).is_some() {
+                        self.set_in(section, &origin, &name, option);
+                    } else {
+                        self.report(&origin, Class::Ignored, "Salt does not pass it to Jinja");
+                    }
+                }
+            }
             "log_level" => self.set(key, key, log_level(&value, self.salt.role)),
+            "nodegroups" if !items(&value).iter().all(Value::is_object) => {
+                let consequence = "it was left out, because it is not a mapping";
+                self.report(key, Class::Unsupported, consequence);
+            }
             "nodegroups" => self.set(key, key, to_mapping(&value).into()),
             _ => return Some(value),
         }
@@ -244,26 +347,52 @@ impl<'a> Converter<'a> {
 
     /// Records what became of `key`, replacing an earlier finding about it.
     pub fn report(&mut self, key: &str, class: Class, consequence: impl Into<String>) {
-        let top_level_key = key.split(':').next().unwrap_or(key);
-        let file = self.salt.origins.get(top_level_key).cloned();
         self.findings.retain(|finding| finding.key != key);
-        self.findings.push(Finding {
+        self.findings.push(Finding::about(self.salt, key, class, consequence.into()));
+    }
+
+    /// Records one of several findings about `key`, at a `line` of a `file` that it leads to.
+    pub fn report_at(
+        &mut self,
+        key: &str,
+        class: Class,
+        consequence: impl Into<String>,
+        file: &Path,
+        line: usize,
+    ) {
+        let finding = Finding {
             key: key.into(),
             class,
             consequence: consequence.into(),
-            file,
-        });
+            file: Some(file.into()),
+            line: Some(line),
+        };
+        if !self.findings.contains(&finding) {
+            self.findings.push(finding);
+        }
     }
 
     /// Sets Saltern's key `name`, on behalf of Salt's key `origin`.
     pub fn set(&mut self, origin: &str, name: &str, value: Value) {
-        self.entries.push(Entry { origin: origin.into(), section: None, name: name.into(), value });
+        self.entries.push(Entry {
+            origin: origin.into(),
+            section: None,
+            name: name.into(),
+            value,
+            is_item: false,
+        });
     }
 
     /// Sets `name` in Saltern's mapping `section`, on behalf of Salt's key `origin`.
-    fn set_in(&mut self, section: &'static str, origin: &str, name: &str, value: Value) {
+    pub fn set_in(&mut self, section: &'static str, origin: &str, name: &str, value: Value) {
         let section = Some(section);
-        self.entries.push(Entry { origin: origin.into(), section, name: name.into(), value });
+        self.entries.push(Entry {
+            origin: origin.into(),
+            section,
+            name: name.into(),
+            value,
+            is_item: false,
+        });
     }
 
     /// Sets a key that Salt's files do not set, unless the conversion has set it already.
@@ -305,8 +434,25 @@ impl<'a> Converter<'a> {
     /// Ends the conversion. Keys that the program refuses are left out and reported. The result has
     /// a security warning for each of Salt's restrictions that is lost.
     pub fn finish(mut self) -> Conversion {
+        self.add_compatibility();
+        for (file, line) in &self.salt.skipped {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            self.report_at(&format!("{name} (file)"), Class::Ignored, SKIPPED, file, *line);
+        }
+
         let keys = self.accepted_keys();
         let mut findings = self.findings;
+
+        // A key must not count as converted without a word about the parts that were not.
+        let incomplete: Vec<String> = (findings.iter())
+            .filter(|finding| finding.class >= Class::Unchecked)
+            .filter_map(|finding| Some(finding.key.split_once(':')?.0.to_owned()))
+            .collect();
+        for finding in &mut findings {
+            if finding.class == Class::Converted && incomplete.contains(&finding.key) {
+                finding.consequence += " (except as listed below)";
+            }
+        }
 
         let mut security_warnings = Vec::new();
         for Finding { key, class, .. } in &findings {
@@ -316,41 +462,90 @@ impl<'a> Converter<'a> {
             }
         }
 
-        findings.sort_by(|a, b| (a.class, &a.key).cmp(&(b.class, &b.key)));
+        findings.sort_by(|a, b| (a.class, &a.key, a.line).cmp(&(b.class, &b.key, b.line)));
         Conversion { keys, findings, security_warnings }
+    }
+
+    /// Sets `salt_compatibility` for the release of Salt, if that was asked for.
+    fn add_compatibility(&mut self) {
+        const KEY: &str = "salt_compatibility";
+
+        let (release, reason) = match self.salt.release.as_ref().filter(|_| !self.is_set(KEY)) {
+            None => return,
+            Some(Release::Named(release)) => (*release, format!("you have named Salt {release}")),
+            Some(Release::Installed(Installed { release, path })) => {
+                (*release, format!("this host has Salt {release} ({})", path.display()))
+            }
+            Some(Release::Unknown) => {
+                let consequence = "no Salt was found on this host, so Saltern follows Salt 3008; \
+                                   name your release with --salt-version";
+                return self.report(KEY, Class::Unchecked, consequence);
+            }
+        };
+
+        let number = SaltVersion::nearest_to(release).number();
+        self.add(KEY, number.into(), &format!("it is {number}, because {reason}"));
     }
 
     /// Returns the keys that `check` accepts, and reports the others as unsupported.
     fn accepted_keys(&mut self) -> Map {
         let check = self.check;
-        let mut pending = std::mem::take(&mut self.entries);
-        let all = pending.iter().fold(Map::new(), with_entry);
-        if check(&to_yaml(&all)).is_ok() {
-            return all;
-        }
+        let entries = std::mem::take(&mut self.entries);
+        let all = entries.iter().fold(Map::new(), with_entry);
+        let Err(first_refusal) = check(&to_yaml(&all)) else { return all };
+
+        let entries: Vec<Entry> = entries.into_iter().flat_map(Entry::divide).collect();
+        let mut results = vec![Err(first_refusal); entries.len()];
+        let accepted = |results: &[Result<(), RefusedConfig>]| {
+            let kept = entries.iter().zip(results).filter(|(_, result)| result.is_ok());
+            kept.map(|(entry, _)| entry).fold(Map::new(), with_entry)
+        };
 
         // Add the entries one by one. An entry may need a later one, so repeat while that helps.
-        let mut keys = Map::new();
-        loop {
-            let count = pending.len();
-            let mut refused = Vec::new();
-            for entry in pending {
-                let extended = with_entry(keys.clone(), &entry);
-                match check(&to_yaml(&extended)) {
-                    Ok(()) => keys = extended,
-                    Err(cause) => refused.push((entry, cause)),
+        let mut has_grown = true;
+        while std::mem::take(&mut has_grown) {
+            for index in 0..entries.len() {
+                if results[index].is_err() {
+                    results[index] = Ok(());
+                    results[index] = check(&to_yaml(&accepted(&results)));
+                    has_grown |= results[index].is_ok();
                 }
             }
-
-            if refused.len() == count {
-                for (entry, cause) in refused {
-                    let consequence = format!("it was left out of the new configuration: {cause}");
-                    self.report(&entry.origin, Class::Unsupported, consequence);
-                }
-                return keys;
-            }
-            pending = refused.into_iter().map(|(entry, _)| entry).collect();
         }
+
+        for (entry, result) in entries.iter().zip(&results) {
+            if let Err(cause) = result {
+                let consequence = format!("it was left out of the new configuration: {cause}");
+                self.report(&entry.origin, Class::Unsupported, consequence);
+            }
+        }
+        accepted(&results)
+    }
+}
+
+impl Entry {
+    /// Returns an entry for each part of one of the [`DIVISIBLE`] keys, and otherwise this entry.
+    fn divide(self) -> Vec<Self> {
+        let section = DIVISIBLE.into_iter().find(|key| self.section.is_none() && self.name == *key);
+        let is_item = self.value.is_array();
+        let parts: Map = match self.value.as_array() {
+            Some(items) => {
+                (1_usize..).map(|number| number.to_string()).zip(items.clone()).collect()
+            }
+            None => to_mapping(&self.value),
+        };
+        if section.is_none() || parts.is_empty() {
+            return vec![self];
+        }
+
+        let to_entry = |(name, value)| Self {
+            origin: format!("{}:{name}", self.origin),
+            section,
+            name,
+            value,
+            is_item,
+        };
+        parts.into_iter().map(to_entry).collect()
     }
 }
 
@@ -358,6 +553,10 @@ impl<'a> Converter<'a> {
 fn with_entry(mut keys: Map, entry: &Entry) -> Map {
     let value = entry.value.clone();
     match entry.section {
+        Some(section) if entry.is_item => {
+            let list = keys.entry(section).or_insert(Value::Null);
+            *list = [items(list), &[value]].concat().into();
+        }
         Some(section) => keys.entry(section).or_insert(Value::Null)[&entry.name] = value,
         None => drop(keys.insert(entry.name.clone(), value)),
     }

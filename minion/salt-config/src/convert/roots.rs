@@ -92,6 +92,11 @@ impl Converter<'_> {
         patterns: &Value,
     ) -> Option<Vec<PathBuf>> {
         let finding_key = format!("{key}:{environment}");
+        if !patterns.is_array() {
+            let consequence = "Salt uses no directory for it, because its value is not a list";
+            self.report(&finding_key, Class::Ignored, consequence);
+        }
+
         let patterns: Vec<String> =
             patterns.as_array().into_iter().flatten().map(to_text).collect();
         if environment == "__env__" {
@@ -139,7 +144,7 @@ impl Converter<'_> {
                     "it was left out, because this host has no directory {paths}; run the import \
                      on the Salt master, or remove the entry"
                 );
-                self.report(finding_key, Class::Unsupported, consequence);
+                self.report(&format!("{finding_key}:missing"), Class::Unsupported, consequence);
             } else {
                 let reason = format!("Salt skips {paths}, because there is no such directory");
                 self.report(&format!("{finding_key}:missing"), Class::NotNeeded, reason);

@@ -1,257 +1,290 @@
-//! Renders each SLS with both Saltern and stock Salt, and reports the first difference in each.
-//! Each engine uses its own grains. The state tree is rendered with Saltern's pillar on both sides,
-//! and the pillar files are compared separately.
+//! Renders each file that a host uses with both Saltern and stock Salt, and reports the first
+//! difference in each. The state tree is rendered with Saltern's pillar on both sides, and the
+//! pillar files are compared separately.
 //!
-//! Findings never show a value from a pillar file.
+//! Findings never show a value from a pillar file, nor the content of a managed file.
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
-use super::render::{RenderedMinion, Usage, sls_names, validate_document};
-use super::{AssessmentInput, id_of_minion};
-use saltern_bridge::{Bridge, Peer, PeerCallError, Request};
+use super::render::Rendered;
+use super::subject::{Subject, with_entries};
+use super::{FileTemplate, grains};
+use saltern_bridge::{
+    Bridge, BridgeError, CustomModules, Peer, PeerCallError, Request, to_lossless_json,
+};
 use saltern_sls::data::{self, from_json, to_json};
-use saltern_sls::{Document, Host, Minion, Renderer, SourceLocation, Tree};
+use saltern_sls::{Document, Error, Host, Minion, Renderer, SourceLocation, Tree};
 use saltern_wire::function::Invocation;
-use saltern_wire::migration::FindingKind::{Mismatch, Unknown};
+use saltern_wire::migration::FindingKind::{Differs, Mismatch, Unknown};
 use saltern_wire::{Map, Value};
 use std::io;
 use std::sync::Arc;
 
-/// The state tree or the pillar tree, served to stock Salt for a comparison.
-struct ComparedTree<'a> {
-    input: &'a AssessmentInput<'a>,
-    /// The prefix that identifies this tree's paths in findings: empty for the state tree, and
-    /// `pillar:` for the pillar tree.
+/// The options that Salt's process sets for itself. Saltern renders with the same values.
+const OPTIONS_OF_PROCESS: [&str; 4] = ["cachedir", "config_dir", "file_client", "local"];
+
+/// The state tree or a pass over the pillar tree, served to stock Salt.
+struct ServedTree<'a> {
+    subject: &'a Subject<'a>,
+    tree: Arc<dyn Tree>,
+    custom_python: CustomModules,
+}
+
+/// The comparison of one tree for one host.
+struct Comparison<'a> {
+    served: ServedTree<'a>,
+    /// The prefix that identifies this tree's paths in findings.
     prefix: &'static str,
-    tree: &'a Arc<dyn Tree>,
+    salt: &'a mut Bridge,
+    in_saltern: Minion,
+    in_salt: Minion,
 }
 
-/// Completes the `salt_grains` of each minion with those that stock Salt collects on this machine.
-///
-/// `new_bridge` starts a Salt process. Fails if Salt does not start.
-pub(super) fn add_salt_grains(
-    input: &AssessmentInput<'_>,
-    minions: &mut [RenderedMinion],
-    new_bridge: &dyn Fn() -> Bridge,
-) -> io::Result<()> {
-    let files = ComparedTree { input, prefix: STATE_TREE, tree: &input.files };
-    let mut salt = new_bridge();
-    for rendered in minions {
-        let collected = salt
-            .request(&rendered.minion, &Request::CoreGrains, &files)
-            .map_err(io::Error::other)?;
-        for (name, value) in collected.as_object().into_iter().flatten() {
-            rendered.salt_grains.entry(name.as_str()).or_insert_with(|| value.clone());
-        }
-    }
-    Ok(())
+/// Sends `request` about the state tree of `subject` to stock Salt. Returns `None` if the
+/// assessment does not use Salt.
+pub(super) fn ask_salt(
+    subject: &Subject<'_>,
+    request: &Request<'_>,
+) -> Option<Result<Value, BridgeError>> {
+    let mut salt = subject.site.salt.as_ref()?.for_states.borrow_mut();
+    Some(salt.request(&subject.minion, request, &ServedTree::of_states(subject)))
 }
 
-/// Compares Saltern's rendering with stock Salt's for each SLS in `rendered`, each pillar SLS and
-/// both top files. Adds differences to `findings`, and returns the number of identical renderings.
+/// Compares the SLS files, top files, templates and pillar files of a host with stock Salt. Adds
+/// differences to `findings`, and returns the number of identical renderings.
 ///
-/// `new_bridge` starts a Salt process. Fails if Salt does not start or a tree cannot be read.
+/// Fails if Salt does not start.
 pub(super) fn compare_with_salt(
-    input: &AssessmentInput<'_>,
-    rendered: &[RenderedMinion],
-    new_bridge: &dyn Fn() -> Bridge,
+    subject: &Subject<'_>,
+    rendered: &Rendered,
     findings: &mut Findings,
 ) -> io::Result<usize> {
-    let Some(first) = rendered.first() else { return Ok(0) };
-    let files = ComparedTree { input, prefix: STATE_TREE, tree: &input.files };
-    let mut salt = new_bridge();
+    let Some(processes) = &subject.site.salt else { return Ok(0) };
     let mut identical = 0;
 
-    // Start Salt first, so that a failure to start is an error and not a finding about the tree.
-    salt.request(&first.minion, &Request::Reload, &files).map_err(io::Error::other)?;
-    for RenderedMinion { minion, sls, salt_grains, .. } in rendered {
-        for sls in sls.iter().chain(&files.top_files()) {
-            identical +=
-                usize::from(files.compare(&mut salt, minion, salt_grains, sls, findings)?);
+    let mut salt = processes.for_states.borrow_mut();
+    let served = ServedTree::of_states(subject);
+    let mut states = Comparison::new(served, STATE_TREE, &mut salt, &rendered.minion)?;
+    for (environment, sls) in rendered.sls.iter().chain(&states.top_files()) {
+        identical += usize::from(states.compare_sls(environment, sls, findings));
+    }
+    for state in &rendered.states {
+        for template in FileTemplate::for_state(&*subject.files, state).unwrap_or_default() {
+            identical += usize::from(states.compare_template(&template, findings));
         }
     }
 
-    // The comparison has covered the files that only Salt can render. Now check that Salt has each
-    // state function that is not built in.
-    findings.unvalidated_files.clear();
-    for (function, location) in std::mem::take(&mut findings.bridged_states) {
-        let response = salt.request(
-            &first.minion,
-            &Request::Lacks { function: &function, state: true },
-            &files,
-        );
+    // Salt caches the files that it imports, so each pass has a process of its own.
+    let passes = subject.site.pillar_passes.iter().zip(&processes.for_pillar);
+    for ((pass, salt), read) in passes.zip(&subject.pillar_trees) {
+        let files = read.files_read();
+        if files.is_empty() {
+            continue;
+        }
 
-        // Salt responds with a reason if it lacks the function. A failed request counts the same.
-        if let Ok(Value::String(reason)) | Err(reason) = response.map_err(|error| error.to_string())
-        {
-            findings.add(
-                Unknown,
-                STATE_TREE,
-                &location,
-                format!("stock Salt on this machine does not provide it either: {reason}"),
-            );
+        let mut salt = salt.borrow_mut();
+        let custom_python = CustomModules::default();
+        let served = ServedTree { subject, tree: pass.tree.clone(), custom_python };
+        let options = with_entries(&subject.pillar_options(), [("__role", "minion".into())]);
+        let minion = Minion { options, ..subject.minion.clone() };
+        let mut pillar = Comparison::new(served, PILLAR_TREE, &mut salt, &minion)?;
+        for (environment, path) in files {
+            if let Some(sls) = super::sls_name(&path) {
+                identical += usize::from(pillar.compare_sls(&environment, &sls, findings));
+            }
         }
     }
-
-    // Compare the pillar tree in a new Salt process.
-    let pillar = ComparedTree { input, prefix: PILLAR_TREE, tree: &input.pillar };
-    let mut salt = new_bridge();
-    for (minion, RenderedMinion { salt_grains, .. }) in input.minions.iter().zip(rendered) {
-        for sls in sls_names(input, &input.pillar)?.iter().chain(&pillar.top_files()) {
-            identical +=
-                usize::from(pillar.compare(&mut salt, minion, salt_grains, sls, findings)?);
-        }
-    }
-
     Ok(identical)
 }
 
-impl ComparedTree<'_> {
-    /// Returns the environment and the SLS name of each top file that the tree may have.
-    fn top_files(&self) -> Vec<(String, String)> {
-        let environments = self.input.environments(self.tree);
-        environments.into_iter().map(|environment| (environment, "top".into())).collect()
-    }
-
-    /// Renders an SLS for `minion` with both Saltern and stock Salt, and returns whether the data
-    /// is identical. Salt uses `salt_grains` instead of the minion's grains.
-    ///
-    /// A difference is added to `findings`. A missing or encrypted file is skipped and returns
-    /// `false`.
-    fn compare(
-        &self,
-        salt: &mut Bridge,
+impl<'a> Comparison<'a> {
+    /// Prepares to render for `minion`. Fails if Salt does not start.
+    fn new(
+        served: ServedTree<'a>,
+        prefix: &'static str,
+        salt: &'a mut Bridge,
         minion: &Minion,
-        salt_grains: &Map,
-        (environment, sls): &(String, String),
-        findings: &mut Findings,
-    ) -> io::Result<bool> {
-        findings.enter(environment);
-        let Some((path, source)) = self.tree.read_sls(environment, sls)? else { return Ok(false) };
-
-        // Skip files encrypted with GPG or SOPS, because only the masters have the keys.
-        if source.lines().next().is_some_and(|first| first.ends_with("gpg"))
-            || source.contains("\nsops:\n")
-        {
-            return Ok(false);
-        }
-
-        let renderer = Renderer::new(self.tree.clone(), self.input.host.clone(), minion);
-        let ours =
-            renderer.render_document(environment, sls, &path, &source, &data::Value::UNDEFINED);
-
-        // Templates can modify the pillar. Reset Salt's copy, so that both engines start with the
-        // same one.
-        salt.reset_minion_data();
-        let grains = from_json(&salt_grains.clone().into(), /* ordered */ false);
-        let in_salt = Minion { grains, ..minion.clone() };
-
-        let request =
-            Request::Render { environment, sls, path: &path, source: &source, names: Value::Null };
-
-        // Turn the two results into a finding, unless they agree or there is nothing to report.
-        let file_start = SourceLocation::new(path.clone(), 1);
-        let is_unvalidated = self.prefix == STATE_TREE
-            && findings.unvalidated_files.contains(&(environment.clone(), path.clone()));
-        let (kind, location, description) = match (salt.request(&in_salt, &request, self), ours) {
-            (Ok(salt_data), Ok(ours)) => {
-                let salt_data = if salt_data.is_null() { Map::new().into() } else { salt_data };
-                let Some((keys, description)) = first_difference(&salt_data, &to_json(&ours.data))
-                else {
-                    return Ok(true);
-                };
-
-                // The first two keys are the state ID and the function, which identify the line.
-                let location =
-                    ours.locate(&keys.iter().take(2).map(String::as_str).collect::<Vec<_>>());
-                (
-                    Mismatch,
-                    location,
-                    format!(
-                        "the output differs at {}: {}",
-                        keys.join(":"),
-                        self.redact(&description)
-                    ),
-                )
-            }
-            // Only Salt can render this file, so validate the states in Salt's output.
-            (Ok(salt_data), Err(error)) if is_unvalidated && error.needs_bridge() => {
-                let keep_key_order = true;
-                let document = Document::from_data(from_json(&salt_data, keep_key_order));
-                return validate_document(
-                    self.input,
-                    &renderer,
-                    environment,
-                    document,
-                    Some(&file_start),
-                    Usage::Unassigned,
-                    findings,
-                )
-                .map(|()| false);
-            }
-            (Ok(_), Err(error)) if !error.needs_bridge() => (
-                Mismatch,
-                error.location,
-                format!(
-                    "Salt renders this file, but Saltern fails: {}",
-                    self.redact(&error.message)
-                ),
-            ),
-            (Err(salt_error), Ok(_)) => (
-                Unknown,
-                file_start,
-                format!(
-                    "Saltern renders this file, but Salt fails: {}",
-                    self.redact(&salt_error.to_string())
-                ),
-            ),
-            (Err(salt_error), Err(error)) if error.needs_bridge() => (
-                Unknown,
-                file_start,
-                format!(
-                    "Salt cannot render this file either: {}",
-                    self.redact(&salt_error.to_string())
-                ),
-            ),
-            (_, Err(_)) => return Ok(false),
+    ) -> io::Result<Self> {
+        let grains = grains::for_comparison(served.subject);
+        let in_salt = Minion {
+            grains: from_json(&grains.into(), /* ordered */ false),
+            pillar: data::without_marks(&minion.pillar),
+            options: minion.options.clone(),
         };
 
-        // Report each difference once, even if several minions have it.
-        if !findings.mentions(self.prefix, &location, &description) {
-            findings.add(
-                kind,
-                self.prefix,
-                &location,
-                format!("for minion {}, {description}", id_of_minion(minion)),
-            );
+        let mut options = Vec::new();
+        for name in OPTIONS_OF_PROCESS {
+            let arguments = vec![name.into()];
+            let call =
+                Invocation { function: "config.get".into(), arguments, keywords: Map::new() };
+            let response = salt.request(&in_salt, &Request::Call(&call), &served);
+            options.push((name, response.map_err(io::Error::other)?["value"].clone()));
         }
 
-        Ok(false)
+        let in_saltern =
+            Minion { options: with_entries(&minion.options, options), ..minion.clone() };
+        Ok(Self { served, prefix, salt, in_saltern, in_salt })
     }
 
-    /// Returns the part of `text` that may appear in a finding. This is its first line for the
-    /// state tree, and a placeholder for the pillar tree, which may contain secrets.
-    fn redact<'a>(&self, text: &'a str) -> &'a str {
-        if self.prefix == PILLAR_TREE {
-            "(details are hidden because they may contain pillar values)"
-        } else {
-            text.lines().next().unwrap_or_default()
+    /// Returns the environment and the SLS name of each top file that was read.
+    fn top_files(&self) -> Vec<(String, String)> {
+        let subject = self.served.subject;
+        let top_file = subject.site.top_file();
+        let files = subject.files.files_read().into_iter().filter(|(_, path)| *path == top_file);
+        files
+            .filter_map(|(environment, path)| Some((environment, super::sls_name(&path)?)))
+            .collect()
+    }
+
+    /// Compares one SLS, and returns whether its data is identical. Skips an encrypted file,
+    /// because only the masters have the keys.
+    fn compare_sls(&mut self, environment: &str, sls: &str, findings: &mut Findings) -> bool {
+        let Ok(Some((path, source))) = self.served.tree.read_sls(environment, sls) else {
+            return false;
+        };
+        if source.contains("-----BEGIN PGP MESSAGE-----") || source.contains("\nsops:\n") {
+            return false;
         }
+
+        findings.enter(environment);
+        let request =
+            Request::Render { environment, sls, path: &path, source: &source, names: Value::Null };
+        let render = |renderer: &Renderer| {
+            renderer.render_document(environment, sls, &path, &source, &data::Value::UNDEFINED)
+        };
+        self.compare(&path, &request, &render, findings)
+    }
+
+    /// Compares the template of one file, and returns whether its text is identical.
+    fn compare_template(&mut self, template: &FileTemplate<'_>, findings: &mut Findings) -> bool {
+        let FileTemplate { environment, path, .. } = template;
+        findings.enter(environment);
+        let names = to_lossless_json(&template.variables());
+        let render = |renderer: &Renderer| {
+            template.render(renderer).map(|text| Document::from_data(text.into()))
+        };
+        self.compare(path, &Request::Template { environment, path, names }, &render, findings)
+    }
+
+    /// Renders the file at `path` with Salt's `request` and with Saltern's `render`, and returns
+    /// whether the results are identical.
+    fn compare(
+        &mut self,
+        path: &str,
+        request: &Request<'_>,
+        render: &dyn Fn(&Renderer) -> Result<Document, Error>,
+        findings: &mut Findings,
+    ) -> bool {
+        let Self { served, salt, in_saltern, in_salt, prefix } = self;
+        let subject = served.subject;
+        let render_ours = || {
+            let renderer = Renderer::new(served.tree.clone(), subject.host.clone(), in_saltern);
+            subject.engine.use_renderer(&renderer);
+            render(&renderer)
+        };
+        let data_of = |document: &Document| without_null(to_json(&document.data));
+
+        let draws = subject.host.observed().draws;
+        let ours = render_ours();
+        let our_data = ours.as_ref().ok().map(data_of);
+        let is_identical = |theirs: &Result<Value, BridgeError>| match (theirs, &our_data) {
+            (Ok(theirs), Some(ours)) => first_difference(theirs, ours).is_none(),
+            (Err(_), _) | (_, None) => false,
+        };
+
+        // An earlier template may have changed Salt's pillar. Resetting it is slow, so that is done
+        // only to confirm a difference.
+        let mut theirs = salt.request(in_salt, request, &*served).map(without_null);
+        if !is_identical(&theirs) {
+            salt.reset_minion_data();
+            theirs = salt.request(in_salt, request, &*served).map(without_null);
+        }
+        if is_identical(&theirs) {
+            return true;
+        }
+
+        let is_template = matches!(request, Request::Template { .. });
+        let file_start = SourceLocation::new(path.into(), 1);
+        match (theirs, ours) {
+            // Random values and the time differ between any two renderings.
+            (Ok(_), Ok(_))
+                if subject.host.observed().draws > draws
+                    || render_ours().as_ref().ok().map(data_of) != our_data => {}
+            (Ok(theirs), Ok(ours)) if is_template => {
+                let [theirs, ours] = [theirs.as_str(), ours.data.as_str()]
+                    .map(|text| text.unwrap_or_default().split_inclusive('\n'));
+                let line = theirs.zip(ours).take_while(|(a, b)| a == b).count() + 1;
+                let message = format!("line {line} of the rendered file differs from Salt's");
+                findings.add(Mismatch, prefix, &file_start, message);
+            }
+            (Ok(theirs), Ok(ours)) => {
+                // The first two keys are the state ID and the function, which identify the line.
+                let (keys, text) = first_difference(&theirs, &data_of(&ours)).unwrap_or_default();
+                let location =
+                    ours.locate(&Vec::from_iter(keys.iter().take(2).map(String::as_str)));
+                let message =
+                    format!("the output differs at {}: {}", keys.join(":"), redact(prefix, &text));
+                findings.add(Mismatch, prefix, &location, message);
+            }
+
+            // A pillar file is rendered here without the `defaults` of its include, and may be a
+            // library of macros. Its real errors have been reported already.
+            (Err(_), _) | (_, Err(_)) if *prefix == PILLAR_TREE => {}
+            (Ok(_), Err(error)) => {
+                let message =
+                    format!("Salt renders this file, but Saltern fails: {}", error.message);
+                findings.add(Mismatch, prefix, &error.location, message);
+            }
+            (Err(error), Ok(_)) => {
+                let message = format!(
+                    "Saltern renders this file, but Salt fails on this machine: {}; {}",
+                    redact(prefix, &error.to_string()),
+                    subject.next_step()
+                );
+                let kind = if is_template { Differs } else { Unknown };
+                findings.add(kind, prefix, &file_start, message);
+            }
+            (Err(_), Err(_)) => {}
+        }
+        false
     }
 }
 
-impl Peer for ComparedTree<'_> {
+impl<'a> ServedTree<'a> {
+    fn of_states(subject: &'a Subject<'a>) -> Self {
+        let custom_python = subject.engine.custom_python();
+        Self { subject, tree: subject.site.files.clone(), custom_python }
+    }
+}
+
+impl Peer for ServedTree<'_> {
     fn tree(&self) -> &dyn Tree {
-        &**self.tree
+        &*self.tree
     }
 
     fn log(&self, _: &str, _: &str) {}
 
     fn custom_module_files(&self) -> &[(String, String)] {
-        if self.prefix == STATE_TREE { &self.input.custom_python.files } else { &[] }
+        &self.custom_python.files
     }
 
     fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
-        self.input.host.call(call.clone()).map_err(|error| PeerCallError::Failed(error.to_string()))
+        let result = self.subject.host.call(call.clone());
+        result.map_err(|error| PeerCallError::Failed(error.to_string()))
+    }
+}
+
+/// Returns the data of an SLS, with an empty map for an empty file.
+fn without_null(data: Value) -> Value {
+    if data.is_null() { Map::new().into() } else { data }
+}
+
+/// Returns the part of `text` that may appear in a finding about `tree`. This is its first line for
+/// the state tree, and a placeholder for the pillar tree, which may contain secrets.
+fn redact<'a>(tree: &str, text: &'a str) -> &'a str {
+    if tree == PILLAR_TREE {
+        "(details are hidden because they may contain pillar values)"
+    } else {
+        text.lines().next().unwrap_or_default()
     }
 }
 

@@ -1,8 +1,8 @@
-//! Collects the findings of an assessment and derives its verdict.
+//! Collects the findings about one host, or about one other part of an installation.
 
-use saltern_sls::{BASE, Error, ErrorKind, SourceLocation};
-use saltern_wire::migration::{Assessment, Finding, FindingKind};
-use std::collections::{BTreeMap, BTreeSet};
+use saltern_sls::{BASE, SourceLocation};
+use saltern_wire::migration::{Finding, FindingKind, Verdict};
+use std::collections::BTreeSet;
 
 /// The prefix of state tree paths in findings.
 pub(super) const STATE_TREE: &str = "";
@@ -10,34 +10,22 @@ pub(super) const STATE_TREE: &str = "";
 /// The prefix of pillar tree paths in findings.
 pub(super) const PILLAR_TREE: &str = "pillar:";
 
-/// The prefix of findings about a minion's grains. The minion's ID takes the place of the path.
+/// The prefix of findings about a minion's grains. The grain's name takes the place of the path.
 pub(super) const GRAINS_FILE: &str = "grains:";
 
-/// The results that an assessment has collected so far.
-#[derive(Default)]
+/// The distinct findings that have been collected so far.
 pub(super) struct Findings {
     all: BTreeSet<Finding>,
     /// The environment that is being assessed, which applies to locations that name none. `None`
     /// if the assessment has only one environment, so that paths need no prefix.
     environment: Option<String>,
-    /// The built-in state functions in use, each with the file and line of every use.
-    pub built_in_states: BTreeMap<String, BTreeSet<(String, usize)>>,
-    /// The state functions in use that are not built in, each with the location of its first use.
-    pub bridged_states: BTreeMap<String, SourceLocation>,
-    /// The environments and paths of SLS files that only stock Salt can render, and whose states
-    /// have not been validated yet.
-    pub unvalidated_files: BTreeSet<(String, String)>,
 }
 
 impl Findings {
-    /// Creates a collection that begins with the `known` findings. With `names_environments`, the
-    /// path of a file outside `base` has its environment as a prefix.
-    pub(super) fn new(known: &[Finding], names_environments: bool) -> Self {
-        Self {
-            all: known.iter().cloned().collect(),
-            environment: names_environments.then(|| BASE.to_owned()),
-            ..Self::default()
-        }
+    /// Creates an empty collection. With `names_environments`, the path of a file outside `base`
+    /// has its environment as a prefix.
+    pub(super) fn new(names_environments: bool) -> Self {
+        Self { all: BTreeSet::new(), environment: names_environments.then(|| BASE.to_owned()) }
     }
 
     /// Attributes the locations that follow to `environment`, unless they name their own.
@@ -73,135 +61,46 @@ impl Findings {
         self.all.insert(Finding { kind, file, line: location.line, message });
     }
 
-    /// Records an error of the state engine as a finding. `tree` is the path prefix that identifies
-    /// the state tree or the pillar tree.
-    ///
-    /// The finding has the given `kind`, with two exceptions: it is `Bridge` if running stock Salt
-    /// would avoid the error, and `Unknown` if only a real run can show whether the error occurs.
-    pub(crate) fn add_error(&mut self, kind: FindingKind, tree: &str, error: &Error) {
-        let kind = match error.kind {
-            ErrorKind::NeedsBridge(_) => FindingKind::Bridge,
-            ErrorKind::Offline | ErrorKind::MissingSecret => FindingKind::Unknown,
-            ErrorKind::Undefined
-            | ErrorKind::MissingSls
-            | ErrorKind::MissingPillarKey
-            | ErrorKind::InvalidTarget
-            | ErrorKind::Other => kind,
-        };
-        self.add(kind, tree, &error.location, error.summary());
+    /// Records findings whose paths are complete.
+    pub(super) fn extend(&mut self, findings: impl IntoIterator<Item = Finding>) {
+        self.all.extend(findings);
     }
 
-    /// Removes the finding that a feature at `location` needs stock Salt. `text` is that finding's
-    /// message, such as "the filter 'x'", and `tree` is the path prefix of the state tree or pillar
-    /// tree.
-    ///
-    /// Returns whether there was such a finding, which means that a rendering reached this
-    /// location.
-    pub(super) fn remove_bridge_finding(
-        &mut self,
-        tree: &str,
-        location: &SourceLocation,
-        text: &str,
-    ) -> bool {
-        let file = self.path(tree, location);
-        self.all.remove(&Finding {
-            kind: FindingKind::Bridge,
-            file,
-            line: location.line,
-            message: text.into(),
-        })
+    /// Records those of the `refusals` of an earlier pass whose lines are undecided in this one.
+    pub(super) fn settle(&mut self, mut refusals: Vec<Finding>) {
+        let open = self.of_kind(FindingKind::Unknown);
+        refusals.retain(|one| {
+            open.iter().any(|other| other.file == one.file && other.line == one.line)
+        });
+        self.extend(refusals);
     }
 
-    /// Returns whether the message of a finding at `location` already contains `text`. `tree` is
-    /// the path prefix that identifies the state tree or the pillar tree.
-    pub(crate) fn mentions(&self, tree: &str, location: &SourceLocation, text: &str) -> bool {
-        self.at(tree, location).any(|finding| finding.message.contains(text))
+    /// Returns the findings of one `kind`.
+    pub(super) fn of_kind(&self, kind: FindingKind) -> Vec<Finding> {
+        self.all.iter().filter(|finding| finding.kind == kind).cloned().collect()
     }
 
     /// Returns whether the message of any finding contains `text`.
-    pub(super) fn mention_anywhere(&self, text: &str) -> bool {
+    pub(super) fn mention(&self, text: &str) -> bool {
         self.all.iter().any(|finding| finding.message.contains(text))
     }
 
-    /// Returns whether there is a finding of this `kind` at `location`. `tree` is the path prefix
-    /// that identifies the state tree or the pillar tree.
-    pub(crate) fn has(&self, kind: FindingKind, tree: &str, location: &SourceLocation) -> bool {
-        self.at(tree, location).any(|finding| finding.kind == kind)
-    }
-
-    fn at(&self, tree: &str, location: &SourceLocation) -> impl Iterator<Item = &Finding> {
+    /// Returns whether there is a finding at `location`. `tree` is the path prefix that identifies
+    /// the state tree or the pillar tree.
+    pub(super) fn has(&self, tree: &str, location: &SourceLocation) -> bool {
         let file = self.path(tree, location);
-        let line = location.line;
-        self.all.iter().filter(move |finding| finding.line == line && finding.file == file)
+        self.all.iter().any(|finding| finding.line == location.line && finding.file == file)
     }
 
-    /// Converts the findings into an [`Assessment`] with a verdict on whether the tree is ready for
-    /// a switch to Saltern.
-    pub(super) fn into_assessment(mut self) -> Assessment {
-        for (environment, file) in std::mem::take(&mut self.unvalidated_files) {
-            self.enter(&environment);
-            let message = "only stock Salt can render this file, so its states were not checked; \
-                           pass --against-salt to check them";
-            self.add(FindingKind::Unknown, STATE_TREE, &SourceLocation::new(file, 1), message);
-        }
-
-        // An SLS that fails in a highstate is also rendered on its own, which reports the same
-        // error as unknown. Drop those duplicates.
-        let refused: Vec<_> = self
-            .all
-            .iter()
-            .filter(|finding| finding.kind == FindingKind::Refused)
-            .cloned()
-            .collect();
-        for finding in refused {
-            self.all.remove(&Finding { kind: FindingKind::Unknown, ..finding });
-        }
-
-        // The most serious kind of finding determines the verdict. `Bridge` marks a place that
-        // needs stock Salt, and `Unreached` such a place in a branch that no minion reached.
-        let count = |kind| self.all.iter().filter(|finding| finding.kind == kind).count();
-        let places = |count| if count == 1 { "1 place".into() } else { format!("{count} places") };
-        let blocking = count(FindingKind::Refused) + count(FindingKind::Mismatch);
-        let unknown = count(FindingKind::Unknown);
-        let mut verdict: String =
-            match (blocking, unknown, count(FindingKind::Bridge), count(FindingKind::Unreached)) {
-                (1.., ..) => {
-                    format!("Do not switch yet: {} would not work as in Salt.", places(blocking))
-                }
-                (0, 1.., ..) => format!(
-                    "Run shadow mode before you switch: {} could not be checked on this machine.",
-                    places(unknown)
-                ),
-                (0, 0, bridged @ 1.., _) => {
-                    format!(
-                        "You can switch if you set salt_bridge: true, which is needed in {}.",
-                        places(bridged)
-                    )
-                }
-                (0, 0, 0, 1..) => "You can switch: everything that these minions use is built in. \
-                                   Other minions may need salt_bridge: true."
-                    .into(),
-                (0, 0, 0, 0) => "You can switch: everything is built in.".into(),
-            };
-
-        let differing = count(FindingKind::Differs);
-        if blocking + unknown == 0 && differing > 0 {
-            verdict += &format!(" First check {} that will behave differently.", places(differing));
-        }
-
-        let format_places = |places: BTreeSet<(String, usize)>| {
-            places.iter().map(|(file, line)| format!("{file}:{line}")).collect()
+    /// Returns the findings, most severe first. Where a line is known to fail only in Saltern, the
+    /// earlier guesses about it are left out.
+    pub(super) fn into_list(self) -> Vec<Finding> {
+        let decided = self.all.iter().filter(|finding| finding.kind.verdict() == Verdict::No);
+        let decided: BTreeSet<_> = decided.map(|finding| (&finding.file, finding.line)).collect();
+        let is_superseded = |finding: &Finding| {
+            matches!(finding.kind, FindingKind::Unknown | FindingKind::Warning)
+                && decided.contains(&(&finding.file, finding.line))
         };
-        Assessment {
-            native: self
-                .built_in_states
-                .into_iter()
-                .map(|(function, places)| (function, format_places(places)))
-                .collect(),
-            findings: self.all.into_iter().collect(),
-            ready: blocking + unknown == 0,
-            verdict,
-            ..Assessment::default()
-        }
+        self.all.iter().filter(|finding| !is_superseded(finding)).cloned().collect()
     }
 }

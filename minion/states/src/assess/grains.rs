@@ -5,19 +5,20 @@
 //! That also finds a grain whose name a template computes. Otherwise every read of the grain in the
 //! text of a template is reported.
 
+use super::FileTemplate;
 use super::findings::{Findings, GRAINS_FILE, PILLAR_TREE, STATE_TREE};
-use super::render::{RenderedMinion, without_includes};
-use super::{AssessmentInput, FileTemplate, id_of_minion};
-use saltern_modules::grains::{DIFFERING_GRAINS, DifferingGrain};
+use super::render::{Rendered, without_includes};
+use super::subject::Subject;
+use saltern_modules::grains::{DIFFERING_GRAINS, DifferingGrain, merge_layers};
 use saltern_modules::python;
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
 use saltern_sls::top::{self, TOP_FILE};
-use saltern_sls::{BASE, Minion, Renderer, SourceLocation};
-use saltern_wire::migration::FindingKind::{Mismatch, Refused, Unknown};
-use saltern_wire::{Map, Value};
+use saltern_sls::{BASE, Minion, SourceLocation};
+use saltern_wire::master_options::SaltVersion;
+use saltern_wire::migration::FindingKind::{Differs, Mismatch, Refused};
+use saltern_wire::{Map, MinionId, Value};
 use std::collections::BTreeMap;
-use std::io;
 
 /// The values of `os_family` for which there is no minion. Alpine has musl instead of glibc.
 const UNSUPPORTED_FAMILIES: [&str; 8] =
@@ -40,34 +41,69 @@ const FIRST_SUPPORTED_RELEASES: [(&str, u64); 8] = [
 /// it.
 type Output = BTreeMap<(&'static str, String, String, usize), String>;
 
-/// Checks the grains of each minion, and adds the results to `findings`.
-///
-/// Fails if a tree cannot be read.
-pub(super) fn check_grains(
-    input: &AssessmentInput<'_>,
-    minions: &[RenderedMinion],
-    findings: &mut Findings,
-) -> io::Result<()> {
-    for rendered in minions {
-        findings.enter(BASE);
-        if let Some(system) = unsupported_system(&rendered.salt_grains) {
-            let location = SourceLocation::new(id_of_minion(&rendered.minion), 1);
-            let message =
-                format!("saltern-minion does not run on {system}; keep this minion on Salt");
-            findings.add(Refused, GRAINS_FILE, &location, message);
-        } else {
-            compare_outputs(input, rendered, findings)?;
-        }
-    }
-    Ok(())
+/// The grains in which Saltern names the release of Salt that it follows.
+const VERSION_GRAINS: [&str; 2] = ["saltversion", "saltversioninfo"];
+
+/// The grain that may differ from Salt's, but for which Salt's value on the host is a better guess
+/// than Saltern's on this machine.
+const ADDRESS_GRAIN: &str = "fqdn_ip6";
+
+/// Returns the grains that the minion `id` would have in Saltern, if it has `salt_grains` in Salt.
+/// `this_machine` supplies those that are not given, and those that Saltern computes differently.
+pub(super) fn in_saltern(this_machine: &Map, id: &MinionId, salt_grains: &Map) -> Map {
+    let mut shared = salt_grains.clone();
+    shared.retain(|name, _| name == ADDRESS_GRAIN || !is_documented(name));
+    merge_layers(id, this_machine, &shared, &Map::new())
 }
 
-/// Returns the grains that differ from Salt's, and whose value in Salt is unknown for some minion.
-pub(super) fn unchecked_grains(minions: &[RenderedMinion]) -> Vec<&'static DifferingGrain> {
-    let is_unknown = |grain: &&DifferingGrain| {
-        minions.iter().any(|rendered| !rendered.salt_grains.contains_key(grain.name))
-    };
-    DIFFERING_GRAINS.iter().filter(is_unknown).collect()
+/// Returns the grains with which stock Salt renders for a comparison. Those that are known to have
+/// another value are Saltern's, because [`compare_outputs`] reports their effect.
+pub(super) fn for_comparison(subject: &Subject<'_>) -> Map {
+    let mut ours = to_json(&subject.minion.grains).as_object().cloned().unwrap_or_default();
+    ours.retain(|name, _| is_documented(name));
+
+    let mut grains = subject.salt_grains.clone();
+    grains.extend(ours);
+    grains
+}
+
+/// Returns the major release of Salt that a host with `salt_grains` runs, if they say so.
+pub fn salt_release(salt_grains: &Map) -> Option<u64> {
+    python::text(salt_grains.get("saltversion")?).split('.').next()?.parse().ok()
+}
+
+/// Reports a host whose release of Salt is not the one that Saltern follows.
+pub(super) fn check_release(given: &Map, followed: SaltVersion, findings: &mut Findings) {
+    if let Some(release) =
+        salt_release(given).filter(|own| SaltVersion::nearest_to(*own) != followed)
+    {
+        let message = format!(
+            "the host runs Salt {release}, but salt_compatibility is {}",
+            followed.number()
+        );
+        findings.enter(BASE);
+        findings.add(Differs, GRAINS_FILE, &SourceLocation::new("saltversion".into(), 0), message);
+    }
+}
+
+/// Reports a system for which there is no minion, and returns whether there is one.
+pub(super) fn check_system(subject: &Subject<'_>, findings: &mut Findings) -> bool {
+    let Some(system) = unsupported_system(&subject.salt_grains) else { return true };
+    let message = format!("saltern-minion does not run on {system}; keep salt-minion there");
+    findings.enter(BASE);
+    findings.add(Refused, GRAINS_FILE, &SourceLocation::new("os".into(), 0), message);
+    false
+}
+
+/// Returns the grains that differ from Salt's, and whose two values cannot be compared.
+pub(super) fn unchecked_grains(subject: &Subject<'_>) -> Vec<&'static DifferingGrain> {
+    let is_unknown = |name: &str| name == ADDRESS_GRAIN || !subject.salt_grains.contains_key(name);
+    DIFFERING_GRAINS.iter().filter(|grain| is_unknown(grain.name)).collect()
+}
+
+/// Returns whether the grain `name` is known to differ from Salt's.
+fn is_documented(name: &str) -> bool {
+    VERSION_GRAINS.contains(&name) || DIFFERING_GRAINS.iter().any(|grain| grain.name == name)
 }
 
 /// Describes how `grain` differs, as in "the grain 'x', which Saltern lacks: …".
@@ -95,60 +131,57 @@ fn unsupported_system(grains: &Map) -> Option<String> {
 }
 
 /// Reports each grain whose value in Salt gives another output than its value in Saltern.
-fn compare_outputs(
-    input: &AssessmentInput<'_>,
-    rendered: &RenderedMinion,
-    findings: &mut Findings,
-) -> io::Result<()> {
+pub(super) fn compare_outputs(subject: &Subject<'_>, rendered: &Rendered, findings: &mut Findings) {
     let our_grains = to_json(&rendered.minion.grains);
-    let mut differing = rendered.salt_grains.clone();
+    let mut differing = subject.salt_grains.clone();
     differing.retain(|name, value| our_grains.get(name) != Some(&*value));
     if differing.is_empty() {
-        return Ok(());
+        return;
     }
 
     let render_with = |replaced: Map| {
         let mut grains = our_grains.as_object().cloned().unwrap_or_default();
         grains.extend(replaced);
-        render_output(input, rendered, &grains.into())
+        render_output(subject, rendered, &grains.into())
     };
 
     // Most trees read none of these grains, which one rendering with all of them shows.
-    let ours = render_with(Map::new())?;
-    if render_with(differing.clone())? == ours {
-        return Ok(());
+    let ours = render_with(Map::new());
+    let with_all = render_with(differing.clone());
+    if with_all == ours {
+        return;
     }
 
-    // Random values and the time differ between any two renderings, so leave them out.
-    let again = render_with(Map::new())?;
-    for (name, value) in differing {
-        let theirs = render_with(Map::from_iter([(name.clone(), value)]))?;
-        let mut places = ours.keys().chain(theirs.keys());
-        let Some((tree, environment, file, line)) = places.find(|place| {
-            ours.get(*place) == again.get(*place) && ours.get(*place) != theirs.get(*place)
-        }) else {
-            continue;
-        };
+    // A place with a random value or the time also changes without a grain, so leave it out.
+    let again = render_with(Map::new());
+    let mut places = Vec::from_iter(ours.keys().chain(with_all.keys()));
+    places.retain(|at| ours.get(*at) != with_all.get(*at) && ours.get(*at) == again.get(*at));
+    if places.is_empty() {
+        return;
+    }
 
-        // Only the minion itself can tell what value a documented grain has there.
+    for (name, value) in differing {
+        let theirs = render_with(Map::from_iter([(name.clone(), value)]));
+        let changed = places.iter().copied().find(|at| ours.get(*at) != theirs.get(*at));
+        let Some((tree, environment, file, line)) = changed else { continue };
+
+        // A grain that describes Saltern instead of Salt is right, although it is different.
         let (kind, grain) = match DIFFERING_GRAINS.iter().find(|grain| grain.name == name) {
-            Some(grain) => (if grain.is_absent { Mismatch } else { Unknown }, describe(grain)),
+            Some(grain) => (if grain.is_absent { Mismatch } else { Differs }, describe(grain)),
+            None if is_documented(&name) => {
+                (Differs, format!("the grain '{name}', which is {} in Saltern", our_grains[&name]))
+            }
             None => (Mismatch, format!("the grain '{name}', which has another value in Salt")),
         };
         findings.enter(environment);
         let location = SourceLocation::new(file.clone(), *line);
         findings.add(kind, tree, &location, format!("the output depends on {grain}"));
     }
-    Ok(())
 }
 
 /// Renders the pillar, the top file, the SLS of `rendered` and their templates with these `grains`.
 /// An error counts as output.
-fn render_output(
-    input: &AssessmentInput<'_>,
-    rendered: &RenderedMinion,
-    grains: &Value,
-) -> io::Result<Output> {
+fn render_output(subject: &Subject<'_>, rendered: &Rendered, grains: &Value) -> Output {
     let keep_key_order = false;
     let mut minion = Minion {
         grains: from_json(grains, keep_key_order),
@@ -157,19 +190,20 @@ fn render_output(
     };
     let mut output = Output::new();
 
-    if let Ok(pillar) = input.render_pillar(&minion) {
-        output.insert((PILLAR_TREE, BASE.into(), TOP_FILE.into(), 1), to_json(&pillar).to_string());
+    if let Ok((pillar, _)) = subject.render_pillar(&minion.grains) {
+        let text = to_json(&data::without_marks(&pillar)).to_string();
+        output.insert((PILLAR_TREE, BASE.into(), TOP_FILE.into(), 1), text);
         minion.pillar = pillar;
     }
 
-    let renderer = Renderer::new(input.files.clone(), input.host.clone(), &minion);
+    let renderer = subject.renderer(&minion);
     let selected =
-        top::select(&renderer, &top::path(&renderer), input.environment).unwrap_or_default();
+        top::select(&renderer, &top::path(&renderer), subject.site.environment).unwrap_or_default();
     let names: Vec<&str> = selected.iter().map(|selection| selection.sls.as_str()).collect();
     output.insert((STATE_TREE, BASE.into(), TOP_FILE.into(), 1), names.join(","));
 
     for (environment, sls) in &rendered.sls {
-        let Some((path, source)) = input.files.read_sls(environment, sls)? else { continue };
+        let Ok(Some((path, source))) = renderer.tree().read_sls(environment, sls) else { continue };
         let document =
             renderer.render_document(environment, sls, &path, &source, &data::Value::UNDEFINED);
         let text = match &document {
@@ -185,7 +219,7 @@ fn render_output(
             continue;
         };
         for state in high.states() {
-            for template in FileTemplate::for_state(&*input.files, &state)? {
+            for template in FileTemplate::for_state(&*subject.files, &state).unwrap_or_default() {
                 let text = template.render(&renderer).unwrap_or_else(|error| error.to_string());
                 let place = (
                     STATE_TREE,
@@ -198,5 +232,5 @@ fn render_output(
         }
     }
 
-    Ok(output)
+    output
 }

@@ -1,100 +1,363 @@
-//! Assesses how a Salt tree would behave under Saltern, without running it.
+//! Assesses whether each host of a Salt installation will behave as it does under Salt.
 //!
-//! An assessment has up to five passes:
+//! Each host goes through these passes, whose findings decide its verdict:
 //!
-//! 1. For each given minion, render its pillar and top file, compile its highstate, and validate
-//!    each state and its templates. The result is exact for these minions.
-//! 2. Render every remaining SLS on its own, for the first minion. An orchestration gets the
-//!    id and the functions that it has on a master.
-//! 3. Scan every file as text. This covers all template branches, but only by pattern matching.
-//! 4. Optionally, render each of those SLS again with stock Salt, and compare the results. Each
-//!    engine uses its own grains.
-//! 5. Check that Saltern runs on each minion's system, and that no output depends on a grain that
-//!    differs from Salt's.
+//! 1. Render its pillar as a master would, compile its highstate without the bridge, and check each
+//!    state with the code that checks it in a real run.
+//! 2. If stock Salt may be used and the host needs the bridge, repeat that with the bridge.
+//! 3. Scan the files that it has read as text, for what a rendering does not show.
+//! 4. Check that no output depends on a grain that differs from Salt's.
+//! 5. If stock Salt may be used, render the same files with it, and compare the results.
 //!
-//! No state runs. States are validated by the same code that rejects them in a real run. Anything
-//! that cannot be validated is reported as unknown, and counts against switching to Saltern.
+//! The remaining SLS files are then rendered on their own, and all files are scanned for branches
+//! that no host has reached. Those findings count for no verdict.
 //!
-//! Read-only functions that templates call run on this machine, not on the assessed minion. A
-//! function name that a template builds dynamically is found only if a rendering reaches it.
+//! No state runs. The functions that templates call run on this machine, not on the assessed host.
 
 mod compare;
 mod findings;
 mod grains;
+mod layout;
+mod master;
 mod offline;
 mod orchestration;
 mod render;
+mod salt_functions;
 mod scan;
+mod subject;
 mod template;
 mod text_pass;
+mod unused;
 
+pub use grains::salt_release;
+pub use layout::Layout;
 pub use offline::OfflineHost;
 pub use template::FileTemplate;
 
-use findings::Findings;
-use saltern_bridge::{Bridge, CustomModules};
+use crate::definitions::obstacles;
+use findings::{Findings, GRAINS_FILE, STATE_TREE};
+use parking_lot::Mutex;
+use render::{RenderPass, Rendered};
+use saltern_bridge::{Bridge, CustomModules, Request};
 use saltern_sls::compile::State;
-use saltern_sls::data::Value;
-use saltern_sls::{BASE, Error, Minion, Renderer, Tree, pillar};
-use saltern_wire::Map;
-use saltern_wire::migration::{Assessment, Finding};
+use saltern_sls::{BASE, Error, Host, Minion, Renderer, SourceLocation, Tree};
+use saltern_wire::id::MASTER_ID;
+use saltern_wire::master_options::{SaltVersion, top_file_path};
+use saltern_wire::migration::{
+    Assessment, Finding, FindingKind, HostAssessment, ServedTrees, Verdict,
+};
+use saltern_wire::text::plural;
+use saltern_wire::{Map, MinionId, Value};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use subject::Subject;
+use unused::OtherFindings;
 
-/// The input of an assessment, consisting of the trees to assess, the minions to render them for,
-/// and the functions that are built in.
-pub struct AssessmentInput<'a> {
+/// What the hosts of an assessment share.
+pub struct Site<'a> {
+    /// The roots, the options and the findings of the configuration.
+    pub served: &'a ServedTrees,
+    /// Whether the trees are those of a whole installation. Otherwise they have the content of only
+    /// one environment, both under its name and as `base`.
+    pub is_whole: bool,
+    /// Whether masters serve the files and render the pillar.
+    pub has_masters: bool,
+    /// The release of Salt that Saltern follows.
+    pub version: SaltVersion,
     /// The state tree.
     pub files: Arc<dyn Tree>,
-    /// The environment to select from the top file, if the operator named one. Unless the trees
-    /// are those of a whole installation, they are then available under that name and as `base`.
+    /// The files in the roots that are no states, or that masters do not publish.
+    pub layout: Layout,
+    /// The only environment to select from the top file, if one is named.
     pub environment: Option<&'a str>,
-    /// The only environment of the pillar tree that minions get, if one is configured.
-    pub pillar_environment: Option<&'a str>,
-    /// The findings about Salt's configuration, if the trees are those of a whole installation.
-    /// Otherwise the trees have the content of only one environment.
-    pub installation: Option<&'a [Finding]>,
     /// The pillar tree.
     pub pillar: Arc<dyn Tree>,
+    /// The only environment of the pillar tree that minions get, if one is configured.
+    pub pillar_environment: Option<&'a str>,
     /// The passes over the pillar tree, in the order in which their results are merged.
     pub pillar_passes: &'a [PillarPass],
-    /// The custom Python modules in the state tree, such as `_modules` and `_grains`.
-    pub custom_python: &'a CustomModules,
-    /// The minions for which the trees are rendered, with the grains that they would have in
-    /// Saltern.
-    pub minions: &'a [Minion],
-    /// The grains that each of `minions` has in Salt, as far as the operator has given them.
-    pub salt_grains: &'a [Map],
-    /// The execution functions that templates in the state tree can call.
-    pub host: Arc<OfflineHost>,
-    /// The execution functions that templates in the pillar tree can call.
-    pub pillar_host: Arc<OfflineHost>,
-    /// A function that returns whether a state function with the given name is built in.
-    pub has_state: fn(&str) -> bool,
-    /// A function that returns the errors with which a minion would reject a state if it could not
-    /// fall back on stock Salt.
-    pub validate_state: &'a dyn Fn(&State, &Minion) -> Vec<Error>,
-    /// A function that returns the errors with which a minion that has masters would reject the
-    /// whole run, because a file or a pillar key of the state is missing. The flag is whether to
-    /// generate the state's content, too.
-    pub find_missing_inputs: &'a MissingInputsFn<'a>,
+    /// The grains of this machine.
+    pub machine_grains: &'a Map,
+    /// The grains in the minions' configuration.
+    pub configured_grains: &'a Map,
+    /// Stock Salt, if the assessment may use it. Templates may then also run commands.
+    pub salt: Option<SaltProcesses>,
+    /// A function that creates the engine of a host from its id, its grains, and whether it has the
+    /// bridge.
+    pub new_engine: &'a NewEngine<'a>,
 }
+
+/// The type of [`Site::new_engine`].
+pub type NewEngine<'a> = dyn Fn(&MinionId, Map, bool) -> Box<dyn HostEngine> + 'a;
 
 /// One pass over the pillar tree, with its own top files.
 pub struct PillarPass {
     /// The files that the pass sees.
     pub tree: Arc<dyn Tree>,
-    /// Whether templates see the result of the earlier passes as `pillar`.
-    pub sees_earlier_data: bool,
+    /// Whether this is the pass over `pillar_roots`, whose templates see the earlier data.
+    pub is_local: bool,
 }
 
-/// The type of [`AssessmentInput::find_missing_inputs`].
-pub type MissingInputsFn<'a> = dyn Fn(&State, &Minion, bool) -> io::Result<Vec<Error>> + 'a;
+/// The processes of stock Salt that all hosts share. Each starts when it is first needed.
+pub struct SaltProcesses {
+    /// The process that renders the state tree for comparisons.
+    pub for_states: RefCell<Bridge>,
+    /// The process that does so for each pass over the pillar.
+    pub for_pillar: Vec<RefCell<Bridge>>,
+    /// The process behind the bridge of the masters.
+    pub for_master: Arc<Mutex<Bridge>>,
+}
 
-impl AssessmentInput<'_> {
+/// The state engine of one host, as far as an assessment needs it.
+pub trait HostEngine {
+    /// Returns the grains and the options that templates see, with an empty pillar.
+    fn minion(&self) -> Minion;
+    /// Returns the execution functions.
+    fn functions(&self) -> Arc<dyn Host>;
+    /// Returns whether the execution function `function` is built in.
+    fn is_built_in(&self, function: &str) -> bool;
+    /// Makes functions and checks use the data of `renderer`.
+    fn use_renderer(&self, renderer: &Renderer);
+    /// Adds the custom modules of `environment`. Fails if they cannot be read.
+    fn load_python(&self, environment: &str) -> io::Result<()>;
+    /// Returns the custom modules of `base` and of the added environments.
+    fn custom_python(&self) -> CustomModules;
+    /// Checks `state` as a run does before its first state.
+    fn check_state(&self, state: &State, minion: &Minion) -> StateCheck;
+}
+
+/// The result of [`HostEngine::check_state`].
+#[derive(Default)]
+pub struct StateCheck {
+    /// The reasons why the state needs the bridge, or fails only in Saltern.
+    pub obstacles: Vec<Error>,
+    /// The mistakes that Salt ignores too, or for which it fails the state too.
+    pub mistakes: Vec<Error>,
+    /// The errors for the files and pillar keys that the state needs, and that do not exist.
+    pub missing_inputs: Vec<Error>,
+    /// The execution functions that the state calls, and that are not built in.
+    pub calls: Vec<String>,
+}
+
+/// An assessment in progress.
+struct Assessor<'a> {
+    site: &'a Site<'a>,
+    other: OtherFindings,
+    /// The environment and the name of each SLS that a host has rendered or imported.
+    used_sls: BTreeSet<(String, String)>,
+    /// The grains that stock Salt finds on this machine, once it has been asked.
+    core_grains: Option<Map>,
+    same_as_salt: usize,
+}
+
+/// Assesses the `minions` of `site`, each of which comes with the grains that it has in Salt,
+/// unless it did not return them.
+///
+/// Fails if a tree cannot be listed or stock Salt does not start.
+pub fn assess(site: &Site<'_>, minions: &BTreeMap<String, Option<Map>>) -> io::Result<Assessment> {
+    let mut assessor = Assessor {
+        site,
+        other: OtherFindings::new(site),
+        used_sls: BTreeSet::new(),
+        core_grains: None,
+        same_as_salt: 0,
+    };
+
+    let mut hosts = BTreeMap::new();
+    let mut results = Vec::new();
+    let mut first = None;
+    for (name, given) in minions {
+        let Some(given) = given else {
+            hosts.insert(name.clone(), host_without_grains());
+            continue;
+        };
+        match MinionId::new(name) {
+            Ok(id) => {
+                let (rendered, findings) = assessor.assess_host(&id, given)?;
+                results.push((name, rendered.states.len(), rendered.is_unmatched, findings));
+                first.get_or_insert((id, given));
+            }
+            Err(error) => {
+                let mut findings = Findings::new(site.is_whole);
+                let location = SourceLocation::new("id".into(), 0);
+                findings.add(FindingKind::Refused, GRAINS_FILE, &location, error.to_string());
+                results.push((name, 0, false, findings));
+            }
+        }
+    }
+    if let Some((id, given)) = first {
+        assessor.assess_rest(&id, given)?;
+    }
+
+    // Salt does nothing either on a host without states. But if all hosts are such, they are
+    // probably not the real ones.
+    let are_all_unmatched = results.iter().all(|(_, _, is_unmatched, _)| *is_unmatched);
+    for (id, states, is_unmatched, mut findings) in results {
+        findings.extend(is_unmatched.then(|| site.unmatched_finding(are_all_unmatched)));
+        let findings = findings.into_list();
+        hosts.insert(
+            id.to_string(),
+            HostAssessment { verdict: Verdict::of(&findings), states, findings },
+        );
+    }
+    assessor.finish(hosts)
+}
+
+impl Assessor<'_> {
+    /// Runs all passes for the host `id`, which has the `given` grains in Salt.
+    fn assess_host(&mut self, id: &MinionId, given: &Map) -> io::Result<(Rendered, Findings)> {
+        let site = self.site;
+        let render = |subject: &Subject<'_>| -> io::Result<(Rendered, Findings)> {
+            let mut findings = Findings::new(site.is_whole);
+            let rendered =
+                RenderPass::new(subject, subject.minion.clone(), &mut findings).render_host()?;
+            text_pass::scan_files_of_host(subject, &mut findings);
+            Ok((rendered, findings))
+        };
+
+        let mut subject = Subject::new(site, id, given, /* has_bridge */ false)?;
+        self.complete_salt_grains(&mut subject)?;
+        let (mut rendered, mut findings) = render(&subject)?;
+
+        // With the bridge, the rendering gets past the places that need it.
+        let needs = findings.of_kind(FindingKind::Bridge);
+        if site.salt.is_some() && !needs.is_empty() {
+            let refusals = findings.of_kind(FindingKind::Refused);
+            subject = Subject::new(site, id, given, /* has_bridge */ true)?;
+            self.complete_salt_grains(&mut subject)?;
+            (rendered, findings) = render(&subject)?;
+            findings.extend(needs);
+            findings.settle(refusals);
+        }
+
+        let read = subject.files.files_read().into_iter();
+        self.used_sls.extend(read.filter_map(|(environment, path)| {
+            Some((if site.is_whole { environment } else { BASE.into() }, sls_name(&path)?))
+        }));
+        findings.extend(site.served.host_findings.iter().chain(&site.layout.refusals).cloned());
+        if site.has_masters {
+            self.other.add_exposures(&subject);
+        }
+
+        grains::check_release(given, site.version, &mut findings);
+        if grains::check_system(&subject, &mut findings) {
+            self.same_as_salt += compare::compare_with_salt(&subject, &rendered, &mut findings)?;
+            grains::compare_outputs(&subject, &rendered, &mut findings);
+        }
+        Ok((rendered, findings))
+    }
+
+    /// Adds the grains that stock Salt finds on this machine to those that are given, if the
+    /// assessment may use it. Fails if it does not start.
+    fn complete_salt_grains(&mut self, subject: &mut Subject<'_>) -> io::Result<()> {
+        if self.core_grains.is_none()
+            && let Some(response) = compare::ask_salt(subject, &Request::CoreGrains)
+        {
+            let mut found =
+                response.map_err(io::Error::other)?.as_object().cloned().unwrap_or_default();
+            found.shift_remove("server_id");
+            self.core_grains = Some(found);
+        }
+
+        let Some(found) = &self.core_grains else { return Ok(()) };
+        for (name, value) in found {
+            subject.salt_grains.entry(name.as_str()).or_insert_with(|| value.clone());
+        }
+
+        // This grain is derived from the host's id.
+        let ours = saltern_sls::data::to_json(&subject.minion.grains);
+        subject.salt_grains.insert("server_id".into(), ours["server_id"].clone());
+        Ok(())
+    }
+
+    /// Assesses the files that no host uses, with the grains of the host `id`.
+    fn assess_rest(&mut self, id: &MinionId, given: &Map) -> io::Result<()> {
+        let with_pillar =
+            |subject: &Subject<'_>| match subject.render_pillar(&subject.minion.grains) {
+                Ok((pillar, _)) => Minion { pillar, ..subject.minion.clone() },
+                Err(_) => subject.minion.clone(),
+            };
+
+        let subject = Subject::new(self.site, id, given, /* has_bridge */ false)?;
+        let all = self.site.sls_names()?;
+        let (orchestrations, rest): (Vec<_>, Vec<_>) = all
+            .difference(&self.used_sls)
+            .partition(|(environment, sls)| unused::is_orchestration(&subject, environment, sls));
+
+        let mut pass = RenderPass::new(&subject, with_pillar(&subject), &mut self.other.unused);
+        for (environment, sls) in rest {
+            pass.render_alone(environment, sls);
+        }
+
+        // The host takes the place of the `orchestration_minion`, whose grains masters use.
+        let master_id: MinionId = MASTER_ID.parse().map_err(io::Error::other)?;
+        let subject = Subject::new(self.site, &master_id, given, /* has_bridge */ false)?;
+        if !orchestrations.is_empty() {
+            let mut pass =
+                RenderPass::new(&subject, with_pillar(&subject), &mut self.other.orchestrations);
+            for (environment, sls) in orchestrations {
+                pass.render_orchestration(environment, sls);
+            }
+        }
+
+        self.other.enter(BASE);
+        for error in obstacles::of_modules(&subject.engine.custom_python()) {
+            self.other.installation.add(
+                FindingKind::Refused,
+                STATE_TREE,
+                &error.location,
+                error.summary(),
+            );
+        }
+        text_pass::scan_trees(&subject, &mut self.other)
+    }
+
+    /// Combines the results of the `hosts` with the other findings.
+    fn finish(self, hosts: BTreeMap<String, HostAssessment>) -> io::Result<Assessment> {
+        let Self { site, mut other, same_as_salt, .. } = self;
+        other
+            .installation
+            .extend(site.served.findings.iter().chain(&site.layout.reactor_refusals).cloned());
+        let installation = other.installation.into_list();
+
+        // List each place only once.
+        let of_hosts = hosts.values().flat_map(|host| &host.findings);
+        let places: BTreeSet<_> = of_hosts.map(|finding| (&finding.file, finding.line)).collect();
+        let mut unused = other.unused.into_list();
+        unused.retain(|finding| !places.contains(&(&finding.file, finding.line)));
+
+        // The masters' check has decided about a broken file.
+        let is_broken = |file: &str| site.layout.broken.iter().any(|broken| broken.file == file);
+        unused.retain(|finding| finding.kind != FindingKind::Unknown || !is_broken(&finding.file));
+        for broken in &site.layout.broken {
+            let is_listed = places.iter().any(|(file, _)| **file == broken.file);
+            unused.extend((!is_listed).then(|| broken.clone()));
+        }
+
+        let losses = installation.iter().filter(|one| one.kind == FindingKind::Refused).count();
+        let worst = hosts.values().map(|host| host.verdict).max().unwrap_or(Verdict::Yes);
+        let verdict = if losses > 0 { Verdict::No } else { worst };
+        Ok(Assessment {
+            verdict,
+            ready: verdict <= Verdict::Bridge,
+            summary: summarize(&hosts, worst, losses),
+            hosts,
+            installation,
+            orchestrations: other.orchestrations.into_list(),
+            unused,
+            sls: site.sls_names()?.len(),
+            salt_compatibility: site.version.number(),
+            same_as_salt: site.salt.is_some().then_some(same_as_salt),
+        })
+    }
+}
+
+impl Site<'_> {
     /// Returns the environments of `tree` whose files are assessed.
     fn environments(&self, tree: &Arc<dyn Tree>) -> Vec<String> {
-        if self.installation.is_none() {
+        if !self.is_whole {
             return vec![BASE.into()];
         }
 
@@ -105,65 +368,74 @@ impl AssessmentInput<'_> {
         environments
     }
 
-    /// Renders the pillar of `minion`, pass by pass. Fails with the first error.
-    fn render_pillar(&self, minion: &Minion) -> Result<Value, Error> {
-        let mut merged: Option<Value> = None;
-        for pass in self.pillar_passes {
-            let mut subject = minion.clone();
-            if let Some(earlier) = merged.as_ref().filter(|_| pass.sees_earlier_data) {
-                subject.pillar = earlier.clone();
-            }
+    fn top_file(&self) -> &str {
+        top_file_path(self.served.options.get("state_top").and_then(Value::as_str))
+    }
 
-            let renderer = Renderer::new(pass.tree.clone(), self.pillar_host.clone(), &subject);
-            let part = pillar::gather(&renderer, self.pillar_environment)?.data;
-            match &merged {
-                Some(merged) => pillar::merge(&minion.options, merged, &part)?,
-                None => merged = Some(part),
-            }
+    /// Returns the environment and the name of every SLS that may have states.
+    fn sls_names(&self) -> io::Result<BTreeSet<(String, String)>> {
+        let mut names = BTreeSet::new();
+        for environment in self.environments(&self.files) {
+            let mut paths = self.files.list(&environment)?;
+            paths.retain(|path| path != self.top_file() && !self.layout.has_other_use(path));
+            names.extend(
+                paths.iter().filter_map(|path| Some((environment.clone(), sls_name(path)?))),
+            );
         }
-        Ok(merged.unwrap_or_else(|| minion.pillar.clone()))
+        Ok(names)
     }
 
-    /// Returns the name under which the files of `environment` are assessed.
-    fn assessed_as(&self, environment: &str) -> String {
-        if self.installation.is_some() { environment.into() } else { BASE.into() }
+    /// Returns the finding for a host to which the top file assigns nothing.
+    fn unmatched_finding(&self, are_all_unmatched: bool) -> Finding {
+        let (kind, message) = if are_all_unmatched {
+            let message = "no highstate was checked, because the top file matches none of the \
+                           assessed hosts; pass the grains of real hosts with --grains";
+            (FindingKind::Unknown, message)
+        } else {
+            (FindingKind::Warning, "the top file assigns no states to this host")
+        };
+        Finding { kind, file: self.top_file().into(), line: 0, message: message.into() }
     }
 }
 
-/// Assesses how a Salt tree would behave under Saltern, and returns the findings and a verdict.
-///
-/// If `new_bridge` is given, every SLS is also rendered by stock Salt, and the results are
-/// compared. `new_bridge` starts a stock Salt process, and is called once for the state tree and
-/// once for the pillar tree.
-///
-/// Fails if a tree cannot be read or stock Salt does not start.
-pub fn assess(
-    input: &AssessmentInput<'_>,
-    new_bridge: Option<&dyn Fn() -> Bridge>,
-) -> io::Result<Assessment> {
-    let mut findings =
-        Findings::new(input.installation.unwrap_or_default(), input.installation.is_some());
-    let mut rendered = render::render_trees(input, &mut findings)?;
-    if let Some(new_bridge) = new_bridge {
-        compare::add_salt_grains(input, &mut rendered, new_bridge)?;
-    }
-    text_pass::scan_trees(input, &grains::unchecked_grains(&rendered), &mut findings)?;
-
-    let same_as_salt = new_bridge
-        .map(|bridge| compare::compare_with_salt(input, &rendered, bridge, &mut findings))
-        .transpose()?;
-    grains::check_grains(input, &rendered, &mut findings)?;
-
-    let sls_count = render::sls_names(input, &input.files)?.len();
-    Ok(Assessment {
-        minions: input.minions.iter().map(id_of_minion).collect(),
-        sls: sls_count,
-        same_as_salt,
-        ..findings.into_assessment()
-    })
+/// Returns the assessment of a host that did not return its grains.
+fn host_without_grains() -> HostAssessment {
+    let finding = Finding {
+        kind: FindingKind::Unknown,
+        file: format!("{GRAINS_FILE}id"),
+        line: 0,
+        message: "the minion did not return its grains; export them again when it is up".into(),
+    };
+    HostAssessment { verdict: Verdict::Unknown, states: 0, findings: vec![finding] }
 }
 
-/// Returns the ID of `minion`.
-fn id_of_minion(minion: &Minion) -> String {
-    minion.options.get_attr("id").unwrap_or_default().to_string()
+/// Returns the dotted name of the SLS at `path`, or `None` if no name can refer to that file.
+fn sls_name(path: &str) -> Option<String> {
+    let stem = path.strip_suffix("/init.sls").or(path.strip_suffix(".sls"))?;
+    (!stem.contains('.')).then(|| stem.replace('/', "."))
+}
+
+/// Returns the overall answer in words. `worst` is the worst verdict of the `hosts`, and `losses`
+/// the number of features that the installation would lose.
+fn summarize(hosts: &BTreeMap<String, HostAssessment>, worst: Verdict, losses: usize) -> String {
+    let count = hosts.values().filter(|host| host.verdict == worst).count();
+    let share = format!("{count} of {}", plural(hosts.len(), "host"));
+    let all_behave = "every host will behave as it does under Salt";
+    let (answer, reason) = match worst {
+        Verdict::Yes => ("Yes", all_behave.into()),
+        Verdict::Bridge => {
+            ("Yes, with the bridge", format!("{all_behave}, {share} with `salt_bridge: true`"))
+        }
+        Verdict::Unknown => {
+            ("Cannot tell here", format!("{share} could not be checked completely"))
+        }
+        Verdict::No => ("No", format!("{share} will not behave as under Salt")),
+    };
+
+    let decide = format!("decide about {} of the installation", plural(losses, "refused feature"));
+    match losses {
+        0 => format!("{answer}: {reason}."),
+        _ if worst <= Verdict::Bridge => format!("Not yet: {reason}, but first {decide}."),
+        _ => format!("{answer}: {reason}. Also {decide}."),
+    }
 }

@@ -1,76 +1,95 @@
-//! Provides execution functions to templates that are rendered only to be checked, which must have
-//! no side effects.
+//! Provides execution functions to templates that are rendered only to be checked, and records
+//! where such a rendering may differ from a real one.
 
+use crate::mine;
 use parking_lot::Mutex;
-use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
-use saltern_sls::{Decrypt, DecryptError, Error, ErrorKind, Host, Minion, Renderer};
+use saltern_sls::{Error, ErrorKind, Host, Minion, RendererFailure, SlsSource};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
+use saltern_wire::target::{Target, TargetError, TargetKind};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// The suffix of the error message for a function call that might succeed in a real run.
-const OFFLINE_NOTE: &str = "(this can be checked only by a run on the minion)";
 
 /// A wrapper around the provider of execution functions for templates (a `Host`), used when
 /// templates are rendered only to be checked. It discards log messages and runs only permitted
 /// functions.
 pub struct OfflineHost {
     /// The real host that runs the permitted functions.
-    pub host: Arc<dyn Host>,
-    /// A function that returns whether the execution function with the given name may run.
-    pub may_run: fn(&str) -> bool,
-    /// Whether this host imitates a master that renders pillar. It then offers only the few
-    /// functions that masters have, and accepts encrypted values without decrypting them.
-    pub for_pillar: bool,
-    /// The functions that were looked up and are not available.
-    missing_functions: Mutex<BTreeSet<String>>,
+    host: Arc<dyn Host>,
+    /// A function that returns whether the execution function with the given name may run. With
+    /// `None`, all functions and renderers may.
+    may_run: Option<fn(&str) -> bool>,
+    /// Whether `mine.get` refuses a target by pillar, as masters do.
+    checks_mine: bool,
+    pub(super) observations: Mutex<Observations>,
+}
+
+/// What templates have asked an [`OfflineHost`] for.
+#[derive(Clone, Default)]
+pub(super) struct Observations {
+    /// The functions that are not available. A template may have called them, or only tested for
+    /// them.
+    pub missing_functions: BTreeSet<String>,
+    /// The number of answers that came from this machine instead of the assessed one.
+    pub local_answers: usize,
+    /// The number of answers that were made up, such as an empty mine.
+    pub placeholders: usize,
+    /// The number of reads of the time or of a random number.
+    pub draws: usize,
 }
 
 impl OfflineHost {
-    /// Creates a wrapper around `host`. The arguments are described at the fields of the same
-    /// names.
-    pub fn new(host: Arc<dyn Host>, may_run: fn(&str) -> bool, for_pillar: bool) -> Self {
-        Self { host, may_run, for_pillar, missing_functions: Mutex::default() }
+    /// Creates a wrapper around `host` that runs only the functions for which `may_run` is true.
+    pub fn new(host: Arc<dyn Host>, may_run: fn(&str) -> bool) -> Self {
+        Self { may_run: Some(may_run), ..Self::unrestricted(host) }
     }
 
-    /// Returns the functions that were looked up so far and are not available. A template may have
-    /// called them, or only tested for them.
-    pub(super) fn missing_functions(&self) -> BTreeSet<String> {
-        self.missing_functions.lock().clone()
+    /// Creates a wrapper around `host` that runs everything.
+    pub(super) fn unrestricted(host: Arc<dyn Host>) -> Self {
+        Self { host, may_run: None, checks_mine: false, observations: Mutex::default() }
+    }
+
+    /// Sets whether `mine.get` refuses a target by pillar, as masters do.
+    pub(super) fn with_mine_check(self, checks_mine: bool) -> Self {
+        Self { checks_mine, ..self }
+    }
+
+    /// Returns what templates have asked for so far.
+    pub(super) fn observed(&self) -> Observations {
+        self.observations.lock().clone()
     }
 }
 
 impl Host for OfflineHost {
     fn has_function(&self, function: &str) -> bool {
-        let is_available = if self.for_pillar {
-            Renderer::has_function(function)
-                || MINE_FUNCTIONS.contains(&function)
-                || RUNNER_FUNCTIONS.contains(&function)
-                || HOST_FUNCTIONS.contains(&function)
-        } else {
-            self.host.has_function(function)
-        };
-
-        if !is_available {
-            self.missing_functions.lock().insert(function.into());
+        let is_available = self.host.has_function(function);
+        if !is_available && !function.starts_with("__filter__.") {
+            self.observations.lock().missing_functions.insert(function.into());
         }
         is_available
     }
 
     fn call(&self, call: Invocation) -> Result<Value, Error> {
-        let result = if (self.may_run)(&call.function) {
+        if call.function == "mine.get" {
+            if self.checks_mine {
+                refuse_pillar_target(&call, 0)?;
+            }
+            self.observations.lock().placeholders += 1;
+        } else {
+            self.observations.lock().local_answers += 1;
+        }
+
+        let result = if self.may_run.is_none_or(|may_run| may_run(&call.function)) {
             self.host.call(call)
         } else {
             Err(Error::other("this function is not run during an offline check"))
         };
 
+        // An error that says that the function needs stock Salt keeps its kind, because a real run
+        // would have it too. Any other call might succeed in a real run.
         result.map_err(|error| {
-            // An error that says that the function needs stock Salt keeps its kind, because a real
-            // run would have it too. Any other call might succeed in a real run.
             let kind = if error.needs_bridge() { error.kind } else { ErrorKind::Offline };
-            let message = format!("{} {OFFLINE_NOTE}", error.message);
-            Error { kind, message, ..error }
+            Error { kind, ..error }
         })
     }
 
@@ -80,14 +99,32 @@ impl Host for OfflineHost {
         function: &str,
         call: &dyn Fn() -> Invocation,
     ) -> Result<bool, Error> {
-        if self.for_pillar { Ok(false) } else { self.host.needs_salt(minion, function, call) }
+        self.host.needs_salt(minion, function, call)
+    }
+
+    fn render(
+        &self,
+        minion: &Minion,
+        sls: &SlsSource<'_>,
+    ) -> Option<Result<Value, RendererFailure>> {
+        if self.may_run.is_some() {
+            return None;
+        }
+        self.observations.lock().local_answers += 1;
+        self.host.render(minion, sls)
+    }
+
+    fn reacts_to_watch(&self, module: &str) -> bool {
+        self.host.reacts_to_watch(module)
     }
 
     fn now(&self) -> jiff::ZonedDateTime {
+        self.observations.lock().draws += 1;
         self.host.now()
     }
 
     fn random(&self) -> u64 {
+        self.observations.lock().draws += 1;
         self.host.random()
     }
 
@@ -96,18 +133,26 @@ impl Host for OfflineHost {
     fn secrets(&self) -> Option<&saltern_sls::secrets::Secrets> {
         self.host.secrets()
     }
-
-    fn decrypter(&self) -> Option<&dyn Decrypt> {
-        self.for_pillar.then_some(self)
-    }
 }
 
-impl Decrypt for OfflineHost {
-    fn gpg(&self, _: &str) -> Result<Vec<u8>, DecryptError> {
-        Ok("encrypted".into())
-    }
+/// Fails if `call` reads the mine with a target by pillar, which Salt allows and masters do not.
+/// `first` is the index of the first positional argument of `mine.get`.
+pub(super) fn refuse_pillar_target(call: &Invocation, first: usize) -> Result<(), Error> {
+    let text = |index: usize, name: &str| {
+        call.arguments.get(first + index).or(call.keywords.get(name)).and_then(Value::as_str)
+    };
 
-    fn sops(&self, file: &str) -> Result<Vec<u8>, DecryptError> {
-        Ok(file.into())
+    // `expr_form` is the name of `tgt_type` in older releases of Salt.
+    let kind = text(2, "tgt_type").or_else(|| text(2, "expr_form")).and_then(TargetKind::from_name);
+    let target = Target::new(kind.unwrap_or_default(), text(0, "tgt").unwrap_or_default());
+    if mine::check_target(&target) == Err(TargetError::PillarIsPrivate) {
+        return Err(Error::other(TargetError::PillarIsPrivate.to_string()));
     }
+    Ok(())
+}
+
+/// Returns whether `error` comes from [`refuse_pillar_target`]. Only the message can tell, because
+/// a template turns the kind of such an error into `Other`.
+pub(super) fn is_pillar_target_refusal(error: &Error) -> bool {
+    error.message.contains(&TargetError::PillarIsPrivate.to_string())
 }

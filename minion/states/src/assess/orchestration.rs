@@ -22,7 +22,11 @@ const CONDITIONS: [&str; 4] = ["onlyif", "unless", "check_cmd", "creates"];
 pub(super) fn has_salt_states(source: &str) -> bool {
     let in_block_style = scan::state_functions(source).into_iter().map(|used| used.name);
     let in_flow_style = source.split('{').skip(1).filter_map(|rest| rest.split_once(':'));
-    in_block_style.chain(in_flow_style.map(|(key, _)| key.trim())).any(is_salt_state)
+    let without_arguments = source.lines().filter(|line| !line.starts_with([' ', '#']));
+    in_block_style
+        .chain(in_flow_style.map(|(key, _)| key.trim()))
+        .chain(without_arguments.filter_map(|line| Some(line.split_once(':')?.1.trim())))
+        .any(is_salt_state)
 }
 
 /// Returns whether `function` is one of the `salt.*` state functions, such as `salt.state`.
@@ -47,17 +51,13 @@ pub(super) fn report_delegation(state: &State, findings: &mut Findings) {
 pub(super) fn assess_salt_state(state: &State, findings: &mut Findings) {
     let function = state.full_function();
     match python_runner_of(state) {
-        Ok(python_runner) => {
-            let place = (findings.path(STATE_TREE, &state.location), state.location.line);
-            findings.built_in_states.entry(function).or_default().insert(place);
-
-            if let Some(name) = python_runner {
-                let message = format!(
-                    "the runner {name} is not built in; masters run it in Python if they have \
-                     salt_bridge and pillar_host_access, and if it opens no jobs"
-                );
-                findings.add(Differs, STATE_TREE, &state.location, message);
-            }
+        Ok(None) => {}
+        Ok(Some(name)) => {
+            let message = format!(
+                "the runner {name} is not built in; masters run it in Python if they have \
+                 salt_bridge and pillar_host_access, and if it opens no jobs"
+            );
+            findings.add(Differs, STATE_TREE, &state.location, message);
         }
         Err(problem) => {
             let message = format!("state '{}' ({function}): {problem}", state.id);

@@ -2,17 +2,18 @@
 
 use super::scan;
 use saltern_sls::compile::State;
+use saltern_sls::data::{Value, lookup_path, python_str};
 use saltern_sls::{Error, Renderer, SourceLocation, Tree};
 use saltern_wire::files::SaltUrl;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-/// A Jinja template in the state tree that a state names as its source.
+/// A Jinja template from which a state makes a file.
 pub struct FileTemplate<'a> {
     state: &'a State,
-    environment: String,
-    path: String,
+    pub(super) environment: String,
+    pub(super) path: String,
     /// The template's text.
     source: String,
 }
@@ -57,6 +58,26 @@ impl<'a> FileTemplate<'a> {
         }
 
         Ok(templates)
+    }
+
+    /// Returns the Jinja template that `state` has in `contents` or `contents_pillar`. Returns
+    /// `None` if it has none, or if `pillar` lacks a part of it.
+    pub(crate) fn inline(state: &'a State, pillar: &Value) -> Option<Self> {
+        if state.full_function() != "file.managed" || !state.renders_jinja() {
+            return None;
+        }
+
+        let delimiter = state.chunk.get("contents_delimiter").and_then(Value::as_str);
+        let mut parts = state.list("contents");
+        for key in state.list("contents_pillar") {
+            parts.push(lookup_path(pillar, &key, delimiter.unwrap_or(":"))?);
+        }
+        (!parts.is_empty()).then(|| Self {
+            state,
+            environment: state.environment().into(),
+            path: format!("{}: contents", state.location),
+            source: Vec::from_iter(parts.iter().map(python_str)).join("\n"),
+        })
     }
 
     /// Returns an error for each function or filter that is not built in and that this template or
@@ -104,9 +125,19 @@ impl<'a> FileTemplate<'a> {
     ///
     /// Fails with the template's rendering error.
     pub fn render(&self, renderer: &Renderer) -> Result<String, Error> {
+        renderer.render_file(&self.environment, &self.path, &self.source, &self.variables())
+    }
+
+    /// Returns whether the template's text is not valid Jinja.
+    pub(super) fn has_syntax_error(&self) -> bool {
+        saltern_sls::check_syntax(&self.path, format!("#!jinja|text\n{}", self.source).as_bytes())
+            .is_err()
+    }
+
+    /// Returns the variables that the state passes to the template.
+    pub(super) fn variables(&self) -> Value {
         let url = format!("salt://{}", self.path);
-        let variables = self.state.template_variables(&[("source", &url)]);
-        renderer.render_file(&self.environment, &self.path, &self.source, &variables)
+        self.state.template_variables(&[("source", &url)])
     }
 }
 

@@ -1,17 +1,19 @@
-//! The assessment pass that reads every file as text. It finds custom Python modules, and problems
-//! in template branches that no rendering reached.
+//! The assessment passes that read files as text. They find what a rendering does not show: tests
+//! for functions, custom Python modules, and problems in branches that no host has reached.
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
+use super::salt_functions::FunctionKind;
 use super::scan::{self, JinjaTag};
-use super::{AssessmentInput, grains, orchestration, template};
-use crate::definitions::obstacles;
-use saltern_bridge::{CustomModules, needs_daemons};
-use saltern_modules::grains::DifferingGrain;
-use saltern_sls::top::TOP_FILE;
-use saltern_sls::{BASE, Host, Renderer, SourceLocation, pillar};
-use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unknown, Unreached};
+use super::subject::Subject;
+use super::unused::OtherFindings;
+use super::{grains, orchestration, template};
+use saltern_bridge::needs_daemons;
+use saltern_modules::find_state;
+use saltern_sls::{BASE, Host, SourceLocation, pillar};
+use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unknown};
 use saltern_wire::reaction::{REMOVE_SIGNATURE_CHECK, SIGNATURE_FUNCTION};
 use std::io;
+use std::sync::Arc;
 
 /// The directories of custom Python modules that change which states run, or how. Saltern does not
 /// load them.
@@ -24,110 +26,77 @@ const UNUSED_MODULE_DIRS: [&str; 4] = ["_auth", "_engines", "_output", "_wheel"]
 /// The directories of custom Python modules that only masters load.
 const MASTER_MODULE_DIRS: [&str; 2] = ["_returners", "_runners"];
 
-/// Scans all files of the state tree and the pillar tree as text, and adds the results to
-/// `findings`. Also reports pillar that a minion could obtain by forging a grain.
-///
-/// `unchecked_grains` are the grains that differ from Salt's in a way that no rendering can
-/// compare.
-///
-/// Fails if a tree cannot be read.
-pub(super) fn scan_trees(
-    input: &AssessmentInput<'_>,
-    unchecked_grains: &[&DifferingGrain],
-    findings: &mut Findings,
-) -> io::Result<()> {
-    // Report targets in the pillar's top file that a minion can match by forging its grains.
-    findings.enter(BASE);
-    for minion in input.minions {
-        // Errors are ignored here, because the rendering pass has already reported them.
-        let exposed = input.pillar_passes.iter().flat_map(|pass| {
-            let renderer = Renderer::new(pass.tree.clone(), input.pillar_host.clone(), minion);
-            pillar::find_exposures(&renderer).unwrap_or_default()
-        });
+/// Scans the files that the renderings for one host have read. Reports tests for functions that
+/// only Salt has, and reads of grains whose values cannot be compared.
+pub(super) fn scan_files_of_host(subject: &Subject<'_>, findings: &mut Findings) {
+    let unchecked_grains = grains::unchecked_grains(subject);
+    for (prefix, trees, host) in [
+        (STATE_TREE, std::slice::from_ref(&subject.files), &subject.host),
+        (PILLAR_TREE, &subject.pillar_trees[..], &subject.pillar_host),
+    ] {
+        let mut missing = host.observed().missing_functions;
+        missing.retain(|name| subject.releases_with(FunctionKind::Execution, name).is_some());
 
-        for exposure in exposed {
-            findings.add(
-                Exposed,
-                PILLAR_TREE,
-                &exposure.location,
-                format!(
-                    "'{}' decides who gets {}, but a minion can forge its grains; target by minion \
-                     id or label instead",
-                    exposure.target, exposure.sls
-                ),
-            );
-        }
-    }
-
-    // Scan every file, except documentation and hidden top-level entries.
-    let trees =
-        [(STATE_TREE, &input.files, &input.host), (PILLAR_TREE, &input.pillar, &input.pillar_host)];
-    for (tree_prefix, tree, host) in trees {
-        // The scan looks up functions too, so first take those that the renderings looked up.
-        let mut missing_functions = host.missing_functions();
-        missing_functions.retain(|name| !name.starts_with("__filter__."));
-
-        let mut files = Vec::new();
-        for environment in input.environments(tree) {
-            let mut paths = tree.list(&environment)?;
-            paths.retain(|path| !path.ends_with('/') && !path.starts_with('.'));
-            files.extend(paths.into_iter().map(|path| (environment.clone(), path)));
-        }
-
-        for (environment, file) in files {
-            findings.enter(&environment);
-            if file.starts_with('_') && file.ends_with(".py") {
-                report_python_file(tree_prefix, &SourceLocation::new(file, 1), findings);
-            } else if !file.ends_with(".md") && !file.ends_with(".rst") {
-                let source = template::read(&**tree, &environment, &file)?.unwrap_or_default();
+        for tree in trees {
+            for (environment, file) in tree.files_read() {
+                let Ok(Some(source)) = template::read(&**tree, &environment, &file) else {
+                    continue;
+                };
+                findings.enter(&environment);
                 for tag in scan::tags(&source) {
                     let location = SourceLocation::new(file.clone(), tag.line);
-                    for function in missing_functions.iter().filter(|name| tag.tests_for(name)) {
-                        report_function_test(tree_prefix, &location, function, findings);
+                    for function in missing.iter().filter(|name| tag.tests_for(name)) {
+                        report_function_test(prefix, &location, function, findings);
                     }
-                    for grain in
-                        unchecked_grains.iter().filter(|grain| tag.reads("grains", grain.name))
+
+                    for grain in unchecked_grains.iter().filter(|one| tag.reads("grains", one.name))
                     {
-                        let message = format!("the template reads {}", grains::describe(grain));
-                        findings.add(Unknown, tree_prefix, &location, message);
+                        let reads = format!("the template reads {}", grains::describe(grain));
+                        if grain.is_absent {
+                            let message = format!("{reads}; pass its value with --grains");
+                            findings.add(Unknown, prefix, &location, message);
+                        } else {
+                            findings.add(Differs, prefix, &location, reads);
+                        }
                     }
                 }
-                scan_file(input, tree_prefix, &file, &source, findings);
             }
         }
 
         // A template has computed the names that remain, so their location is unknown.
         findings.enter(BASE);
-        for function in missing_functions {
-            if !findings.mention_anywhere(&format!("'{function}'")) {
-                let location = SourceLocation::new(TOP_FILE.into(), 1);
-                report_function_test(tree_prefix, &location, &function, findings);
+        for function in missing {
+            if !findings.mention(&format!("'{function}'")) {
+                let location = SourceLocation::new(subject.site.top_file().into(), 0);
+                report_function_test(prefix, &location, &function, findings);
             }
         }
     }
+}
 
-    for error in obstacles::of_modules(input.custom_python) {
-        findings.add_error(Refused, STATE_TREE, &error);
+/// Scans all files of both trees, except documentation and hidden top-level entries.
+///
+/// Fails if a tree cannot be listed.
+pub(super) fn scan_trees(subject: &Subject<'_>, found: &mut OtherFindings) -> io::Result<()> {
+    let site = subject.site;
+    for (prefix, tree) in [(STATE_TREE, &site.files), (PILLAR_TREE, &site.pillar)] {
+        for environment in site.environments(tree) {
+            found.enter(&environment);
+            for file in tree.list(&environment)? {
+                let is_skipped = file.starts_with('.')
+                    || ["/", ".md", ".rst"].iter().any(|end| file.ends_with(end))
+                    || (prefix == STATE_TREE && site.layout.has_other_use(&file));
+                if file.starts_with('_') && file.ends_with(".py") {
+                    let location = SourceLocation::new(file, 0);
+                    report_python_file(prefix, &location, &mut found.installation);
+                } else if !is_skipped
+                    && let Ok(Some(source)) = template::read(&**tree, &environment, &file)
+                {
+                    scan_file(subject, prefix, &file, &source, found);
+                }
+            }
+        }
     }
-
-    // Report custom functions that have the name of a built-in function.
-    for (function, location) in input
-        .custom_python
-        .functions
-        .iter()
-        .filter(|(function, _)| input.host.has_function(function))
-    {
-        findings.add(
-            Differs,
-            STATE_TREE,
-            location,
-            format!(
-                "built-in states and functions keep using the built-in {function}, not this custom \
-                 version"
-            ),
-        );
-    }
-
     Ok(())
 }
 
@@ -148,25 +117,15 @@ fn report_function_test(
     }
 }
 
-/// Adds a finding for the custom Python file at `location`, according to its top-level directory
-/// such as `_grains` or `_modules`. `tree` is the path prefix that identifies the state tree or the
-/// pillar tree.
+/// Adds a finding for the custom Python file at `location`, if the bridge of a minion does not load
+/// it. `tree` is the path prefix that identifies the state tree or the pillar tree.
 fn report_python_file(tree: &str, location: &SourceLocation, findings: &mut Findings) {
     match location.file.split('/').next().unwrap_or_default() {
-        "_grains" => {
-            findings.add(Bridge, tree, location, "custom grains in Python need `salt_bridge: true`")
-        }
         "_pillar" | "_tops" => findings.add(
-            Bridge,
+            Differs,
             tree,
             location,
             "this Python module runs on masters; copy it into their extension_modules directory",
-        ),
-        dir if CustomModules::DIRS.contains(&dir) => findings.add(
-            Bridge,
-            tree,
-            location,
-            "a custom module in Python needs `salt_bridge: true`",
         ),
         dir if UNSUPPORTED_MODULE_DIRS.contains(&dir) => findings.add(
             Refused,
@@ -193,82 +152,57 @@ fn report_python_file(tree: &str, location: &SourceLocation, findings: &mut Find
     }
 }
 
-/// Scans the text of one file for functions, filters, renderers and states that are not built in,
-/// and adds them to `findings`. In pillar files, also reports logic that depends on grains.
+/// Scans the text of one file for functions, filters, renderers and states that are not built in.
+/// In pillar files, also reports logic that depends on grains.
 ///
 /// `tree` is the path prefix that identifies the state tree or the pillar tree.
 fn scan_file(
-    input: &AssessmentInput<'_>,
+    subject: &Subject<'_>,
     tree: &str,
     file: &str,
     source: &str,
-    findings: &mut Findings,
+    found: &mut OtherFindings,
 ) {
     let at = |line| SourceLocation::new(file.into(), line);
     let mut not_built_in = Vec::new();
     let is_orchestration =
         tree == STATE_TREE && file.ends_with(".sls") && orchestration::has_salt_states(source);
     let is_on_masters = tree == PILLAR_TREE || is_orchestration;
-    let host = if is_on_masters { &input.pillar_host } else { &input.host };
+    let host: Arc<dyn Host> =
+        if is_on_masters { subject.pillar_functions() } else { subject.host.clone() };
+    let findings = if is_orchestration { &mut found.orchestrations } else { &mut found.unused };
 
     // Check the functions and filters in every Jinja tag.
     for tag in scan::tags(source) {
         if is_orchestration {
             orchestration::scan_runner_calls(&tag, file, findings);
-
-            // An SLS that only includes this one has been rendered with a minion's functions.
-            for used in tag.uses().filter(|used| host.has_function(used.name)) {
-                findings.remove_bridge_finding(tree, &at(used.line), &used.description());
-            }
         }
 
-        for used in
-            tag.uses().filter(|used| is_on_masters && pillar::HOST_FUNCTIONS.contains(&used.name))
-        {
-            let message = format!("masters run {} only with `pillar_host_access: true`", used.name);
-            findings.add(Differs, tree, &at(used.line), message);
-        }
-
-        for used in tag.uses().filter(|used| !host.has_function(used.name)) {
+        for used in tag.uses() {
             let location = at(used.line);
-            let description = used.description();
-
-            // A file that reads the headers of a request is the reaction to a webhook.
-            if used.name == SIGNATURE_FUNCTION && source.contains("headers") {
-                findings.remove_bridge_finding(tree, &location, &description);
+            if host.has_function(used.name) {
+                // Only an installation says whether its masters will have the setting.
+                let is_unchecked = is_orchestration || (is_on_masters && !subject.site.is_whole);
+                if is_unchecked && pillar::HOST_FUNCTIONS.contains(&used.name) {
+                    let message =
+                        format!("masters run {} only with `pillar_host_access: true`", used.name);
+                    found.installation.add(Differs, tree, &location, message);
+                }
+            } else if used.name == SIGNATURE_FUNCTION && source.contains("headers") {
+                // A file that reads the headers of a request is the reaction to a webhook.
                 findings.add(Refused, tree, &location, REMOVE_SIGNATURE_CHECK);
-                continue;
+            } else {
+                not_built_in.push((location, used.description()));
             }
-
-            // Stock Salt cannot run a function that needs Salt's daemons. It counts as refused if a
-            // rendering reached it, and as unreached otherwise.
-            if needs_daemons(used.name) {
-                let kind = if findings.remove_bridge_finding(tree, &location, &description) {
-                    Refused
-                } else {
-                    Unreached
-                };
-                findings.add(
-                    kind,
-                    tree,
-                    &location,
-                    format!("{description} is not supported, because it needs Salt's own daemons"),
-                );
-            }
-            not_built_in.push((location, description));
         }
 
         if tree == PILLAR_TREE
+            && subject.site.has_masters
             && decides_by_grain(&tag)
-            && !findings.has(Exposed, tree, &at(tag.line))
+            && !found.installation.has(tree, &at(tag.line))
         {
-            findings.add(
-                Exposed,
-                tree,
-                &at(tag.line),
-                "a grain decides what is rendered here, but a minion can forge its grains; use the \
-                 minion id or a label for confidential data",
-            );
+            let message = "a grain decides what is rendered here";
+            found.installation.add(Exposed, tree, &at(tag.line), message);
         }
     }
 
@@ -287,7 +221,7 @@ fn scan_file(
             Vec::new()
         };
         let is_built_in =
-            |name: &str| (input.has_state)(name) || orchestration::is_salt_state(name);
+            |name: &str| find_state(name).is_some() || orchestration::is_salt_state(name);
         let states = states.iter().filter(|used| !is_built_in(used.name));
         not_built_in.extend(
             states.map(|used| (at(used.line), format!("the state function '{}'", used.name))),
@@ -296,8 +230,8 @@ fn scan_file(
 
     // Whatever the rendering pass has not reported is in a branch that no minion reached.
     for (location, description) in not_built_in {
-        if !findings.mentions(tree, &location, &description) {
-            findings.add(Unreached, tree, &location, description);
+        if !findings.has(tree, &location) {
+            findings.add(Bridge, tree, &location, description);
         }
     }
 }

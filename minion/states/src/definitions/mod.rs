@@ -8,6 +8,7 @@
 //! ```
 //!
 //! - `sources` merges the entries in Salt's form, and `resolve` parses them (no I/O).
+//! - `ignored` finds the options that Salt would not read.
 //! - `store` keeps them in the data directory and publishes every change.
 //! - `sealed` encrypts those that may contain secrets.
 //! - `schedule_functions` and `beacon_functions` read and change them, through [`call`].
@@ -17,6 +18,7 @@
 //! published, and does not affect the other entries.
 
 mod beacon_functions;
+mod ignored;
 pub(crate) mod obstacles;
 mod reply;
 mod resolve;

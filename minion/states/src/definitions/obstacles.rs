@@ -1,8 +1,8 @@
 //! Finds the schedules and beacons of a tree that would not run, mainly for `saltern assess`.
 
-use super::resolve;
 use super::schedule_functions::build;
 use super::sources::{Kind, Sources};
+use super::{ignored, resolve};
 use saltern_bridge::CustomModules;
 use saltern_modules::Args;
 use saltern_sls::{Error, SourceLocation};
@@ -17,15 +17,25 @@ pub(crate) fn of_pillar(pillar: PillarDefinitions, location: &SourceLocation) ->
     [schedules, of_entries(Kind::Beacon, pillar.beacons, location)].concat()
 }
 
+/// Returns a warning for each option that the schedules and beacons of a pillar ignore.
+pub(crate) fn warnings_of_pillar(pillar: &PillarDefinitions) -> Vec<String> {
+    let warnings = |kind: Kind, entries: &Value| {
+        ignored::warnings(kind, &Sources::new(Map::new(), &Value::Null, entries.clone()))
+    };
+    [warnings(Kind::Schedule, &pillar.schedule), warnings(Kind::Beacon, &pillar.beacons)].concat()
+}
+
 /// Returns an error at `location` if the state `function` defines a schedule or a beacon that is
 /// invalid or needs the Salt bridge.
 pub(crate) fn of_state(function: &str, args: &Args, location: &SourceLocation) -> Vec<Error> {
     let name = args.required_text("name").unwrap_or_default();
     match function {
-        "schedule.present" => match build(&name, args.keywords()) {
-            Ok(entry) => of_entries(Kind::Schedule, json!({name: entry}), location),
-            Err(comment) => vec![location.error(comment)],
-        },
+        "schedule.present" => {
+            match build(&name, &saltern_modules::schedule_keywords_of_state(args)) {
+                Ok(entry) => of_entries(Kind::Schedule, json!({name: entry}), location),
+                Err(comment) => vec![location.error(comment)],
+            }
+        }
         "beacon.present" => {
             let config = saltern_modules::beacon_config_of_state(args);
             of_entries(Kind::Beacon, json!({name: config}), location)

@@ -2,7 +2,7 @@
 
 use super::sealed::SEALED_KEY;
 use super::sources::{ENABLED, Kind, Sources};
-use super::{Beacons, Schedules};
+use super::{Beacons, Schedules, ignored};
 use saltern_wire::minion_schedule::MinionSchedule;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
@@ -126,7 +126,11 @@ fn parse_all<T>(
 
     let mut entries = BTreeMap::new();
     for (name, value) in merged.iter().filter(|(name, _)| !is_setting(kind, name)) {
-        match parse(name, value) {
+        // If the rest is invalid too, the unknown option is the likely cause, so it is reported.
+        let parsed = parse(name, value).or_else(|reason| {
+            parse(name, &ignored::split(kind, name, value).0).map_err(|_| reason)
+        });
+        match parsed {
             _ if value.get(SEALED_KEY).is_some() => refuse(
                 name,
                 "it contains a secret, and was encrypted with a key that the minion no longer has; \

@@ -52,13 +52,13 @@ pub(super) fn call(store: &mut DefinitionStore, verb: &str, args: &Args, has_age
     }
 }
 
-/// Returns `entries` as the functions show them. Each schedule has the key `enabled`, and an
+/// Returns `entries` as the functions show them. Each schedule has Salt's defaults, and an
 /// invalid one has the reason in `error`.
 fn listed(store: &DefinitionStore, mut entries: Map) -> Map {
     for (name, entry) in entries.iter_mut().filter(|(name, _)| !is_setting(KIND, name)) {
         let mut fields = entry.as_object().cloned().unwrap_or_default();
         fields.retain(|key, value| !value.is_null() && key != "saved");
-        fields.entry(ENABLED).or_insert(true.into());
+        add_defaults(name, &mut fields);
         fields.extend(store.problem(KIND, name).map(|reason| ("error".to_owned(), reason.into())));
         *entry = fields.into();
     }
@@ -147,11 +147,16 @@ pub(super) fn build(name: &str, keywords: &Map) -> Result<Value, String> {
         }
     }
 
+    add_defaults(name, &mut entry);
+    Ok(entry.into())
+}
+
+/// Adds the keys that Salt gives every schedule to the `entry` of the schedule `name`.
+fn add_defaults(name: &str, entry: &mut Map) {
     entry.entry("maxrunning").or_insert(1.into());
     entry.insert("name".into(), name.into());
     entry.entry(ENABLED).or_insert(true.into());
     entry.entry("jid_include").or_insert(true.into());
-    Ok(entry.into())
 }
 
 fn invalid(name: &str, reason: &str) -> String {

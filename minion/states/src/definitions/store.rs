@@ -1,6 +1,7 @@
 //! Keeps the minion's schedules and beacons in its data directory, and publishes them to the parts
 //! of the agent that run them.
 
+use super::ignored;
 use super::resolve::{self, Problem};
 use super::sources::{Kind, Sources, put};
 use super::{Beacons, Schedules, sealed};
@@ -36,6 +37,10 @@ pub struct DefinitionStore {
     problems: Vec<Problem>,
     /// The problems that [`Self::take_new_problems`] has not returned yet.
     new_problems: Vec<Problem>,
+    /// The warnings about the options that are ignored now.
+    warnings: Vec<String>,
+    /// The warnings that [`Self::take_new_warnings`] has not returned yet.
+    new_warnings: Vec<String>,
 }
 
 impl DefinitionStore {
@@ -72,6 +77,8 @@ impl DefinitionStore {
             beacons: watch::Sender::new(Arc::default()),
             problems: Vec::new(),
             new_problems: Vec::new(),
+            warnings: Vec::new(),
+            new_warnings: Vec::new(),
             dir,
             has_bridge,
         };
@@ -92,6 +99,11 @@ impl DefinitionStore {
     /// Returns the entries that have become invalid since the previous call.
     pub fn take_new_problems(&mut self) -> Vec<Problem> {
         std::mem::take(&mut self.new_problems)
+    }
+
+    /// Returns the warnings about ignored options that have arisen since the previous call.
+    pub fn take_new_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.new_warnings)
     }
 
     /// Returns the entries that are invalid now.
@@ -143,7 +155,7 @@ impl DefinitionStore {
 
     /// Checks that `entry` would be valid as the minion's own entry `name`.
     ///
-    /// Fails with the reason why it would not run.
+    /// Fails with the reason why it would not run, or if it adds an option that would be ignored.
     pub(super) fn check(&self, kind: Kind, name: &str, entry: &Value) -> Result<(), String> {
         if resolve::is_setting(kind, name) {
             return Err("this name belongs to a setting for all entries; choose another".into());
@@ -152,7 +164,11 @@ impl DefinitionStore {
         let mut sources = self.sources(kind).clone();
         put(&mut sources.own, name, Some(entry.clone()));
         let mut problems = resolve::problems(kind, &sources, self.has_bridge).into_iter();
-        problems.find(|problem| problem.name == name).map_or(Ok(()), |problem| Err(problem.reason))
+        if let Some(problem) = problems.find(|problem| problem.name == name) {
+            return Err(problem.reason);
+        }
+        let mut warnings = ignored::warnings(kind, &sources).into_iter();
+        warnings.find(|warning| !self.warnings.contains(warning)).map_or(Ok(()), Err)
     }
 
     /// Sets the minion's own entry `name` to `value`, or deletes it if `value` is `None`. If it
@@ -230,6 +246,12 @@ impl DefinitionStore {
         let new = problems.iter().filter(|problem| !self.problems.contains(problem));
         self.new_problems.extend(new.cloned());
         self.problems = problems;
+
+        let mut warnings = ignored::warnings(Kind::Schedule, &self.schedule_sources);
+        warnings.extend(ignored::warnings(Kind::Beacon, &self.beacon_sources));
+        let new = warnings.iter().filter(|warning| !self.warnings.contains(warning));
+        self.new_warnings.extend(new.cloned());
+        self.warnings = warnings;
     }
 }
 

@@ -226,6 +226,45 @@ fn an_invalid_entry_is_reported_and_does_not_stop_the_others() {
 }
 
 #[test]
+fn an_entry_runs_without_the_options_that_salt_ignores_and_is_reported_once() {
+    let schedule = json!({"a": {"function": "test.ping", "hours": 1, "comment": "x"}});
+    check_configured(Kind::Schedule, &map(&schedule), /* has_bridge */ false).expect("valid");
+    let mut minion = Minion::start(json!({"schedule": schedule}));
+
+    let service = json!([{"services": {"a": {"dely": 1}}}, {"note": 1, "interval": 5}]);
+    minion.set_pillar(json!({"beacons": {"service": service}}));
+
+    assert_eq!(minion.schedules(), ["a=test.ping"]);
+    let running = minion.store.beacons().borrow().entries["service"].clone();
+    assert_eq!(running, json!([{"services": {"a": {}}}, {"interval": 5}]));
+    assert_eq!(minion.problems(), "");
+    let warnings = minion.store.take_new_warnings();
+    assert_eq!(warnings.len(), 3, "{warnings:?}");
+    for (warning, option) in warnings.iter().zip(["comment", "dely", "note"]) {
+        assert!(warning.contains(&format!("has the unknown option {option};")), "{warning}");
+    }
+    minion.assert_refused("beacons.add memusage '[{percent: 9, note: 1}]'", "unknown option note");
+}
+
+#[test]
+fn a_key_that_salt_obeys_or_a_misspelt_safeguard_still_stops_a_schedule() {
+    for (key, value) in [
+        ("return_config", json!("other")),
+        ("run_after_skip_range", json!(true)),
+        ("job_kwargs", json!({"test": true})),
+        ("enable", json!(false)),
+    ] {
+        let mut minion = Minion::start(json!({}));
+        let mut entry = hourly("state.apply");
+        entry[key] = value;
+
+        minion.set_pillar(json!({"schedule": {"a": entry}}));
+
+        assert!(minion.schedules().is_empty() && minion.problems().contains(key), "{key}");
+    }
+}
+
+#[test]
 fn a_splay_beside_the_schedules_is_their_default() {
     let own = json!({"function": "test.ping", "hours": 1, "splay": 5});
     let minion = Minion::start(json!({"schedule": {"splay": 60, "a": hourly("a.b"), "b": own}}));

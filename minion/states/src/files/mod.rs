@@ -200,10 +200,7 @@ impl RemoteFiles {
     ///
     /// Fails if a directory cannot be fetched or cached.
     pub fn entries(&self, environment: &str, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
-        // The whole environment is listed in order to find SLS files.
-        if !dir.is_empty() {
-            self.mark_used(environment);
-        }
+        self.mark_used(environment);
         self.revision(environment)?.map_or(Ok(None), |revision| revision.entries(dir))
     }
 }
@@ -223,7 +220,6 @@ impl saltern_sls::Tree for RemoteFiles {
     }
 
     fn list(&self, environment: &str) -> io::Result<Vec<String>> {
-        let entries = self.entries(environment, "")?.into_iter().flatten();
-        Ok(entries.map(|entry| if entry.is_dir { entry.path + "/" } else { entry.path }).collect())
+        self.revision(environment)?.map_or(Ok(Vec::new()), |revision| revision.paths())
     }
 }

@@ -61,9 +61,10 @@ impl RemoteRevision {
     /// Fetches the file at `path` if necessary, and returns the path of its content in the local
     /// cache. Returns `None` if `path` is not a file.
     ///
-    /// Fails if the file cannot be fetched or cached.
+    /// Fails if the file cannot be fetched or cached, or if the masters have left it out.
     pub fn file(&self, path: &str) -> io::Result<Option<PathBuf>> {
         let Some(entry) = self.entry(path)?.filter(|entry| entry.kind.is_file()) else {
+            self.modes()?.left_out.check(path)?;
             return Ok(None);
         };
         self.fetch(vec![object_at(path, entry)])?;
@@ -111,8 +112,24 @@ impl RemoteRevision {
     /// `dir`. As in Salt, a broken symbolic link is listed like a file. Returns `None` if `dir` is
     /// not a directory.
     ///
-    /// Fails if a directory cannot be fetched or parsed.
+    /// Fails if a directory cannot be fetched or parsed. Also fails if the masters have left out a
+    /// part of `dir`, because the caller may delete what the list lacks.
     pub fn entries(&self, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
+        self.modes()?.left_out.check_directory(dir)?;
+        self.published_entries(dir)
+    }
+
+    /// Returns all paths as [`saltern_sls::Tree::list`] does, with those that were left out.
+    pub(super) fn paths(&self) -> io::Result<Vec<String>> {
+        let entries = self.published_entries("")?.into_iter().flatten();
+        let published = entries.map(|one| if one.is_dir { one.path + "/" } else { one.path });
+        let mut paths: Vec<String> = published.chain(self.modes()?.left_out.listed()).collect();
+        paths.sort_by(|left, right| left.trim_end_matches('/').cmp(right.trim_end_matches('/')));
+        Ok(paths)
+    }
+
+    /// Does the work of [`Self::entries`], whether or not a part of `dir` was left out.
+    fn published_entries(&self, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
         let Some(top) = self.entry(dir)?.filter(|entry| entry.kind == EntryKind::Directory) else {
             return Ok(None);
         };

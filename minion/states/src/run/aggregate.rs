@@ -11,7 +11,7 @@ use saltern_sls::compile::{State, is_requisite};
 use saltern_sls::data::python_str;
 use saltern_sls::run::Run;
 use saltern_wire::{Map, StateResult, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The only state function that is aggregated.
 const FUNCTION: &str = "pkg.installed";
@@ -38,12 +38,15 @@ impl Aggregate {
         let candidates =
             run.upcoming().take_while(|state| state.flag("aggregate").unwrap_or(by_default));
         let group: Vec<(String, Vec<String>)> = candidates
+            .take_while(|state| !engine.faults.borrow().has(state) && !engine.is_bridged(state))
             .map_while(|state| Some((state.tag(), aggregatable_packages(state)?)))
             .collect();
         let [(first_tag, _), _, ..] = &group[..] else { return };
 
         // Install all their packages at once, then assign each change to its state.
-        let all_packages: Value = group.iter().flat_map(|(_, names)| names.clone()).collect();
+        let mut seen = BTreeSet::new();
+        let names = group.iter().flat_map(|(_, names)| names);
+        let all_packages: Value = names.filter(|name| seen.insert(*name)).cloned().collect();
         let dry_run = false;
         let arguments = Map::from_iter([
             ("name".into(), all_packages[0].clone()),
@@ -89,7 +92,7 @@ impl Aggregate {
 }
 
 /// Returns the package names of `state` if it can be aggregated. Returns `None` if it is not
-/// `pkg.installed`, or has versions, options or conditions.
+/// `pkg.installed`, or has versions, options, conditions or a repeated name.
 fn aggregatable_packages(state: &State) -> Option<Vec<String>> {
     let is_allowed_key = |key: &String| {
         key.starts_with("__")
@@ -99,6 +102,7 @@ fn aggregatable_packages(state: &State) -> Option<Vec<String>> {
     let names = state.list(if state.chunk.contains_key("pkgs") { "pkgs" } else { "name" });
     let can_aggregate = state.full_function() == FUNCTION
         && state.chunk.keys().all(is_allowed_key)
-        && names.iter().all(|name| name.as_str().is_some());
+        && names.iter().all(|name| name.as_str().is_some())
+        && BTreeSet::from_iter(names.iter().map(python_str)).len() == names.len();
     can_aggregate.then(|| names.iter().map(python_str).collect())
 }

@@ -5,7 +5,8 @@ use super::admission::{AdmittedRun, Mode};
 use super::aggregate::Aggregate;
 use super::condition;
 use super::engine::Engine;
-use super::events::StateEvents;
+use super::events::{StateEvents, problem_with_fire_event};
+use super::faults::{FailsAt, state_error};
 use super::freeze::FreezeWatch;
 use super::last_good::ClusterRun;
 use super::live::sources_of_state;
@@ -17,7 +18,7 @@ use super::plan::Observer;
 use super::reboot::{self, LoadedRun, Reboots};
 use super::rendering::RenderedFiles;
 use super::time_limit::Ending;
-use super::validate::arguments_for;
+use super::validate::{argument_warnings, arguments_for};
 use jiff::ZonedDateTime;
 use saltern_modules::validate::parse_umask;
 use saltern_modules::{self as modules, FunctionError, FunctionOutput, find_state};
@@ -159,7 +160,14 @@ impl<'a> Applying<'a> {
                 && run.is_between_states()
                 && let Some(refusal) = self.freeze.refusal(&engine.run_context)
             {
-                run.handle(Outcome::Failed(refusal));
+                run.give_up(clock.monotonic().saturating_sub(started), refusal);
+                continue;
+            }
+
+            if let Some(comment) =
+                run.current().and_then(|state| engine.obstacle_to_call(state, &call))
+            {
+                run.give_up(clock.monotonic().saturating_sub(started), comment);
                 continue;
             }
 
@@ -231,7 +239,8 @@ impl<'a> Applying<'a> {
         let mut results = Map::new();
         let mut failed = false;
         for finished in entries {
-            let entry = return_entry(finished, &started_at, test);
+            let mut entry = return_entry(finished, &started_at, test);
+            engine.add_declaration_warnings(finished, &mut entry);
             failed |= fails_run(&entry);
             results.insert(finished.state.tag(), entry);
         }
@@ -254,17 +263,6 @@ impl<'a> Applying<'a> {
             && let Some(first) = results.values_mut().next()
         {
             first["__template_commands__"] = commands.into();
-        }
-
-        // That entry also has the warnings about the whole run.
-        let run_warnings = engine.run_context.notes.take_warnings();
-        if !run_warnings.is_empty()
-            && let Some(first) = results.values_mut().next()
-        {
-            let mut warnings = first["warnings"].as_array().cloned().unwrap_or_default();
-            warnings.extend(run_warnings.iter().map(|warning| json!(warning)));
-            first["warnings"] = warnings.into();
-            first[saltern_wire::plan::RUN_WARNINGS_KEY] = json!(run_warnings);
         }
 
         (
@@ -318,8 +316,9 @@ impl Engine {
             Call::Command { line, options } => {
                 condition::succeeds(&self.host, &self.run_context.secrets, line, options)?.into()
             }
-            Call::Function(call) => modules::call(&self.host, &call)?.value,
-            Call::Condition(call) => modules::call(&self.host, &call)
+            Call::Function(call) => self.call_function(&call)?.value,
+            Call::Condition(call) => self
+                .call_function(&call)
                 .map(|returned| (returned.retcode == 0).then_some(returned.value))?
                 .into(),
             Call::Exists(path) => self.host.file_type(path)?.is_some().into(),
@@ -333,6 +332,30 @@ impl Engine {
                 self.host.sleep(interval.saturating_add(extra))?.into()
             }
         }))
+    }
+
+    /// Runs the execution function of a condition or a slot, which the tree may override.
+    fn call_function(&self, call: &modules::Invocation) -> modules::FunctionResult {
+        match self.run_context.call_custom_function(call) {
+            Some(result) => result.map_err(super::engine::failed),
+            None => {
+                // The validation of the run has reported the warnings.
+                let mut accepted = call.clone();
+                modules::unknown_arguments::drop_ignored(&mut accepted);
+                modules::call(&self.host, &accepted)
+            }
+        }
+    }
+
+    /// Adds to the `entry` of a `finished` state the problems that its function has not reported.
+    fn add_declaration_warnings(&self, finished: &FinishedState, entry: &mut Value) {
+        let mut warnings = entry["warnings"].as_array().cloned().unwrap_or_default();
+        warnings.extend(self.faults.borrow().warning_for(finished).map(Value::from));
+        warnings
+            .extend(problem_with_fire_event(&finished.state).map(|error| json!(error.to_string())));
+        if !warnings.is_empty() {
+            entry["warnings"] = warnings.into();
+        }
     }
 
     /// Returns whether the option `global_state_conditions` lets `state` run on this minion. It
@@ -433,11 +456,13 @@ impl Engine {
             Err(text) => return Ok(StateResult::failure(format!("Invalid umask: {text}\n"))),
         };
 
+        let kept = self.faults.borrow().kept_by(&state);
         let mut arguments = arguments_for(function, arguments);
         arguments.extend(related_state_arguments(
             &state,
             changed.as_deref().unwrap_or_default(),
             &required,
+            &kept,
         ));
 
         arguments.extend(reboots.argument_for(&state));
@@ -451,7 +476,17 @@ impl Engine {
         self.host.set_login(None, None);
 
         let mut report = report.ok_or_else(cannot_react)?;
-        report.warnings.extend(saltern_modules::unknown_arguments::warnings(function, &arguments));
+        let ignored = argument_warnings(function, &state, &arguments);
+        report.warnings.extend(ignored.iter().map(ToString::to_string));
+        if !kept.is_empty() {
+            report.warnings.push("`clean` keeps the files of states that cannot succeed".into());
+        }
+
+        // A template that queries the host shows only now whether it is broken.
+        if report.is_failure() && self.run_context.template_data.has_broken_template.get() {
+            let error = state_error(&state, &report.comment);
+            self.faults.borrow_mut().add(&state, FailsAt::Itself, &error);
+        }
         Ok(report)
     }
 }
@@ -460,11 +495,13 @@ impl Engine {
 ///
 /// - `__reqs__` names the watched states that changed.
 /// - `__dependents__` names the states into which `file.accumulated` feeds its text.
-/// - `__required__` holds the required file states, whose files `clean` must keep.
+/// - `__required__` holds the required file states, whose files `clean` must keep, and the further
+///   `kept` paths.
 fn related_state_arguments(
     state: &State,
     changed: &[Arc<State>],
     required: &[Arc<State>],
+    kept: &[String],
 ) -> [(String, Value); 3] {
     let dependents = [state.list("require_in"), state.list("watch_in")].concat();
     let dependents = dependents
@@ -475,13 +512,14 @@ fn related_state_arguments(
     let chunk = |other: &Arc<State>| {
         other.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect::<Map>()
     };
+    let kept = kept.iter().map(|path| Map::from_iter([("name".to_owned(), json!(path))]));
     [
         (
             "__reqs__".into(),
             changed.iter().map(|other| format!("{}: {}", other.module, other.id)).collect(),
         ),
         ("__dependents__".into(), dependents.collect()),
-        ("__required__".into(), required_files.map(chunk).collect()),
+        ("__required__".into(), required_files.map(chunk).chain(kept).collect()),
     ]
 }
 

@@ -4,21 +4,43 @@
 use super::engine::{Engine, RunLocation, failed};
 use super::pillar_passes;
 use super::roots::LocalRoots;
-use crate::assess::{AssessmentInput, OfflineHost, PillarPass};
+use crate::assess::{
+    FileTemplate, HostEngine, Layout, PillarPass, SaltProcesses, Site, StateCheck, salt_release,
+};
 use crate::definitions::obstacles;
 use crate::masters::{Masters, Pending, Request, RequestError, Response};
 use crate::settings::StateSettings;
-use saltern_bridge::Bridge;
-use saltern_modules::grains::{DIFFERING_GRAINS, merge_layers};
-use saltern_modules::{Context, FunctionError, find_state};
+use parking_lot::Mutex;
+use saltern_bridge::{Bridge, CustomModules};
+use saltern_modules::{Context, FunctionError, find_state, module_run_calls};
 use saltern_sls::compile::State;
-use saltern_sls::data::{from_json, to_json};
-use saltern_sls::{Minion, Tree};
-use saltern_wire::catalog::{self, Flag};
+use saltern_sls::data::from_json;
+use saltern_sls::run::called_functions;
+use saltern_sls::{Host, Minion, Renderer, Tree};
+use saltern_wire::master_options::SaltVersion;
 use saltern_wire::migration::{Assessment, ServedTrees};
-use saltern_wire::{Map, Value};
-use std::path::PathBuf;
+use saltern_wire::{Map, MinionId, Value};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
+
+/// What [`assess`] is to assess, and how.
+pub struct AssessmentRequest {
+    /// The grains that each minion has in Salt, by its id. This machine supplies the others.
+    /// A minion that did not return its grains has `None`.
+    pub minions: BTreeMap<String, Option<Map>>,
+    /// The configuration of the masters and the findings about Salt's, if the roots are those of a
+    /// whole installation. All environments are then assessed.
+    pub installation: Option<ServedTrees>,
+    /// Whether the minions have masters.
+    pub has_masters: bool,
+    /// The major release of the installation's Salt. With `None`, the minions' grains tell it.
+    pub salt_release: Option<u64>,
+    /// Whether stock Salt renders the trees too. Templates may then run commands and Python.
+    pub against_salt: bool,
+}
 
 /// A stand-in for the minion's agent during an assessment, so that the agent's functions count as
 /// built in. `mine.get` returns an empty result, and all other requests fail.
@@ -45,120 +67,158 @@ impl Masters for StubAgent {
     }
 }
 
-/// Assesses how the local state tree and pillar tree would behave under Saltern. `minions` maps
-/// each minion ID to the grains that it has in Salt. Those that are not given are taken from this
-/// machine.
+/// Assesses whether each minion will behave as it does under Salt, with the roots of `settings`.
 ///
-/// With `against_salt`, the trees are also rendered by stock Salt and compared, and templates may
-/// run commands. Without it, templates can call only read-only functions.
-///
-/// `installation` is given if the roots are those of a whole installation. All environments are
-/// then assessed, and its findings and its pillar sources are used.
-///
-/// Fails if a tree cannot be read or stock Salt does not start.
+/// Fails if a tree cannot be listed or stock Salt does not start.
 pub fn assess(
-    context: Context,
+    context: &Context,
     mut settings: StateSettings,
-    data_dir: PathBuf,
-    minions: &Map,
-    against_salt: bool,
-    installation: Option<&ServedTrees>,
+    data_dir: &Path,
+    request: AssessmentRequest,
 ) -> Result<Assessment, FunctionError> {
-    // Turn off the bridge to stock Salt, so that everything that needs it is reported.
-    settings.salt.bridge = false;
-    let engine = Engine::at(
-        context,
-        settings,
-        RunLocation { masters: Some(Arc::new(StubAgent)), ..RunLocation::local(data_dir) },
-    );
+    let AssessmentRequest { minions, installation, has_masters, against_salt, .. } = request;
 
-    let run_context = &engine.run_context;
-    let salt_grains: Vec<Map> = minions
-        .iter()
-        .map(|(id, given)| {
-            let mut grains = run_context.settings.salt.grains.clone();
-            grains.extend(given.as_object().cloned().unwrap_or_default());
-            grains.insert("id".into(), id.as_str().into());
-            grains
-        })
-        .collect();
-    let build_minion = |(id, salt_grains): (&String, &Map)| {
-        let grains = &Value::from(grains_in_saltern(&engine.host.context, id, salt_grains));
-        let mut options = run_context.template_data.options().clone();
-        options.insert("id".into(), id.as_str().into());
-        let keep_key_order = false;
-        let [grains, pillar, options] = [grains, &Map::new().into(), &options.into()]
-            .map(|data| from_json(data, keep_key_order));
-        Minion { grains, pillar, options }
-    };
+    // For directories alone, assume the masters that an import would configure.
+    let is_whole = installation.is_some();
+    let mut served =
+        installation.unwrap_or_else(|| ServedTrees { host_access: true, ..ServedTrees::default() });
+    if served.pillar_sources.is_empty() {
+        served.file_roots = settings.file_roots.iter().cloned().collect();
+        served.pillar_roots = settings.pillar_roots.iter().cloned().collect();
+        served.file_link_targets.clone_from(&settings.file_link_targets);
+        served.pillar_link_targets.clone_from(&settings.pillar_link_targets);
+        served.options.clone_from(&settings.options);
+    }
 
-    let may_run: fn(&str) -> bool = if against_salt {
-        |_| true
-    } else {
-        |function| catalog::has(function, Flag::StrictlyReadOnly)
-    };
+    let release =
+        request.salt_release.or_else(|| minions.values().flatten().filter_map(salt_release).min());
+    let configured = settings.options.get("salt_compatibility").map(SaltVersion::from_option);
+    let version = release.map(SaltVersion::nearest_to).or(configured).unwrap_or_default();
+    for options in [&mut settings.options, &mut served.options] {
+        options.insert("salt_compatibility".into(), version.number().into());
+    }
+    if has_masters {
+        settings.options.insert("file_client".into(), "remote".into());
+        settings.options.insert("local".into(), false.into());
+    }
 
-    // Build the host on which templates call functions. Pillar templates get a separate one.
-    let host =
-        |for_pillar| Arc::new(OfflineHost::new(run_context.templates.clone(), may_run, for_pillar));
-    let custom_python = run_context.custom_python()?;
-    let option = |name: &str| run_context.settings.options.get(name);
+    let option = |name: &str| settings.options.get(name);
     let environment = option("saltenv").and_then(Value::as_str);
     let pillar_environment = option("pillarenv").and_then(Value::as_str);
     let follows_saltenv = option("pillarenv_from_saltenv").is_some_and(|value| *value == true);
     let pillar_environment = pillar_environment.or(environment.filter(|_| follows_saltenv));
 
-    // Without a master, there is one pass over the whole pillar tree.
-    let pillar: Arc<dyn Tree> = Arc::new(LocalRoots::of_pillar(&run_context.settings));
-    let passes = match installation.filter(|served| !served.pillar_sources.is_empty()) {
-        Some(served) => pillar_passes::of_master(served, pillar_environment, environment),
-        None => vec![PillarPass { tree: pillar.clone(), sees_earlier_data: false }],
+    // Without a master's sources, there is one pass over the whole pillar tree.
+    let pillar: Arc<dyn Tree> = Arc::new(LocalRoots::of_pillar(&settings));
+    let passes = if served.pillar_sources.is_empty() {
+        vec![PillarPass { tree: pillar.clone(), is_local: true }]
+    } else {
+        pillar_passes::of_master(&served, pillar_environment, environment)
     };
 
-    let input = AssessmentInput {
-        files: run_context.files(),
-        pillar,
-        pillar_passes: &passes,
+    let new_bridge = || Bridge::new(settings.salt.process.clone(), context.clock.clone());
+    let new_engine = |id: &MinionId, grains: Map, has_bridge: bool| -> Box<dyn HostEngine> {
+        let context = Context { id: id.clone(), grains: Arc::new(grains), ..context.clone() };
+        let mut settings = settings.clone();
+        settings.salt.bridge = has_bridge;
+        settings.options.insert("id".into(), id.as_str().into());
+
+        let location = RunLocation {
+            masters: Some(Arc::new(StubAgent)),
+            ..RunLocation::local(data_dir.into())
+        };
+        Box::new(Engine::at(context, settings, location))
+    };
+
+    let site = Site {
+        served: &served,
+        is_whole,
+        has_masters,
+        version,
+        files: Arc::new(LocalRoots::of_files(&settings)),
+        layout: Layout::of(&served, has_masters),
         environment,
+        pillar,
         pillar_environment,
-        installation: installation.map(|served| served.findings.as_slice()),
-        custom_python: &custom_python,
-        minions: &minions.keys().zip(&salt_grains).map(build_minion).collect::<Vec<_>>(),
-        salt_grains: &salt_grains,
-        host: host(false),
-        pillar_host: host(true),
-        has_state: |name| find_state(name).is_some(),
-        validate_state: &|state, minion| {
-            let errors = engine.find_problems(&custom_python, state, minion).into_errors();
-            if errors.is_empty() { definition_errors(state) } else { errors }
-        },
-        find_missing_inputs: &|state, minion, generates_content| {
-            engine.find_missing_inputs(state, minion, generates_content)
-        },
+        pillar_passes: &passes,
+        machine_grains: &context.grains,
+        configured_grains: &settings.salt.grains,
+        salt: against_salt.then(|| SaltProcesses {
+            for_states: RefCell::new(new_bridge()),
+            for_pillar: passes.iter().map(|_| RefCell::new(new_bridge())).collect(),
+            for_master: Arc::new(Mutex::new(new_bridge())),
+        }),
+        new_engine: &new_engine,
     };
-
-    let new_bridge = || {
-        Bridge::new(run_context.settings.salt.process.clone(), engine.host.context.clock.clone())
-    };
-    crate::assess::assess(&input, against_salt.then_some(&new_bridge as &dyn Fn() -> Bridge))
-        .map_err(failed)
+    crate::assess::assess(&site, &minions).map_err(failed)
 }
 
-/// Returns the reasons why a schedule or beacon that `state` defines would not run. In a real run,
-/// these fail only that state, or the schedule's runs.
-fn definition_errors(state: &State) -> Vec<saltern_sls::Error> {
-    let Some(function) = find_state(&state.full_function()) else { return Vec::new() };
-    let chunk = state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect();
-    let args = function.bind(&super::arguments_for(function, chunk));
-    args.map(|args| obstacles::of_state(function.name, &args, &state.location)).unwrap_or_default()
-}
+impl HostEngine for Engine {
+    fn minion(&self) -> Minion {
+        let data = &self.run_context.template_data;
+        let [grains, pillar, options] = [&**data.grains.borrow(), &Map::new(), &*data.options()]
+            .map(|map| from_json(&map.clone().into(), /* ordered */ false));
+        Minion { grains, pillar, options }
+    }
 
-/// Returns the grains that the minion `id` would have in Saltern, if it has `salt_grains` in Salt.
-/// This machine supplies those that are not given, and those that Saltern computes differently.
-fn grains_in_saltern(this_machine: &Context, id: &str, salt_grains: &Map) -> Map {
-    let mut shared = salt_grains.clone();
-    shared.retain(|name, _| !DIFFERING_GRAINS.iter().any(|grain| grain.name == name));
+    fn functions(&self) -> Arc<dyn Host> {
+        self.run_context.templates.clone()
+    }
 
-    let id = id.parse().unwrap_or_else(|_| this_machine.id.clone());
-    merge_layers(&id, &this_machine.grains, &shared, &Map::new())
+    fn is_built_in(&self, function: &str) -> bool {
+        self.run_context.templates.is_built_in(function)
+    }
+
+    fn use_renderer(&self, renderer: &Renderer) {
+        self.run_context.template_data.renderer.replace(Some(renderer.clone()));
+    }
+
+    fn load_python(&self, environment: &str) -> io::Result<()> {
+        let loaded = self.run_context.custom_python().map(drop);
+        let loaded = loaded.and_then(|()| self.run_context.load_python(environment));
+        loaded.map_err(|failure| io::Error::other(failure.to_string()))
+    }
+
+    fn custom_python(&self) -> CustomModules {
+        self.run_context.custom_python().map(|custom| custom.clone()).unwrap_or_default()
+    }
+
+    fn check_state(&self, state: &State, minion: &Minion) -> StateCheck {
+        let custom_python = self.custom_python();
+        let mut checked = self.find_problems(&custom_python, state, minion).into_check();
+        let mut calls = called_functions(state);
+
+        // A schedule or a beacon may be defined without an error, and still never run.
+        if let Some(function) = find_state(&state.full_function()) {
+            let arguments = super::arguments_for(function, state.arguments());
+            if state.module == "module" {
+                calls.extend(module_run_calls(&arguments));
+            }
+            if checked.obstacles.is_empty()
+                && let Ok(args) = function.bind(&arguments)
+            {
+                checked.obstacles = obstacles::of_state(function.name, &args, &state.location);
+            }
+        }
+
+        let syncs = calls.iter().any(|call| call.function.starts_with("saltutil.sync_"));
+        if syncs && !custom_python.files.is_empty() {
+            checked.obstacles.push(state.location.needs_bridge("syncing the custom modules"));
+        }
+        checked.calls = calls.into_iter().map(|call| call.function).collect();
+        checked.calls.retain(|name| !self.is_built_in(name));
+
+        let missing =
+            FileTemplate::for_state(&*self.run_context.files(), state).and_then(|templates| {
+                let generates_content = checked.obstacles.is_empty()
+                    && templates.is_empty()
+                    && FileTemplate::inline(state, &minion.pillar).is_none();
+                self.find_missing_inputs(state, minion, generates_content)
+            });
+        match missing {
+            Ok(errors) => checked.missing_inputs = errors,
+            Err(error) => checked.obstacles.push(state.location.error(error.to_string())),
+        }
+        checked
+    }
 }

@@ -2,6 +2,7 @@
 //! functions, and functions render templates and read the state tree.
 
 use super::bridge::BridgeState;
+use super::faults::Faults;
 use super::limits;
 use super::notes::RunNotes;
 use super::owed::KnownStamps;
@@ -104,6 +105,8 @@ pub struct Engine {
     pub(super) tree: Rc<RecordingTree>,
     pub(super) data_dir: PathBuf,
     pub(super) known_stamps: KnownStamps,
+    /// The known faults of the states of the current run.
+    pub(super) faults: RefCell<Faults>,
 }
 
 /// The state tree, pillar, options and template renderer of one call.
@@ -205,7 +208,14 @@ impl Engine {
         let host = Rc::new(HostMut::new(context, root, tree.clone()));
         run_context.host.get_or_init(|| Rc::downgrade(&host));
         CURRENT.set(Rc::downgrade(&run_context));
-        Self { host, run_context, tree, data_dir, known_stamps: KnownStamps::default() }
+        Self {
+            host,
+            run_context,
+            tree,
+            data_dir,
+            known_stamps: KnownStamps::default(),
+            faults: RefCell::default(),
+        }
     }
 
     /// Returns the renderer of the state tree. The first call loads the pillar.
@@ -216,6 +226,12 @@ impl Engine {
     }
 }
 
+/// Returns `roots` as templates see them in `opts`.
+pub(super) fn by_environment(roots: &[(String, Vec<PathBuf>)]) -> Value {
+    let paths = |dirs: &[PathBuf]| dirs.iter().map(|dir| dir.to_string_lossy()).collect::<Value>();
+    roots.iter().map(|(name, dirs)| (name.clone(), paths(dirs))).collect()
+}
+
 /// Returns the `opts` that templates see, before the call and the cluster override any of them.
 /// `is_remote` is whether the run uses the masters' files.
 pub(super) fn minion_options(
@@ -224,11 +240,6 @@ pub(super) fn minion_options(
     data_dir: &Path,
     is_remote: bool,
 ) -> Map {
-    let by_environment = |roots: &[(String, Vec<PathBuf>)]| -> Value {
-        let paths =
-            |dirs: &[PathBuf]| dirs.iter().map(|dir| dir.to_string_lossy()).collect::<Value>();
-        roots.iter().map(|(name, dirs)| (name.clone(), paths(dirs))).collect()
-    };
     let installation = json!({
         "file_client": if is_remote { "remote" } else { "local" },
         "__cli": if context.job.is_some() { "salt-minion" } else { "salt-call" },
@@ -361,22 +372,31 @@ impl RunContext {
         // A function that a pillar template calls may read the pillar. Install the pillar's
         // renderer meanwhile, so that such a call does not start to render it again.
         self.template_data.renderer.replace(Some(pillar_renderer.clone()));
+        self.template_data.is_rendering_pillar.set(true);
         let pillar = pillar::render(&pillar_renderer, self.option("pillarenv").as_str());
+        self.collect_mistakes(&pillar_renderer);
+        self.template_data.is_rendering_pillar.set(false);
         self.template_data.renderer.take();
-        let pillar = pillar.map_err(|error| self.pillar_failure(error))?;
+
+        let pillar = pillar.map_err(|error| {
+            failed(format!("Pillar failed to render: {}", self.without_pillar_values(error)))
+        })?;
         let renderer = Renderer::new(files, self.templates.clone(), &Minion { pillar, ..minion });
         Ok(self.template_data.renderer.borrow_mut().insert(renderer).clone())
     }
 
-    /// Converts a pillar rendering error into the call's error. In a job, the details are withheld,
+    /// Returns a pillar error or warning for the call. In a job, the details are withheld,
     /// because they may quote a pillar value and job returns are stored and shown to other users.
-    fn pillar_failure(&self, mut error: saltern_sls::Error) -> FunctionError {
+    pub(super) fn without_pillar_values(
+        &self,
+        mut error: saltern_sls::Error,
+    ) -> saltern_sls::Error {
         if self.templates.context.job.is_some() && !error.location.file.is_empty() {
             error.message = "details are hidden because they may contain pillar values; run \
                              `salt-call pillar.ls` on the minion to see them"
                 .into();
         }
-        FunctionError::Failed(format!("Pillar failed to render: {error}"))
+        error
     }
 
     /// Runs a function that the renderer implements, such as `pillar.get` or `slsutil.serialize`,
@@ -470,9 +490,18 @@ impl modules::Tree for RunContext {
 
         let render = if template.is_run { Renderer::render_command } else { Renderer::render_file };
         let path = template.path.unwrap_or_default();
-        render(&self.renderer()?, template.saltenv, path, template.text, &names)
-            .map_err(failed)
-            .and_then(|text| self.save_secrets().map(|()| text))
+        let renderer = self.renderer()?;
+        let mut text =
+            render(&renderer, template.saltenv, path, template.text, &names).map_err(failed);
+
+        // A trial before the run cannot reach every part of a template.
+        let mistakes = self.collect_mistakes(&renderer);
+        if text.is_ok() && !mistakes.is_empty() && self.is_strict() {
+            text = Err(failed(mistakes.join("\n")));
+        }
+
+        let text = text.inspect_err(|_| self.template_data.has_broken_template.set(true))?;
+        self.save_secrets().map(|()| text)
     }
 
     fn setting(&self, layer: Layer, key: &str) -> Option<Value> {
@@ -618,6 +647,16 @@ impl saltern_sls::Host for TemplateHost {
         false
     }
 
+    fn advice_for_missing_function(&self, function: &str) -> Option<String> {
+        let advice = if saltern_bridge::needs_daemons(function) {
+            "is not available to templates, because it needs Salt's own daemons; remove the call"
+        } else {
+            "is not built in, and the installed Salt lacks it too; check its name, and install \
+             what its module needs"
+        };
+        Self::bridged_run_context().map(|_| advice.into())
+    }
+
     fn render(
         &self,
         minion: &Minion,
@@ -697,7 +736,11 @@ impl saltern_sls::Host for TemplateHost {
             // The output of a template's command is not in the return, so it is not shown live.
             None => host
                 .with_live_target(None, || {
-                    run_context.record_call(&call, || modules::call(&host, &call))
+                    let mut accepted = call.clone();
+                    for warning in modules::unknown_arguments::drop_ignored(&mut accepted) {
+                        run_context.notes.add_mistake(warning);
+                    }
+                    run_context.record_call(&call, || modules::call(&host, &accepted))
                 })
                 .map_err(saltern_sls::Error::other)?,
         };

@@ -6,6 +6,7 @@
 //! were never made.
 
 use super::engine::{Engine, RunContext, failed};
+use super::faults::state_error;
 use super::options::CallOptions;
 use saltern_modules::{self as modules, Args, ArgumentError, FunctionError, FunctionResult};
 use saltern_sls::compile::State;
@@ -55,7 +56,7 @@ impl StateEvents {
         let id = &context.id;
         let jid = context.job.map_or_else(|| NO_JID.to_owned(), |jid| jid.to_string());
         let entry = entry();
-        let mut event = if is_requested {
+        let mut event = if is_requested && problem_with_fire_event(state).is_none() {
             let name = state.chunk.get(FIRE_EVENT).and_then(|name| name.as_str());
             let name = name.or(entry["name"].as_str()).unwrap_or_default();
 
@@ -201,11 +202,13 @@ impl KeySelection {
     }
 }
 
-/// Returns the reason why the argument `fire_event` of `state` is invalid, if it is.
-pub(super) fn problem_with_fire_event(state: &State) -> Option<String> {
+/// Returns the reason why the argument `fire_event` of `state` is invalid, if it is. As in Salt,
+/// such a value requests a progress event.
+pub(super) fn problem_with_fire_event(state: &State) -> Option<saltern_sls::Error> {
     let value = to_json(state.chunk.get(FIRE_EVENT)?);
     let is_valid = value.is_null() || value.is_boolean() || value.is_string();
     (!is_valid).then(|| {
-        format!("the global argument 'fire_event' is {value}; use True, False or the end of a tag")
+        let advice = "use True, False or the end of a tag";
+        state_error(state, format!("the global argument 'fire_event' is {value}; {advice}"))
     })
 }

@@ -6,8 +6,8 @@ use super::lock::RunLock;
 use super::options::{CallOptions, RunOptions};
 use saltern_modules::{self as modules, Args, FunctionResult, Invocation};
 use saltern_sls::run::mask;
-use saltern_wire::Value;
-use saltern_wire::catalog::{self, Runner};
+use saltern_wire::catalog::{self, Entry, Runner};
+use saltern_wire::{Map, Value};
 
 impl Engine {
     /// Runs an execution function with access to the state tree and pillar.
@@ -26,6 +26,12 @@ impl Engine {
             let sources = saltern_wire::live::sources_of(&call.function);
             return self.showing(sources, || modules::call_directly(&self.host, &call));
         };
+
+        if let Some(verb) = entry.name.strip_prefix("state.")
+            && verb.starts_with("show_")
+        {
+            return self.show_rendered(verb, entry, call);
+        }
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
 
@@ -75,6 +81,7 @@ impl Engine {
             // Functions such as `pillar.items` mask their values unless `unmask` is set.
             None => {
                 let mut returned = modules::call(&self.host, call)?;
+                self.run_context.log_warnings();
                 let is_shown = match entry.name {
                     "pillar.keys" | "pillar.ls" | "pillar.obfuscate" => true,
                     "pillar.raw" => args.flag("unmask", true)?,
@@ -89,6 +96,34 @@ impl Engine {
                 Ok(returned)
             }
         }
+    }
+
+    /// Runs `call` of the function `state.show_*` with this `verb` and `entry`. As in Salt, it
+    /// accepts any keyword. It needs no `queue`, because it can run beside a state run.
+    fn show_rendered(&self, verb: &str, entry: &Entry, call: &Invocation) -> FunctionResult {
+        // Saltern's own `strict` must not be ignored, so it is left for the binding to refuse.
+        let (declared, others): (Map, Map) =
+            call.keywords.clone().into_iter().partition(|(name, _)| {
+                entry.has_parameter(name) || name.starts_with("__") || name == "strict"
+            });
+        let args = Args::bind(entry.parameters, &call.arguments, &declared)?;
+
+        // This also refuses the keywords that only Salt obeys, such as `localconfig`.
+        let test = CallOptions::parse(&Args::bind(catalog::ANYTHING, &[], &others)?)?.test;
+        let takes_test = verb.ends_with("_sls");
+        for name in others.keys() {
+            let is_known = name == "queue" || (name == "test" && takes_test);
+            if !is_known {
+                self.run_context.notes.add_mistake(format!(
+                    "state.{verb} has no argument '{name}', so it is ignored; correct or remove it"
+                ));
+            }
+        }
+
+        let options =
+            CallOptions { test: test.filter(|_| takes_test), ..CallOptions::parse(&args)? };
+        self.run_context.template_data.adopt_call_options(&options);
+        self.run_states(&RunOptions::parse(verb, &args, options)?).result
     }
 
     /// Applies Salt's rule for `pillar.items`: `saltenv` selects the pillar environment only if the

@@ -4,7 +4,7 @@
 //! ```text
 //!   state.apply ── lock ── pillar ── top ── render ── compile ── check ── apply ──▶ Salt's return
 //!                          └──── from masters, or local roots ───┘   │
-//!                                                     refuses what is not built in
+//!                                                     finds the faulty states
 //! ```
 //!
 //! Start at `phases`, which takes a run through these steps.
@@ -29,6 +29,7 @@ mod definitions;
 mod disabled;
 mod engine;
 mod events;
+mod faults;
 mod freeze;
 mod functions;
 mod grains;
@@ -67,8 +68,9 @@ pub mod testing;
 mod time_limit;
 mod upgrade;
 mod validate;
+mod warnings;
 
-pub use assess::assess;
+pub use assess::{AssessmentRequest, assess};
 pub use bridge::{SaltBeaconCheck, SaltBeaconError, SaltBeacons};
 pub use controls::{blackout_refusal, current_controls};
 pub use engine::{Engine, RunLocation};

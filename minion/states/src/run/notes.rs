@@ -12,6 +12,8 @@ pub(super) struct RunNotes {
     commands: RefCell<Vec<String>>,
     /// The warnings that concern the whole run instead of one state.
     warnings: RefCell<BTreeSet<String>>,
+    /// The further warnings that the option `strict` turns into errors.
+    mistakes: RefCell<BTreeSet<String>>,
 }
 
 impl RunNotes {
@@ -28,13 +30,23 @@ impl RunNotes {
         self.warnings.borrow_mut().insert(warning);
     }
 
-    pub(super) fn take_warnings(&self) -> BTreeSet<String> {
-        self.warnings.take()
+    /// Adds a warning about a mistake in the tree that Salt tolerates.
+    pub(super) fn add_mistake(&self, mistake: String) {
+        self.mistakes.borrow_mut().insert(mistake);
     }
 
-    /// Returns a copy of the warnings, to be saved across a reboot.
+    pub(super) fn take_mistakes(&self) -> BTreeSet<String> {
+        self.mistakes.take()
+    }
+
+    /// Removes and returns all warnings, including the mistakes.
+    pub(super) fn take_warnings(&self) -> BTreeSet<String> {
+        self.warnings.take().into_iter().chain(self.mistakes.take()).collect()
+    }
+
+    /// Returns a copy of all warnings, including the mistakes.
     pub(super) fn warnings(&self) -> BTreeSet<String> {
-        self.warnings.borrow().clone()
+        self.warnings.borrow().union(&self.mistakes.borrow()).cloned().collect()
     }
 
     /// Continues with the `warnings` from before a reboot.

@@ -22,6 +22,8 @@ pub(super) struct CallOptions {
     pub state_events: Option<bool>,
     /// Whether the run calls no state function.
     pub mock: bool,
+    /// Whether the call turns the option `strict` on. It cannot turn it off.
+    pub strict: bool,
 }
 
 /// The options of a call of `state.<verb>` that renders states.
@@ -64,6 +66,9 @@ impl CallOptions {
         }
         let mock = args.flag("mock", false)?;
 
+        // Among the free keywords of `state.single`, `strict` is an argument of the state.
+        let strict = !args.keywords().contains_key("strict") && args.flag("strict", false)?;
+
         let pillar = args.get("pillar").map(|pillar| {
             pillar.as_object().cloned().ok_or_else(|| {
                 ArgumentError("argument pillar must be a mapping, such as '{port: 80}'".into())
@@ -71,7 +76,7 @@ impl CallOptions {
         });
         let pillar = pillar.transpose()?;
 
-        Ok(Self { saltenv, pillarenv, pillar, test, failhard, state_events, mock })
+        Ok(Self { saltenv, pillarenv, pillar, test, failhard, state_events, mock, strict })
     }
 }
 

@@ -16,6 +16,7 @@ use saltern_sls::Renderer;
 use saltern_sls::compile::State;
 use saltern_sls::data::to_json;
 use saltern_sls::run::{DetachedState, Outcome, Run};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -47,6 +48,8 @@ struct WorkerOutput {
     observations: Observations,
     /// The strings that the state's templates derived from secrets.
     secrets: Vec<String>,
+    /// The warnings for the whole run, such as the mistakes in the state's templates.
+    warnings: BTreeSet<String>,
 }
 
 impl Worker {
@@ -99,7 +102,13 @@ impl ParallelStates {
             }
 
             let secrets = engine.run_context.secrets.hidden();
-            WorkerOutput { run: own_run, observations: observer.into_observations(), secrets }
+            let warnings = engine.run_context.notes.take_warnings();
+            WorkerOutput {
+                run: own_run,
+                observations: observer.into_observations(),
+                secrets,
+                warnings,
+            }
         };
 
         let thread = std::thread::Builder::new().name("states".into()).stack_size(STACK_BYTES);
@@ -122,6 +131,9 @@ impl ParallelStates {
             if let Some(output) = output {
                 engine.run_context.secrets.hide(output.secrets);
                 observer.add(output.observations);
+                for warning in output.warnings {
+                    engine.run_context.notes.warn(warning);
+                }
             }
 
             // The state may have changed the host, so the run must forget what it knows about it.
@@ -153,6 +165,8 @@ impl Engine {
             "a plan is checked against one change at a time"
         } else if self.is_bridged(state) {
             "the Python bridge runs one state at a time"
+        } else if self.faults.borrow().has(state) {
+            "it is expected to fail"
         } else if has_accumulators && state.module == "file" {
             "the file states of this run share accumulators"
         } else {
@@ -181,10 +195,12 @@ impl Engine {
         let variables = self.host.run_env();
         let recording = run_context.answers.recording.get().cloned();
         let known_stamps = self.known_stamps.clone();
+        let faults = self.faults.clone();
 
         Ok(move || {
             let mut engine = Self::at(context, settings, location);
             engine.known_stamps = known_stamps;
+            engine.faults = faults;
             for (name, value) in variables {
                 engine.host.set_variable(name, value);
             }

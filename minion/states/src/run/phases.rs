@@ -139,6 +139,9 @@ impl Engine {
         if is_terse {
             remove_unchanged_states(&mut returned.value);
         }
+        if options.verb != "dismiss_leftovers" {
+            self.run_context.report_warnings(&mut returned.value);
+        }
         applying.warn_if_frozen(&mut returned);
         self.report_answers();
         Ok(returned)
@@ -181,6 +184,7 @@ impl Engine {
         if is_terse {
             remove_unchanged_states(&mut returned.value);
         }
+        self.run_context.report_warnings(&mut returned.value);
         Ok(returned)
     }
 

@@ -51,6 +51,9 @@ impl RunContext {
             .and_then(|bytes| decode(&bytes).map_err(|error| error.to_string()))
             .map_err(|reason| failed(format!("Pillar failed to render: {reason}")))?;
         self.answers.note_pillar(&pillar);
+        for warning in &pillar.warnings {
+            self.notes.add_mistake(warning.clone());
+        }
         self.secrets.hide(pillar.derived.iter().cloned());
         self.secrets.set_named(pillar.secrets.clone());
         self.save_secrets()?;
@@ -138,7 +141,9 @@ impl RunContext {
     /// Discards the pillar, so that it is rendered again when it is next needed.
     pub(super) fn forget_pillar(&self) {
         self.template_data.master_pillar.take();
-        self.template_data.renderer.take();
+        if let Some(renderer) = self.template_data.renderer.take() {
+            self.collect_mistakes(&renderer);
+        }
     }
 }
 

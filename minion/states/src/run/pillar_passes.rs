@@ -57,11 +57,11 @@ pub(super) fn of_master(
 
     let top_file = top_file_path(served.options.get("state_top").and_then(Value::as_str));
     let with_tree = |pass: Pass| {
-        let sees_earlier_data = pass == Pass::Local;
+        let is_local = pass == Pass::Local;
         let is_isolated = served.isolates_repositories;
         let tree =
             PassTree { pass, layers: layers.clone(), is_isolated, top_file: top_file.into() };
-        PillarPass { tree: Arc::new(tree), sees_earlier_data }
+        PillarPass { tree: Arc::new(tree), is_local }
     };
     selected.into_iter().map(with_tree).collect()
 }

@@ -1,5 +1,5 @@
 //! Fetches everything that a run needs from the masters before its first state, or else rejects the
-//! run (P16).
+//! run (P16). An input that the tree itself lacks is only a fault of its state.
 //!
 //! First the files that states read are fetched. Then each state's content is generated once in a
 //! trial rendering. This fetches the imports of templates, and reads the pillar and the mine. A
@@ -10,6 +10,7 @@
 //! revision. The same holds for a large file that its state may never read.
 
 use super::engine::Engine;
+use super::faults::{FailsAt, state_error};
 use super::rendering::Rendering;
 use super::required_files::{RequiredFiles, TreeFile, json_chunk};
 use super::validate::arguments_for;
@@ -60,51 +61,59 @@ impl TrialRendering {
 
 impl Rendering<'_> {
     /// Fetches the files that the states in `low` need from the masters, and renders their
-    /// templates once in advance to fetch their imports. Does nothing if the run uses local files.
+    /// templates once in advance to fetch their imports. Records a fault for each state that lacks
+    /// a file or whose content cannot be generated, and returns those that no condition guards.
     ///
-    /// Fails if something cannot be fetched, or if a state is certain to fail because a file is
-    /// missing or its content cannot be generated.
-    pub(super) fn prefetch(&self, low: &Low) -> Result<(), Vec<Error>> {
-        let Some(remote) = &self.engine.run_context.remote else { return Ok(()) };
+    /// Fails if something cannot be fetched.
+    pub(super) fn prefetch(&self, low: &Low) -> Result<Vec<Error>, Vec<Error>> {
+        let engine = self.engine;
+        let remote = engine.run_context.remote.as_deref();
+
+        // Local files need no fetching, so look at them only if the faults matter in advance.
+        let cleans = low.states().any(|state| state.flag("clean") == Some(true));
+        let is_plan = matches!(self.options.verb, "plan" | "apply_plan");
+        if remote.is_none() && !cleans && !is_plan && !engine.run_context.is_strict() {
+            return Ok(Vec::new());
+        }
+
         let without_location =
             |error: io::Error| vec![SourceLocation::default().error(error.to_string())];
         let is_file = |file: &TreeFile| -> io::Result<Option<bool>> {
+            // A state that cannot read a local file reports the reason itself.
+            let Some(remote) = remote else { return Ok(engine.is_local_file(file).ok().flatten()) };
             let Some(revision) = remote.revision(&file.environment)? else { return Ok(None) };
             Ok(revision.entry(&file.path)?.map(|entry| entry.kind.is_file()))
         };
-        let required =
-            low.states().map(|state| RequiredFiles::for_state(&self.engine.host, &is_file, state));
+        let states = low.states().filter(|state| !engine.faults.borrow().prevents(state));
+        let required = states.map(|state| RequiredFiles::for_state(&engine.host, &is_file, state));
         let required = required.collect::<io::Result<Vec<_>>>().map_err(without_location)?;
-        fetch_required_files(&self.engine.host, remote, &required).map_err(without_location)?;
+        if let Some(remote) = remote {
+            fetch_required_files(&engine.host, remote, &required).map_err(without_location)?;
+        }
 
         // Templates can modify the pillar, so the trial uses its own copy of the renderer.
-        let run_renderer =
-            self.engine.run_context.template_data.renderer.replace(Some(self.renderer.fork()));
+        let current_renderer = &engine.run_context.template_data.renderer;
+        let run_renderer = current_renderer.replace(Some(self.renderer.fork()));
         let errors = self.find_certain_failures(remote, &required);
-        self.engine.run_context.template_data.renderer.replace(run_renderer);
-        if errors.is_empty() { Ok(()) } else { Err(errors) }
+        current_renderer.replace(run_renderer);
+        errors
     }
 
     /// Generates the file content of each state in advance, without writing it, and returns an
     /// error for each state that is certain to fail.
     ///
-    /// If a file transfer or a mine request fails, returns only that error.
+    /// Fails if a file transfer or a valid mine request fails.
     fn find_certain_failures(
         &self,
-        remote: &RemoteFiles,
+        remote: Option<&RemoteFiles>,
         required: &[RequiredFiles<'_>],
-    ) -> Vec<Error> {
+    ) -> Result<Vec<Error>, Vec<Error>> {
+        let mine_failure = || self.engine.run_context.template_data.mine_failure();
         let mut errors = Vec::new();
         let mut pillar_unchanged = true;
         let mut inputs_unchanged = true;
         for state_files in required {
-            let refuse = |reason: String| {
-                state_files
-                    .state
-                    .location
-                    .error(format!("state '{}': {reason}", state_files.state.id))
-            };
-
+            let state = state_files.state;
             let mut problems = state_files.missing.clone();
             if problems.is_empty() {
                 // A failed trial counts only if the real run will have the same inputs.
@@ -118,15 +127,15 @@ impl Rendering<'_> {
                 }
             }
 
-            // A failed request to the masters always rejects the run. Other problems do so only if
-            // the state is certain to run.
-            if let Some(reason) =
-                remote.failure().or_else(|| self.engine.run_context.template_data.mine_failure())
-            {
-                return vec![refuse(reason)];
+            if let Some(reason) = remote.and_then(|remote| remote.failure().or_else(mine_failure)) {
+                return Err(vec![state_error(state, reason)]);
             }
-            if !state_files.is_conditional() {
-                errors.extend(problems.into_iter().map(refuse));
+            for problem in problems {
+                let error = state_error(state, problem);
+                self.engine.faults.borrow_mut().add(state, FailsAt::Itself, &error);
+                if !state_files.is_conditional() {
+                    errors.push(error);
+                }
             }
 
             // This state may change what the templates of later states see.
@@ -134,12 +143,12 @@ impl Rendering<'_> {
             inputs_unchanged &= !changes_inputs(state_files.state);
         }
 
-        errors
+        Ok(errors)
     }
 }
 
 impl Engine {
-    /// Returns the errors with which [`Rendering::prefetch`] would reject a run of `state` on
+    /// Returns the certain failures that [`Rendering::prefetch`] would find for `state` on
     /// `minion`, if the masters had the files of the local state tree. With `generates_content`,
     /// this includes a missing pillar key.
     ///
@@ -152,15 +161,12 @@ impl Engine {
     ) -> io::Result<Vec<Error>> {
         let tree = &*self.run_context;
         let environments = tree.files().environments();
-        let is_file = |TreeFile { environment, path }: &TreeFile| -> io::Result<Option<bool>> {
+        let is_file = |file: &TreeFile| -> io::Result<Option<bool>> {
             // The masters may have an environment that the local tree lacks.
-            if !environments.contains(environment) {
+            if !environments.contains(&file.environment) {
                 return Ok(Some(state.function != "recurse"));
             }
-            if tree.file(environment, path).map_err(io::Error::other)?.is_some() {
-                return Ok(Some(true));
-            }
-            Ok(tree.list(environment, path).map_err(io::Error::other)?.map(|_| false))
+            self.is_local_file(file).map_err(io::Error::other)
         };
 
         let required = RequiredFiles::for_state(&self.host, &is_file, state)?;
@@ -180,14 +186,17 @@ impl Engine {
             tree.template_data.renderer.replace(own_renderer);
         }
 
-        let refuse = |problem: String| {
-            state.location.error(format!(
-                "state '{}': {problem}; Salt fails only this state, but a minion with masters \
-                 refuses the whole run",
-                state.id
-            ))
-        };
-        Ok(problems.into_iter().map(refuse).collect())
+        Ok(problems.into_iter().map(|problem| state_error(state, problem)).collect())
+    }
+
+    /// Returns whether an entry of the local state tree is a file and not a directory, or `None` if
+    /// there is no such entry. Fails if the tree cannot be read.
+    fn is_local_file(&self, file: &TreeFile) -> Result<Option<bool>, FunctionError> {
+        let TreeFile { environment, path } = file;
+        if self.run_context.file(environment, path)?.is_some() {
+            return Ok(Some(true));
+        }
+        Ok(self.run_context.list(environment, path)?.map(|_| false))
     }
 
     /// Generates the file content of one state in advance, without writing it, and returns the

@@ -5,6 +5,7 @@ use super::admission::{AdmittedRun, Mode};
 use super::engine::{Engine, failed};
 use super::options::RunOptions;
 use super::phases::{StateRunError, pillar_error, refuse};
+use super::validate::RunProblems;
 use saltern_modules::validate::parse_umask;
 use saltern_modules::{Args, FunctionError};
 use saltern_sls::compile::{High, Low};
@@ -64,13 +65,14 @@ impl<'a> Rendering<'a> {
 
     /// Renders the states of the run, as far as its verb needs them.
     ///
-    /// Fails if they do not render or compile, or if the run is certain to fail.
+    /// Fails if they do not render or compile, if the masters fail, or if `strict` is on and they
+    /// have a mistake or a fault.
     pub(super) fn render(&self) -> Result<Rendered, StateRunError> {
         let RunOptions { verb, args, .. } = *self.options;
         let engine = self.engine;
         if verb == "show_top" {
             let selection = engine.select_sls(&self.renderer, args, false)?;
-            return Ok(Rendered::Shown(by_environment(&selection)));
+            return self.show(by_environment(&selection));
         }
 
         // Render the SLS into high data.
@@ -88,7 +90,7 @@ impl<'a> Rendering<'a> {
         }
 
         if matches!(verb, "show_sls" | "show_highstate") {
-            return Ok(Rendered::Shown(to_json(&high.show()?)));
+            return self.show(to_json(&high.show()?));
         }
 
         // Compile it into ordered low chunks. `state.sls_id` keeps only one ID.
@@ -105,17 +107,40 @@ impl<'a> Rendering<'a> {
         }
 
         match verb {
-            "show_low_sls" | "show_lowstate" => Ok(Rendered::Shown(to_json(&low.show()))),
-            "show_states" => Ok(Rendered::Shown(distinct(low.states().map(|state| &state.sls)))),
+            "show_low_sls" | "show_lowstate" => self.show(to_json(&low.show())),
+            "show_states" => self.show(distinct(low.states().map(|state| &state.sls))),
             _ => {
-                engine.validate(&low)?;
-                self.check_reboots(&low)?;
-                if !self.mode.mock {
-                    self.prefetch(&low)?;
-                }
+                self.prepare(&low)?;
                 Ok(Rendered::Ready(ReadyStates(low, files)))
             }
         }
+    }
+
+    /// Returns `result` as the outcome of a `show_*` verb, unless `strict` refuses it.
+    fn show(&self, result: Value) -> Result<Rendered, StateRunError> {
+        let run_context = &self.engine.run_context;
+        run_context.collect_mistakes(&self.renderer);
+        run_context.refuse_if_strict(Vec::new())?;
+        run_context.log_warnings();
+        Ok(Rendered::Shown(result))
+    }
+
+    /// Finds the faults of the states in `low`, and fetches what the states need.
+    ///
+    /// Fails if the run must not start.
+    fn prepare(&self, low: &Low) -> Result<(), StateRunError> {
+        let engine = self.engine;
+        engine.run_context.collect_mistakes(&self.renderer);
+
+        // A test of states makes several runs with one engine.
+        engine.faults.take();
+        let RunProblems { mut errors, warnings, doubtful } = engine.validate(low)?;
+        errors.extend(self.check_reboots(low));
+        engine.faults.borrow_mut().add_doubtful(low, &doubtful);
+        if !self.mode.mock {
+            errors.extend(self.prefetch(low)?);
+        }
+        Ok(engine.run_context.refuse_if_strict([errors, warnings].concat())?)
     }
 
     /// Builds the high data for `state.<verb>`. `single`, `high` and `template*` take it from

@@ -24,7 +24,8 @@ const FILE: &str = "state_requests";
 const DEFAULT_NAME: &str = "default";
 
 /// The arguments of `state.request` that the later run gets too, unless its caller overrides them.
-const RUN_ARGUMENTS: [&str; 6] = ["exclude", "queue", "saltenv", "pillarenv", "pillar", "failhard"];
+const RUN_ARGUMENTS: [&str; 7] =
+    ["exclude", "queue", "saltenv", "pillarenv", "pillar", "failhard", "strict"];
 
 impl Engine {
     /// Implements `state.request`, which does a dry run and stores it with its arguments.

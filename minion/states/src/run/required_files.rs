@@ -10,8 +10,8 @@ use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
 use std::io;
 
-/// The arguments that can prevent a state from running. If a state with one of them lacks a file,
-/// only that state fails, and the run is not rejected.
+/// The arguments that can prevent a state from running. A state with one of them may lack a file
+/// without failing.
 const CONDITIONS: [&str; 8] = [
     "onlyif",
     "unless",

@@ -3,7 +3,7 @@
 //! The other host chooses its grains, so the templates get the same restrictions as on a master.
 //! They run commands and read files of this machine only with `pillar_host_access`.
 
-use super::engine::{Engine, TemplateHost};
+use super::engine::{Engine, TemplateHost, by_environment};
 use super::roots::LocalRoots;
 use crate::settings::StateSettings;
 use jiff::ZonedDateTime;
@@ -52,6 +52,7 @@ pub fn render_pillar_of_host(
     let mut options = settings.options.clone();
     options.insert("id".into(), context.id.as_str().into());
     options.insert("__role".into(), "master".into());
+    options.insert("pillar_roots".into(), by_environment(&settings.pillar_roots));
     let environment = options.entry("pillarenv").or_insert(Value::Null).clone();
 
     let keep_key_order = false;
@@ -89,6 +90,10 @@ impl RestrictedHost {
 }
 
 impl Host for RestrictedHost {
+    fn pillar_root_has(&self, _: &str, root: &str, path: &str) -> Result<bool, Error> {
+        Ok(Path::new(root).join(path).exists())
+    }
+
     fn has_function(&self, function: &str) -> bool {
         HOST_FUNCTIONS.contains(&function)
     }

@@ -33,10 +33,11 @@ impl Engine {
         let keywords: Map =
             ["mods", "queue", "saltenv", "pillarenv"].into_iter().filter_map(given).collect();
         let call = Invocation { function: "state.test".into(), keywords, ..Invocation::default() };
-        let returned = self.call(&call)?;
+        let mut returned = self.call(&call)?;
 
         // A value that is not a mapping holds compile errors, which are returned as they are.
-        let Some(ours) = returned.value.as_object() else { return Ok(returned) };
+        let Some(ours) = returned.value.as_object_mut() else { return Ok(returned) };
+        ours.shift_remove(super::warnings::CARRIER_TAG);
         let salt = self.test_with_salt(&call.keywords)?;
 
         let Comparison { same, differences } = Comparison::of(&salt, ours);

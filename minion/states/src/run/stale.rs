@@ -96,6 +96,7 @@ mod tests {
             source: "states.git".into(),
             since: LogicalTime::ZERO,
             reason: "git failed".into(),
+            missing: None,
         }
     }
 

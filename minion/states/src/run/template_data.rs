@@ -5,6 +5,7 @@
 
 use super::options::CallOptions;
 use super::prefetch::TrialRendering;
+use crate::mine;
 use saltern_modules::Invocation;
 use saltern_sls::Renderer;
 use saltern_sls::compile::State;
@@ -31,6 +32,8 @@ pub(super) struct TemplateData {
     pub mine_cache: RefCell<Vec<(Invocation, Result<Value, String>)>>,
     /// The renderer of the state tree. It is created on first use, which loads the pillar.
     pub renderer: RefCell<Option<Renderer>>,
+    /// Whether `renderer` is that of the local pillar tree, whose messages may be confidential.
+    pub is_rendering_pillar: Cell<bool>,
     pub trial: Cell<TrialRendering>,
     /// The original values of data that the current state function received as JSON and may pass
     /// back to a template or serializer. They are retained because JSON turns numeric map keys into
@@ -38,6 +41,8 @@ pub(super) struct TemplateData {
     pub originals: RefCell<Vec<data::Value>>,
     /// The `contents` argument of the current state, which may be binary data.
     pub contents: RefCell<Option<data::Value>>,
+    /// Whether a template of the current state has failed to render.
+    pub has_broken_template: Cell<bool>,
 }
 
 /// Salt's `opts`: the minion's options, overridden by those of the cluster and of the call. The
@@ -71,7 +76,7 @@ impl TemplateData {
         self.opts.borrow_mut().values = options;
     }
 
-    /// Shows the `saltenv`, `pillarenv`, `test`, `failhard` and `pillar` of `call` to templates.
+    /// Shows the options and the `pillar` of `call` to templates.
     pub(super) fn adopt_call_options(&self, call: &CallOptions) {
         let follows_saltenv = self.options().get("pillarenv_from_saltenv") == Some(&true.into());
         let pillarenv =
@@ -81,6 +86,7 @@ impl TemplateData {
             ("pillarenv", pillarenv.cloned().map(Value::from)),
             ("test", call.test.map(Value::from)),
             ("failhard", call.failhard.map(Value::from)),
+            ("strict", call.strict.then_some(Value::Bool(true))),
         ] {
             if let Some(value) = value {
                 self.set_option(name, value);
@@ -116,6 +122,7 @@ impl TemplateData {
     /// Prepares for the function of `state` to run, by remembering the original values of its
     /// `contents`, `context`, `defaults` and `dataset` arguments.
     pub(super) fn begin_state(&self, state: &State) {
+        self.has_broken_template.set(false);
         self.contents.replace(state.chunk.get("contents").cloned());
         let variables = ["context", "defaults"]
             .into_iter()
@@ -137,11 +144,13 @@ impl TemplateData {
             .unwrap_or_else(|| from_json(json, true))
     }
 
-    /// Returns the error message of the first failed `mine.get` call in this run, if any.
+    /// Returns the error message of the first `mine.get` call in this run that the masters failed
+    /// to answer. A call that is wrong in itself does not count, because it fails only its caller.
     pub(super) fn mine_failure(&self) -> Option<String> {
         self.mine_cache
             .borrow()
             .iter()
+            .filter(|(call, result)| result.is_err() && mine::is_valid_get(call))
             .find_map(|(_, result)| Some(format!("mine.get: {}", result.as_ref().err()?)))
     }
 }

@@ -1,16 +1,17 @@
 //! Validates a compiled run before its first state.
 //!
 //! Anything that is not built in is passed to stock Salt through the bridge. If the bridge is off
-//! or cannot help, the run is rejected with an error that names each such feature and its location.
+//! or cannot help, the state gets a fault that names the feature and its location.
 
 use super::engine::Engine;
+use super::faults::{FailsAt, state_error};
 use super::limits;
-use crate::assess::{FileTemplate, OfflineHost};
+use crate::assess::{FileTemplate, OfflineHost, StateCheck};
 use crate::definitions::obstacles;
 use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::{self as modules, FunctionError, find_state};
 use saltern_sls::compile::{Low, State, is_global_argument};
-use saltern_sls::data::{is_binary, to_json};
+use saltern_sls::data::is_binary;
 use saltern_sls::run::called_functions;
 use saltern_sls::{Error, Minion, Renderer, SourceLocation};
 use saltern_wire::catalog::{self, Flag};
@@ -18,32 +19,55 @@ use saltern_wire::{Map, Value, salt_states};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The reasons why a state cannot run with built-in functions alone, grouped by what the bridge to
-/// stock Salt can do about them.
+/// The problems that a state's declaration shows.
 #[derive(Default)]
 pub(super) struct StateProblems {
-    /// The problems that the bridge cannot solve.
-    fatal: Vec<Error>,
-    /// The reasons why stock Salt must run the state itself.
-    state_needs_salt: Vec<Error>,
-    /// The errors for execution functions that only stock Salt can run, and that the state calls in
-    /// its conditions or `__slot__` arguments.
-    functions_need_salt: Vec<Error>,
+    /// The reasons why the state cannot run with built-in functions alone.
+    faults: Vec<(FailsAt, Error)>,
+    /// The mistakes with which the state still runs, as it does in Salt.
+    pub warnings: Vec<Error>,
+}
+
+/// The problems of all states of a run that the bridge does not solve.
+#[derive(Default)]
+pub(super) struct RunProblems {
+    /// The reasons why states fail.
+    pub errors: Vec<Error>,
+    /// The mistakes with which states still run. Each state reports its own.
+    pub warnings: Vec<Error>,
+    /// The tags of the states whose templates probably reach a function that is not built in.
+    pub doubtful: BTreeSet<String>,
 }
 
 impl StateProblems {
-    pub(super) fn into_errors(self) -> Vec<Error> {
-        [self.fatal, self.state_needs_salt, self.functions_need_salt].concat()
+    /// Sorts the problems by whether Salt has them too. A state fails at its start if its arguments
+    /// do not fit its function, whose signature is Salt's.
+    pub(super) fn into_check(self) -> StateCheck {
+        let mut check = StateCheck { mistakes: self.warnings, ..StateCheck::default() };
+        for (point, error) in self.faults {
+            if matches!(point, FailsAt::Start) {
+                check.mistakes.push(error);
+            } else {
+                check.obstacles.push(error);
+            }
+        }
+        check
+    }
+
+    /// Returns whether stock Salt must run the state itself, and not only its conditions or slots.
+    fn state_needs_salt(&self) -> bool {
+        let mut faults = self.faults.iter();
+        faults.any(|(point, error)| error.needs_bridge() && !matches!(point, FailsAt::CallOf(_)))
     }
 }
 
 impl Engine {
-    /// Validates all states of a run before the first one starts, and prepares stock Salt for those
-    /// that are not built in.
+    /// Validates all states of a run before the first one starts, records their faults, and
+    /// prepares stock Salt for those that are not built in.
     ///
-    /// Fails with all errors found if a state is invalid, or needs stock Salt while `salt_bridge`
-    /// is off.
-    pub(super) fn validate(&self, low: &Low) -> Result<(), Vec<Error>> {
+    /// Fails if the pillar or the tree's modules cannot be loaded, or if the tree has custom grains
+    /// that cannot be computed. A template would silently treat those as unset.
+    pub(super) fn validate(&self, low: &Low) -> Result<RunProblems, Vec<Error>> {
         let without_location =
             |failure: FunctionError| vec![SourceLocation::default().error(failure.to_string())];
         let custom_python = self.run_context.custom_python().map_err(without_location)?;
@@ -55,44 +79,84 @@ impl Engine {
             self.run_context.notes.warn(error.to_string());
         }
 
-        let mut errors = Vec::new();
+        let mut found = RunProblems::default();
         let mut bridged = Vec::new();
+        let mut needs_salt = false;
         let mut clean_imports = BTreeSet::new();
         for state in low.states() {
-            let problems = self.find_problems(&custom_python, state, renderer.minion());
-            if !problems.state_needs_salt.is_empty() {
+            let mut problems = self.find_problems(&custom_python, state, renderer.minion());
+            if has_bridge && problems.state_needs_salt() {
                 bridged.push(state);
             }
-            errors.extend(problems.into_errors());
+
+            // The state's own result has only the warnings about its arguments.
+            if !problems.warnings.is_empty() {
+                for warning in self.keyword_warnings(&custom_python, state) {
+                    self.run_context.notes.warn(warning.to_string());
+                }
+            }
+
+            found.warnings.append(&mut problems.warnings);
+            for (point, error) in problems.faults {
+                needs_salt |= error.needs_bridge();
+                if !(has_bridge && error.needs_bridge()) {
+                    self.faults.borrow_mut().add(state, point, &error);
+                    found.errors.push(error);
+                }
+            }
+
+            // The compiler has already warned about a defect.
+            if let Some(defect) = &state.defect {
+                self.faults.borrow_mut().add(state, FailsAt::Itself, &state_error(state, defect));
+            }
 
             // Ignore a template that cannot be read. That error is reported when it is fetched.
-            errors.extend(
-                self.check_templates(&custom_python, state, &mut clean_imports).unwrap_or_default(),
-            );
+            let unsupported =
+                self.check_templates(&custom_python, state, &mut clean_imports).unwrap_or_default();
+            needs_salt |= !unsupported.is_empty();
+            if !has_bridge && !unsupported.is_empty() {
+                found.doubtful.insert(state.tag());
+                found.errors.extend(unsupported);
+            }
         }
 
-        // Custom Python grains always need the bridge. A template would not fail without them, but
-        // would silently treat them as unset.
-        errors.extend(
-            custom_python.grains().map(|location| location.needs_bridge("a custom grains module")),
-        );
-        let needs_salt = !errors.is_empty();
-
-        // Drop duplicates, and the errors that the bridge solves if it is enabled.
-        let mut seen = BTreeSet::new();
-        errors.retain(|error| {
-            !(has_bridge && error.needs_bridge()) && seen.insert(error.to_string())
-        });
-
-        // If errors existed but none remain, all of them are solved by running stock Salt.
-        match (errors.is_empty(), needs_salt) {
-            (false, _) => Err(errors),
-            (true, true) => self.delegate_to_salt(low, &bridged).map_err(without_location),
-            (true, false) => Ok(()),
+        let grains = custom_python.grains();
+        let grains = Vec::from_iter(grains.map(|file| file.needs_bridge("a custom grains module")));
+        if !has_bridge {
+            return if grains.is_empty() {
+                Ok(found)
+            } else {
+                Err([grains, found.errors].concat())
+            };
         }
+
+        if (needs_salt || !grains.is_empty())
+            && let Err(failure) = self.delegate_to_salt(low, &bridged)
+        {
+            if !grains.is_empty() {
+                return Err(without_location(failure));
+            }
+            for state in bridged {
+                self.faults.borrow_mut().add(
+                    state,
+                    FailsAt::Function,
+                    &state_error(state, &failure),
+                );
+            }
+            found.errors.extend(without_location(failure));
+        }
+        Ok(found)
     }
 
-    /// Returns the reasons why `state` cannot run on `minion` with built-in functions alone.
+    /// Returns a warning for each ignored keyword in the conditions and slots of `state`.
+    fn keyword_warnings(&self, custom_python: &CustomModules, state: &State) -> Vec<Error> {
+        let mut calls = called_functions(state);
+        calls.retain(|call| self.runs_built_in(custom_python, &call.function));
+        let warnings = calls.iter_mut().flat_map(modules::unknown_arguments::drop_ignored);
+        warnings.map(|warning| state.location.error(warning)).collect()
+    }
+
+    /// Returns the problems of `state` on `minion`, if it has only the built-in functions.
     /// `custom_python` lists the state tree's own modules, which override built-in functions.
     pub(super) fn find_problems(
         &self,
@@ -100,92 +164,113 @@ impl Engine {
         state: &State,
         minion: &Minion,
     ) -> StateProblems {
-        let refuse =
-            |reason: String| state.location.error(format!("state '{}': {reason}", state.id));
-        let needs_bridge = |what: String| state.location.needs_bridge(what);
         let name = state.full_function();
+        let not_built_in = |error| StateProblems {
+            faults: vec![(FailsAt::Function, error)],
+            warnings: Vec::new(),
+        };
 
-        let mut problems = StateProblems::default();
-        let mut module_run_calls = Vec::new();
-
-        // Check the state function itself and, if it is built in, its arguments.
-        let function = find_state(&name);
-        match (function, custom_python.states.get(&name)) {
-            (_, Some(location)) => problems
-                .state_needs_salt
-                .push(needs_bridge(format!("the state function '{name}' of {location}"))),
-            (None, None) if is_orchestration_state(&name) => {
-                problems.fatal.push(refuse(format!(
+        let mut problems = match (find_state(&name), custom_python.states.get(&name)) {
+            (_, Some(location)) => not_built_in(
+                state.location.needs_bridge(format!("the state function '{name}' of {location}")),
+            ),
+            (None, None) if is_orchestration_state(&name) => not_built_in(state_error(
+                state,
+                format!(
                     "the state function '{name}' runs only on the masters; move it into an SLS of \
                      its own, and start that with `salt-run state.orchestrate`"
-                )));
-            }
+                ),
+            )),
             (None, None) => {
-                problems.state_needs_salt.push(needs_bridge(format!("the state function '{name}'")))
+                not_built_in(state.location.needs_bridge(format!("the state function '{name}'")))
             }
-            (Some(function), None) => {
-                let chunk =
-                    state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect();
-                let arguments = arguments_for(function, chunk);
-                problems
-                    .state_needs_salt
-                    .extend(salt_only_features(function, state).into_iter().map(needs_bridge));
+            (Some(function), None) => self.check_built_in(custom_python, function, state, minion),
+        };
 
-                let lookup = |layer, key: &str| limits::lookup(minion, layer, key);
-                for unsupported in modules::limits::of_state(function, &arguments, &lookup) {
-                    let feature = unsupported.feature;
-                    match unsupported.remedy {
-                        Some(remedy) => problems
-                            .fatal
-                            .push(refuse(format!("{feature} is not supported; {remedy}"))),
-                        None => problems.state_needs_salt.push(needs_bridge(feature)),
-                    }
-                }
-
-                if problems.state_needs_salt.is_empty()
-                    && problems.fatal.is_empty()
-                    && let Err(error) = function.bind(&arguments)
-                {
-                    let summary = Some(refuse(error.problem.clone()).message);
-                    problems.fatal.push(Error { summary, ..refuse(error.to_string()) });
-                }
-
-                if state.module == "module" {
-                    module_run_calls = modules::module_run_calls(&arguments);
-                }
+        problems.warnings.extend(self.keyword_warnings(custom_python, state));
+        for call in called_functions(state) {
+            for error in self.check_call(custom_python, &call, state, minion) {
+                problems.faults.push((FailsAt::CallOf(call.function.clone()), error));
             }
         }
 
-        problems.fatal.extend(super::events::problem_with_fire_event(state).map(refuse));
-
-        // Check the execution functions that `module.run`, conditions and slots call.
-        for (calls, errors) in [
-            (module_run_calls, &mut problems.state_needs_salt),
-            (called_functions(state), &mut problems.functions_need_salt),
-        ] {
-            for call in &calls {
-                let name = &call.function;
-                if self.runs_built_in(custom_python, name) {
-                    let settings = &self.run_context.settings.salt;
-                    for refusal in limits::call_refusals(settings, minion, call) {
-                        if refusal.needs_bridge() {
-                            errors.push(Error { location: state.location.clone(), ..refusal });
-                        } else {
-                            problems.fatal.push(refuse(refusal.message));
-                        }
-                    }
-                } else if needs_daemons(name) {
-                    problems.fatal.push(refuse(format!(
-                        "the execution function '{name}' is not available to states, because it \
-                         needs Salt's own daemons; remove the call from the SLS file"
-                    )));
-                } else {
-                    errors.push(needs_bridge(format!("the execution function '{name}'")));
-                }
-            }
-        }
-
+        problems.warnings.extend(super::events::problem_with_fire_event(state));
         problems
+    }
+
+    /// Returns the problems in the arguments that `state` passes to its built-in `function`.
+    fn check_built_in(
+        &self,
+        custom_python: &CustomModules,
+        function: &modules::StateFunction,
+        state: &State,
+        minion: &Minion,
+    ) -> StateProblems {
+        let arguments = arguments_for(function, state.arguments());
+        let features = salt_only_features(function, state).into_iter();
+        let mut errors = Vec::from_iter(features.map(|name| state.location.needs_bridge(name)));
+
+        let lookup = |layer, key: &str| limits::lookup(minion, layer, key);
+        for unsupported in modules::limits::of_state(function, &arguments, &lookup) {
+            let feature = unsupported.feature;
+            errors.push(match unsupported.remedy {
+                Some(remedy) => state_error(state, format!("{feature} is not supported; {remedy}")),
+                None => state.location.needs_bridge(feature),
+            });
+        }
+
+        let mut problems = StateProblems::default();
+        if errors.is_empty() {
+            problems.warnings = argument_warnings(function, state, &arguments);
+            if let Err(error) = function.bind(&arguments) {
+                let summary = Some(state_error(state, &error.problem).message);
+                problems
+                    .faults
+                    .push((FailsAt::Start, Error { summary, ..state_error(state, error) }));
+            }
+        }
+
+        if state.module == "module" {
+            for call in modules::module_run_calls(&arguments) {
+                errors.extend(self.check_call(custom_python, &call, state, minion));
+            }
+        }
+
+        let only_reacts = matches!(state.function.as_str(), "wait" | "wait_script" | "watch");
+        let point = if only_reacts { FailsAt::Reaction } else { FailsAt::Function };
+        problems.faults.extend(errors.into_iter().map(|error| (point.clone(), error)));
+        problems
+    }
+
+    /// Returns the reasons why built-in functions cannot make `call`, which `state` has in a
+    /// condition, a slot or `module.run`.
+    fn check_call(
+        &self,
+        custom_python: &CustomModules,
+        call: &modules::Invocation,
+        state: &State,
+        minion: &Minion,
+    ) -> Vec<Error> {
+        let name = &call.function;
+        if self.runs_built_in(custom_python, name) {
+            let locate = |refusal: Error| {
+                if refusal.needs_bridge() {
+                    Error { location: state.location.clone(), ..refusal }
+                } else {
+                    state_error(state, refusal.message)
+                }
+            };
+            let refusals = limits::call_refusals(&self.run_context.settings.salt, minion, call);
+            refusals.into_iter().map(locate).collect()
+        } else if needs_daemons(name) {
+            let reason = format!(
+                "the execution function '{name}' is not available to states, because it needs \
+                 Salt's own daemons; remove the call from the SLS file"
+            );
+            vec![state_error(state, reason)]
+        } else {
+            vec![state.location.needs_bridge(format!("the execution function '{name}'"))]
+        }
     }
 
     /// Returns whether an execution function is built in and is not overridden by a custom module
@@ -225,8 +310,7 @@ impl Engine {
 
             // One of the cached imports may be the source of these names, so forget them all.
             clean_imports.clear();
-            let for_pillar = false;
-            let host = Arc::new(OfflineHost::new(templates.clone(), is_read_only, for_pillar));
+            let host = Arc::new(OfflineHost::new(templates.clone(), is_read_only));
 
             // Report the names only if the template really fails to render without them.
             let renderer = Renderer::new(files.clone(), host, self.renderer().ok()?.minion());
@@ -241,6 +325,20 @@ impl Engine {
 
         Some(errors)
     }
+}
+
+/// Returns a warning for each of the `arguments` of `state` that its `function` ignores.
+pub(super) fn argument_warnings(
+    function: &modules::StateFunction,
+    state: &State,
+    arguments: &Map,
+) -> Vec<Error> {
+    let mut warnings = modules::unknown_arguments::warnings(function, arguments);
+    if state.module == "module" {
+        let mut calls = modules::module_run_calls(arguments);
+        warnings.extend(calls.iter_mut().flat_map(modules::unknown_arguments::drop_ignored));
+    }
+    warnings.into_iter().map(|warning| state.location.error(warning)).collect()
 }
 
 /// Returns whether `name` is the state module of orchestrations, or one of its functions.

@@ -87,6 +87,13 @@ impl StateSandbox {
         value
     }
 
+    /// Makes the state run `line`, asserts that a state fails in it, and returns its results.
+    pub(super) fn failed_run(&self, line: &str) -> Value {
+        let (code, value, stderr) = wait_for_exit(self.start(line));
+        assert_eq!(code, Some(2), "{line}: {value} {stderr}");
+        value
+    }
+
     /// Asserts that the call `line` exits with `code` and that its output contains all `parts`.
     pub(super) fn assert_fails(&self, line: &str, code: i32, parts: &[&str]) {
         let (actual_code, value, stderr) = wait_for_exit(self.start(line));
@@ -208,7 +215,7 @@ fn each_function_selects_its_states() {
 }
 
 #[test]
-fn unsupported_features_are_reported_with_their_location_before_any_state_runs() {
+fn unsupported_features_are_named_and_stop_the_run_only_if_strict_or_grains_do() {
     let sls = "touch TMP/ran: cmd.run
 a: lvm.vg_present
 b: {test.nop: [{unless: [{fun: lvm.version}]}]}
@@ -230,12 +237,16 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "binary data as 'text' is not built in",
         "a.sls:8: the template engine 'mako'",
         "lvm.fullversion",
-        "_grains/rack.py:1: a custom grains module is not built in",
     ];
 
-    // The call must exit with 1 and report all of the problems.
-    sandbox.assert_fails("state.apply a", 1, &parts);
+    let grains = "_grains/rack.py:1: a custom grains module is not built in";
+    sandbox.assert_fails("state.apply a", 1, &[grains]);
+    fs::remove_file(sandbox.path("salt/_grains/rack.py")).expect("removed");
+    sandbox.assert_fails("state.apply a strict=True", 1, &parts);
     assert!(!sandbox.path("ran").exists());
+
+    sandbox.assert_fails("state.apply a", 2, &parts);
+    assert!(sandbox.path("ran").exists());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests that a call which reaches a limit of a built-in function is refused before anything runs.
+//! Tests that a call which reaches a limit of a built-in function fails without running.
 
 use super::command::{StateSandbox, column};
 use serde_json::json;
@@ -41,18 +41,12 @@ const STATES: &[(&str, &str, &str)] = &[
         "the argument 'a' beside calls in the new syntax",
     ),
     (
-        "{module.run: [{name: test.ping}, {returner: a}]}",
-        "{}",
-        "the argument 'returner' of module.run",
-    ),
-    (
         "{cmd.run: [{template: jinja}, {pillarenv: a}]}",
         "{}",
         "a template with the argument 'pillarenv'",
     ),
     ("{cmd.run: [{template: mako}]}", "{}", "the template engine 'mako'"),
     ("{cron.file: [{backup: minion}]}", "{}", "the argument 'backup' of cron.file"),
-    ("{environ.setenv: [{value: a}, {update_minion: true}]}", "{}", "into /etc/environment"),
     (
         "{file.managed: [{source: 's3://bucket/x'}]}",
         "{}",
@@ -72,7 +66,7 @@ const STATES: &[(&str, &str, &str)] = &[
     (
         "{file.directory: [{clean: true}, {exclude: a}]}",
         "{}",
-        "correct its name or remove it, because this state deletes files",
+        "correct its name or remove it, because it is not safe to ignore",
     ),
     (
         "{file.managed: [{mode: ''}]}",
@@ -85,9 +79,6 @@ const STATES: &[(&str, &str, &str)] = &[
         "{}",
         "the strptime_format '%j' is not built in",
     ),
-    ("{file.managed: [{beacon: true}]}", "{}", "add an inotify beacon with beacon.present"),
-    ("{service.running: [{beacon: true}]}", "{}", "remove it, and add a service beacon with"),
-    ("{pkg.installed: [{beacon: true}]}", "{}", "remove it, and add a pkg beacon with"),
     ("{file.cached: [{name: 'swift://a/b'}]}", "{}", "a source in swift:// is not built in"),
     ("{archive.extracted: [{source: /a.rar}]}", "{}", "the archive format 'rar' is not built in"),
     (
@@ -132,22 +123,22 @@ fn configure(sandbox: &StateSandbox, settings: &str) {
 }
 
 #[test]
-fn a_state_that_reaches_a_limit_refuses_the_run_before_its_first_state() {
+fn a_state_that_reaches_a_limit_fails_alone() {
     for (state, pillar, refusal) in STATES {
         let sandbox = sandbox(state, pillar);
-        sandbox.assert_fails("state.apply a", 1, &["a.sls:2: ", refusal]);
-        assert!(!sandbox.path("ran").exists(), "{state}");
+        sandbox.assert_fails("state.apply a", 2, &["a.sls:2: ", refusal]);
+        assert!(sandbox.path("ran").exists(), "{state}");
     }
 }
 
 #[test]
 fn a_state_warns_about_an_unknown_argument_whether_or_not_it_changes_anything() {
     let sandbox = sandbox("{file.directory: [{dirmode: 700}]}", "{}");
-    let warning = "file.directory has no argument 'dirmode'. Correct its name or remove it";
+    let warning = "file.directory has no argument 'dirmode'. Did you mean 'dir_mode'?";
 
     for _ in 0..2 {
         let run = sandbox.call("state.apply a");
-        assert_eq!(column(&run, "warnings"), json!([null, [warning]]));
+        assert_eq!(column(&run, "warnings"), json!([null, [format!("a.sls:2: {warning}")]]));
     }
 }
 
@@ -176,14 +167,14 @@ fn a_system_without_a_package_provider_is_refused_in_states_templates_and_jobs()
     configure(&sandbox, "grains: {os_family: Gentoo}");
 
     let refusal = "package management on os_family 'Gentoo' is not built in; set `salt_bridge";
-    for call in ["state.apply a", "state.apply b", "pkg.version vim"] {
+    for call in ["state.apply a strict=True", "state.apply b", "pkg.version vim"] {
         sandbox.assert_fails(call, 1, &[refusal]);
     }
     assert!(!sandbox.path("ran").exists());
 }
 
 #[test]
-fn what_a_package_provider_lacks_refuses_the_run() {
+fn what_a_package_provider_lacks_fails_the_state() {
     for (grains, state, refusal) in [
         ("os_family: RedHat, osmajorrelease: 7", "pkg.installed", "package management without dnf"),
         ("os_family: Debian", "pkg.group_installed", "pkg.group_installed on os_family 'Debian'"),
@@ -214,7 +205,7 @@ fn what_a_package_provider_lacks_refuses_the_run() {
     ] {
         let sandbox = sandbox(state, "{}");
         configure(&sandbox, &format!("grains: {{{grains}}}"));
-        sandbox.assert_fails("state.apply a test=True", 1, &["a.sls:2: ", refusal]);
+        sandbox.assert_fails("state.apply a test=True", 2, &["a.sls:2: ", refusal]);
     }
 }
 

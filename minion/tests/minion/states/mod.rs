@@ -1,7 +1,9 @@
 //! Tests of state runs, both against recorded results of stock Salt and through the command line.
 
+mod arguments;
 mod cases;
 mod command;
+mod faults;
 mod grains;
 mod leftovers;
 mod limits;

@@ -358,6 +358,22 @@ for git: {cmd.run: [{name: echo git >>TMP/log}, {onchanges: [git]}]}";
 }
 
 #[test]
+fn faulty_states_are_not_aggregated() {
+    let settings = "state_root: TMP/root\ngrains: {os_family: Debian}\nstate_aggregate: true";
+    let sandbox = StateSandbox::new(&[
+        ("minion.d/a.yaml", settings),
+        ("salt/a.sls", "curl: pkg.installed\ngit: pkg.installed"),
+        ("salt/_states/pkg.py", "def installed(name): pass"),
+    ]);
+    install(&sandbox, "dpkg-query", "#!/bin/sh\n");
+    install(&sandbox, "apt-get", "#!/bin/sh\necho ran >TMP/log\n");
+
+    sandbox.assert_fails("state.apply a", 2, &["'pkg.installed' of _states/pkg.py:1"]);
+
+    assert_eq!(sandbox.read("log"), "");
+}
+
+#[test]
 fn a_reaction_that_ends_its_own_run_is_not_repeated_forever() {
     let sls = "TMP/conf: file.managed
 crash: {cmd.run: [{name: 'echo >>TMP/log; kill -9 $PPID'}, {onchanges: [TMP/conf]}]}";

@@ -72,7 +72,6 @@ fn functions_that_read_settings_or_calculate_return_what_salt_does() {
 fn functions_that_read_settings_or_the_network_report_what_they_cannot_do() {
     let sandbox = sandbox();
     for (call, message) in [
-        ("config.get sock_dir /tmp", "Salt's option 'sock_dir' has no meaning in Saltern"),
         ("config.get key", "config.get found an sdb:// value, which it cannot resolve"),
         ("network.hw_addr nosuch", "not in available interfaces: "),
         ("network.ip_addrs cidr=10.0.0.1/8", "specify a network such as 10.0.0.0/8"),
@@ -90,7 +89,7 @@ fn functions_that_read_settings_or_the_network_report_what_they_cannot_do() {
 }
 
 #[test]
-fn a_template_gets_the_true_value_of_an_option_or_an_error() {
+fn a_template_gets_the_true_value_of_an_option_or_salts_default() {
     let sandbox = sandbox();
     let call = "slsutil.renderer salt://a.jinja";
 
@@ -100,17 +99,10 @@ fn a_template_gets_the_true_value_of_an_option_or_an_error() {
     );
     assert_eq!(sandbox.call(call), json!(["sha256", "/", 1]));
 
-    for (expression, message) in [
-        ("opts.get('sock_dir', '/tmp')", "give it a value under salt_options"),
-        ("opts['sock_dir']|default('/tmp')", "give it a value under salt_options"),
-        (
-            "salt['pillar.get']('a', pillarenv='dev')",
-            "a template can only read the pillar of its own run",
-        ),
-    ] {
-        sandbox.write("salt/a.jinja", &format!("a: {{{{ {expression} }}}}"));
-        sandbox.assert_fails(call, 1, &[message]);
-    }
+    assert_eq!(sandbox.call("config.get sock_dir /tmp"), "/var/run/salt/minion");
+
+    sandbox.write("salt/a.jinja", "a: {{ salt['pillar.get']('a', pillarenv='dev') }}");
+    sandbox.assert_fails(call, 1, &["a template can only read the pillar of its own run"]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{BASE, Error};
 use saltern_states::{Engine, EnvironmentRoots, StateSettings};
 use saltern_system::clock::SystemClock;
+use saltern_wire::plan::RUN_WARNINGS_KEY;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::fs;
@@ -267,15 +268,24 @@ impl ComparisonCase {
         let results = returned.value.as_object().ok_or_else(|| returned.value.to_string())?;
 
         let mut states = Vec::new();
-        for (tag, result) in results {
+        for (tag, result) in results.iter().filter(|(tag, _)| !tag.starts_with("state_|-")) {
             // A tag has the form `module_|-id_|-name_|-function`.
             let parts: Vec<&str> = tag.split("_|-").collect();
             let function = format!("{}.{}", parts[0], parts[3]);
             let mut state = json!({"id": parts[1], "function": function, "name": parts[2]});
-            for key in ["result", "changes", "comment", "warnings"] {
+            for key in ["result", "changes", "comment"] {
                 if let Some(value) = result.get(key) {
                     state[key] = value.clone();
                 }
+            }
+
+            // Salt is silent about the mistakes for which Saltern names a file and a line.
+            let own_warnings = results.values().flat_map(|any| list(&any[RUN_WARNINGS_KEY]));
+            let own_warnings: Vec<&Value> = own_warnings.collect();
+            let mut warnings = list(&result["warnings"]).to_vec();
+            warnings.retain(|warning| !own_warnings.contains(&warning));
+            if !warnings.is_empty() {
+                state["warnings"] = warnings.into();
             }
 
             // Process ids differ between runs, so use a fixed one.

@@ -42,7 +42,7 @@ Examples:
   saltern import /etc/salt --role keys
 
 Exit codes:
-  0   no key is unsupported
+  0   no key is unsupported; the report may still list differences
   1   the files were written, but the effect of some keys is lost; or a minion's key was left out
   78  nothing was imported, because a file cannot be read, written or replaced")]
 pub struct ImportArguments {
@@ -62,6 +62,9 @@ pub struct ImportArguments {
     /// Only list the keys; do not write anything
     #[arg(long)]
     dry_run: bool,
+    /// The version of Salt that has used the files, such as 3006 [default: the installed one]
+    #[arg(long, value_name = "VERSION", value_parser = saltern_salt_config::version::parse)]
+    salt_version: Option<u64>,
 }
 
 /// The reports about the master, the minion and salt-cloud, as far as each was imported.
@@ -77,7 +80,7 @@ pub async fn run(
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
-    let ImportArguments { dir, output_dir, role, force, dry_run } = arguments;
+    let ImportArguments { dir, output_dir, role, force, dry_run, salt_version } = arguments;
     let imports_keys = role.as_deref() == Some("keys");
     if imports_keys && output_dir.is_some() {
         let message = "--role keys writes to the cluster and not to files; remove --output-dir";
@@ -90,7 +93,7 @@ pub async fn run(
     }
 
     let output_dir = output_dir.unwrap_or_else(|| OUTPUT_DIR_DEFAULT.into());
-    let options = ImportOptions { salt_dir: dir, output_dir, force, dry_run };
+    let options = ImportOptions { salt_dir: dir, output_dir, force, dry_run, salt_version };
     if imports_keys {
         return import_keys::run(&options, &mut global.client(entropy)?, screen).await;
     }
@@ -158,6 +161,7 @@ fn minion_command(options: &ImportOptions) -> Command {
     let mut command = Command::new(minion_program());
     command.args(["import", "--json", "--output-dir"]).arg(&options.output_dir);
     command.args(options.force.then_some("--force")).args(options.dry_run.then_some("--dry-run"));
+    command.args(options.salt_version.map(|release| format!("--salt-version={release}")));
     command.arg("--").arg(&options.salt_dir).stdin(Stdio::null()).stdout(Stdio::piped());
     command
 }
@@ -177,13 +181,14 @@ impl Printable for Reports {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["ROLE", "KEY", "CLASS", "CONSEQUENCE"]);
+        let mut table = Table::new(&["ROLE", "KEY", "CLASS", "PLACE", "CONSEQUENCE"]);
         for report in &self.0 {
             for finding in &report.keys {
                 table.row([
                     report.role.clone(),
                     finding.key.clone(),
                     finding.class.heading().to_lowercase(),
+                    finding.place().unwrap_or_default(),
                     finding.consequence.clone(),
                 ]);
             }

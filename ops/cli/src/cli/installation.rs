@@ -7,12 +7,14 @@
 use super::CliError;
 use super::import::{check_master, load_master};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use saltern_config::pillar::{ExtPillar, ExtPillarSource};
 use saltern_config::sources::{RefMapping, Refs, Remote, SourcesConfig, upload_pack_option};
 use saltern_import::{MasterConversion, SecretValue};
 use saltern_salt_config::convert::{Class, Finding};
 use saltern_salt_config::{ImportError, ReadError, Role, SaltConfig};
+use saltern_wire::Value;
 use saltern_wire::files::{Environment, SourceKind, TreeKind};
-use saltern_wire::migration::{FindingKind, PillarSource, Roots, ServedTrees};
+use saltern_wire::migration::{ExternalSource, FindingKind, PillarSource, Roots, ServedTrees};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -34,16 +36,19 @@ struct RemoteCopy<'a> {
 type Checkouts = BTreeMap<String, PathBuf>;
 
 /// Returns the trees and options of the Salt master that is configured in `dir`, or `None` if `dir`
-/// configures only a minion. Copies of git remotes are placed in `scratch`.
+/// configures only a minion. `release` is its major release, if that is known. Copies of git
+/// remotes are placed in `scratch`.
 ///
 /// Fails if `dir` cannot be read, or configures neither a master nor a minion. A remote that cannot
 /// be fetched becomes a finding.
 pub(super) async fn read_master(
     dir: &Path,
+    release: Option<u64>,
     scratch: &Path,
 ) -> Result<Option<ServedTrees>, CliError> {
     let role = Role::Master;
-    let salt = saltern_salt_config::read(dir, role).map_err(ImportError::from)?;
+    let mut salt = saltern_salt_config::read(dir, role).map_err(ImportError::from)?;
+    salt.set_version(release);
     if !role.is_configured_in(dir) {
         if Role::Minion.is_configured_in(dir) {
             return Ok(None);
@@ -63,15 +68,36 @@ pub(super) async fn read_master(
         isolates_repositories: config.pillar.isolates_repositories,
         repositories_first: config.pillar.external_first,
         options: config.seeds.master_options(),
-        findings: conversion.config.obstacles(),
+        salt_options: config.pillar.bridge.options.clone(),
+        host_access: config.pillar.host_access,
+        reactor_roots: sources.reactor_roots.values().flatten().cloned().collect(),
+        ignored_files: sources.file_ignore_glob.clone(),
         ..ServedTrees::default()
     };
+    conversion.config.add_to_assessment(role, &mut served);
     if let Some(groups) = conversion.config.keys.get("nodegroups") {
         served.options.insert("nodegroups".into(), groups.clone());
     }
-    if !config.pillar.external.is_empty() {
-        let reason = "the data of external sources other than git is not part of the assessment";
-        served.findings.push(unknown(&salt, "ext_pillar", reason.into()));
+
+    // The reaction files in git remotes have no local path.
+    let local_reactions = conversion.reaction_files.iter().map(|path| path.display().to_string());
+    served.reactions = local_reactions.chain(texts_in(salt.get("reactor"))).collect();
+
+    let external = |key: &str, name: &str, arguments: &Value, is_built_in: bool| {
+        let (file, line) = salt.locate(key).unwrap_or_default();
+        let file = file.display().to_string();
+        ExternalSource { name: name.into(), arguments: arguments.clone(), is_built_in, file, line }
+    };
+    for entry in salt.get("ext_pillar").as_array().into_iter().flatten() {
+        if entry.get("git").is_none()
+            && let Ok(ExtPillar { name, source, .. }) = serde_json::from_value(entry.clone())
+        {
+            let is_built_in = !matches!(source, ExtPillarSource::Module(_));
+            served.external_pillar.push(external("ext_pillar", &name, &entry[&name], is_built_in));
+        }
+    }
+    for (name, arguments) in &config.pillar.bridge.tops {
+        served.master_tops.push(external("master_tops", name, arguments, false));
     }
 
     // Every environment of the states can also be selected as a pillar environment.
@@ -89,8 +115,11 @@ pub(super) async fn read_master(
         for (copy, result) in copies.iter().zip(copy_remotes(&copies, &mut environments).await) {
             checkouts.push(result.unwrap_or_else(|cause| {
                 let key = if tree == TreeKind::Files { "gitfs_remotes" } else { "ext_pillar" };
-                let reason = format!("the files of {} are missing: {cause}", copy.remote.url);
-                served.findings.push(unknown(&salt, key, reason));
+                let reason = format!(
+                    "the files of {} are missing: {cause}; assess where git can fetch them",
+                    copy.remote.url
+                );
+                served.host_findings.push(unknown(&salt, key, reason));
                 Checkouts::new()
             }));
         }
@@ -105,6 +134,16 @@ pub(super) async fn read_master(
         }
     }
     Ok(Some(served))
+}
+
+/// Returns the strings in the lists and mappings of `value`, without the keys.
+fn texts_in(value: &Value) -> Vec<String> {
+    match value {
+        Value::String(text) => vec![text.clone()],
+        Value::Array(items) => items.iter().flat_map(texts_in).collect(),
+        Value::Object(entries) => entries.values().flat_map(texts_in).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => Vec::new(),
+    }
 }
 
 /// Copies the files of each remote, and adds the environments that they create to `environments`.
@@ -160,8 +199,7 @@ fn pillar_sources(sources: &SourcesConfig, checkouts: &[Checkouts]) -> Vec<Pilla
 
 /// Returns the finding that something about Salt's `key` could not be assessed.
 fn unknown(salt: &SaltConfig, key: &str, reason: String) -> saltern_wire::migration::Finding {
-    let file = salt.origins.get(key).cloned();
-    let finding = Finding { key: key.into(), class: Class::Converted, consequence: reason, file };
+    let finding = Finding::about(salt, key, Class::Unchecked, reason);
     finding.in_assessment(FindingKind::Unknown)
 }
 

@@ -8,8 +8,8 @@ use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
 use saltern_drill::markup::escape_xml;
+use saltern_salt_config::version;
 use saltern_wire::migration::{Assessment, FindingKind, TestCase};
-use saltern_wire::text::plural;
 use saltern_wire::{Decoder, Value};
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
@@ -25,8 +25,8 @@ Examples:
   saltern assess /srv/salt /srv/formulas/nginx --grains grains.json --against-salt
 
 Exit codes:
-  0   the tree is ready for Saltern
-  1   something is unsupported, differs from Salt or could not be assessed
+  0   every host will behave as it does under Salt, with the bridge where the report says so
+  1   a host will not or could not be assessed, or a feature of the installation is lost
   2   the tree has no SLS files")]
 pub struct AssessArguments {
     /// The directories of the state tree, as in file_roots
@@ -38,7 +38,7 @@ pub struct AssessArguments {
     salt_config: Option<PathBuf>,
     #[command(flatten)]
     site: RenderOptions,
-    /// A file with the grains of the minions to render for, as printed by Salt's
+    /// A file with the grains of the hosts to assess, as printed by Salt's
     /// `grains.items --static --out=json` [default: this machine]
     #[arg(long, value_name = "FILE")]
     grains: Option<PathBuf>,
@@ -46,10 +46,17 @@ pub struct AssessArguments {
     /// base. With --salt-config, the only environment to assess
     #[arg(long, value_name = "NAME")]
     saltenv: Option<String>,
-    /// Also render each SLS with stock Salt and compare. This runs the tree's Python code, and the
-    /// commands in its templates, on this machine
+    /// The release of Salt that you run, such as 3006 [default: with --salt-config, the one on this
+    /// machine; otherwise the oldest in --grains]
+    #[arg(long, value_name = "VERSION", value_parser = version::parse)]
+    salt_version: Option<u64>,
+    /// Also render each host's files with stock Salt and compare. This runs the tree's Python code,
+    /// the commands in its templates and the external pillars on this machine
     #[arg(long)]
     against_salt: bool,
+    /// Also exit with 1 if a host has a warning, or an orchestration would be refused
+    #[arg(long)]
+    strict: bool,
 }
 
 /// The subcommands of `saltern state`, which work on a state tree on this machine.
@@ -101,9 +108,9 @@ pub struct RenderOptions {
     minion_config: Option<PathBuf>,
 }
 
-/// Runs `saltern assess`, which reports whether a Salt state tree is ready for Saltern.
+/// Runs `saltern assess`, which reports whether each host will behave as it does under Salt.
 ///
-/// Returns the exit code: 0 if the tree is ready, 1 if not, and `EXIT_NO_MATCH` if it has no SLS.
+/// Returns the exit code: 0 if they all will, 1 if not, and `EXIT_NO_MATCH` if there is no SLS.
 /// If `saltern-minion` exits with an error, returns that exit code.
 ///
 /// Fails if a directory is unreadable, `saltern-minion` cannot be run, or output cannot be written.
@@ -113,11 +120,15 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     command.args(arguments.grains.iter().flat_map(|path| ["--grains".as_ref(), path.as_os_str()]));
     command.args(arguments.saltenv.iter().map(|name| format!("--saltenv={name}")));
 
+    let installed = || arguments.salt_config.as_ref().and_then(|_| version::installed());
+    let release = arguments.salt_version.or_else(|| installed().map(|salt| salt.release));
+    command.args(release.map(|release| format!("--salt-version={release}")));
+
     // The copies of git remotes must exist until the assessment is done.
     let scratch = tempfile::tempdir()?;
     if let Some(dir) = &arguments.salt_config {
         command.arg("--salt-config").arg(dir);
-        if let Some(served) = installation::read_master(dir, scratch.path()).await? {
+        if let Some(served) = installation::read_master(dir, release, scratch.path()).await? {
             let path = scratch.path().join("served.json");
             std::fs::write(&path, document(&served).to_string())?;
             command.arg("--served").arg(path);
@@ -130,7 +141,7 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     };
 
     let is_installation = arguments.salt_config.is_some();
-    if assessment.sls == 0 && (!is_installation || assessment.findings.is_empty()) {
+    if assessment.sls == 0 && (!is_installation || assessment.ready) {
         screen.error(
             "no SLS files found in the state tree; pass the directories that are listed in Salt's \
              file_roots, or Salt's configuration with --salt-config",
@@ -145,6 +156,14 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     }
 
     screen.show(&assessment)?;
+
+    let mut of_hosts = assessment.hosts.values().flat_map(|host| &host.findings);
+    let has_warnings = of_hosts.any(|finding| finding.kind == FindingKind::Warning)
+        || assessment.orchestrations.iter().any(|finding| finding.kind == FindingKind::Refused);
+    if assessment.ready && arguments.strict && has_warnings {
+        screen.error("--strict allows no warnings and no refused orchestrations; fix them")?;
+        return Ok(1);
+    }
     Ok((!assessment.ready).into())
 }
 
@@ -239,7 +258,7 @@ pub(super) async fn run_and_parse<T: DeserializeOwned>(
         path: minion_program(),
         cause: format!(
             "{error}; this command needs the package saltern-minion in the same version as \
-             `saltern`"
+             `saltern`, but not its service"
         ),
     };
 
@@ -252,78 +271,6 @@ pub(super) async fn run_and_parse<T: DeserializeOwned>(
     }
 
     Decoder::ANSWER.json(&output.stdout).map(Ok).map_err(|error| unusable(&error))
-}
-
-impl Printable for Assessment {
-    fn document(&self) -> Value {
-        document(self)
-    }
-
-    /// Formats the assessment of a state tree for the operator: the built-in functions that it
-    /// uses, the findings, and the verdict on whether it is ready for Saltern.
-    fn nested(&self) -> String {
-        let minions = if let [id] = &self.minions[..] {
-            sanitize(id)
-        } else {
-            format!("{} minions", self.minions.len())
-        };
-
-        // List each built-in function that the tree uses, with the first location that uses it.
-        let mut text = format!("{}, rendered for {minions}\n", plural(self.sls, "SLS file"));
-        if !self.native.is_empty() {
-            text += &format!("\n{}\n", paint(HEAD, "Built in"));
-        }
-        for (function, locations) in &self.native {
-            let more = if locations.len() > 1 {
-                format!(" and {} more", locations.len() - 1)
-            } else {
-                String::new()
-            };
-            text += &format!(
-                "  {function:<26} {}{more}\n",
-                sanitize(locations.first().map_or("", String::as_str))
-            );
-        }
-
-        // Print the findings grouped by kind. The most serious come last, next to the verdict.
-        for findings in self.findings.chunk_by(|a, b| a.kind == b.kind).rev() {
-            text += &format!("\n{}\n", paint(HEAD, heading(findings[0].kind)));
-            text.extend(findings.iter().map(|finding| {
-                sanitize(&format!("  {}:{}: {}", finding.file, finding.line, finding.message))
-                    + "\n"
-            }));
-        }
-
-        if let Some(same) = self.same_as_salt {
-            text +=
-                &format!("\nStock Salt produces the same data in {}.\n", plural(same, "rendering"));
-        }
-        format!("{text}\n{}\n", paint(if self.ready { TEXT } else { BAD }, &self.verdict))
-    }
-
-    fn table(&self) -> Table {
-        let mut table = Table::new(&["KIND", "PLACE", "WHAT"]);
-        for finding in &self.findings {
-            table.row([
-                heading(finding.kind).into(),
-                format!("{}:{}", finding.file, finding.line),
-                finding.message.clone(),
-            ]);
-        }
-        table
-    }
-}
-
-fn heading(kind: FindingKind) -> &'static str {
-    match kind {
-        FindingKind::Refused => "Refused",
-        FindingKind::Mismatch => "Renders differently in stock Salt",
-        FindingKind::Unknown => "Could not be assessed on this machine",
-        FindingKind::Bridge => "Needs the Python bridge",
-        FindingKind::Unreached => "Not built in, but in a branch that no assessed minion uses",
-        FindingKind::Differs => "Behaves differently than in Salt",
-        FindingKind::Exposed => "Exposed to any minion that forges a grain (use labels instead)",
-    }
 }
 
 /// The results of state tests, with the cases of each test file next to each other.

@@ -174,7 +174,7 @@ enum Command {
     Doctor(doctor::DoctorArguments),
     /// Convert the configuration of a Salt master or minion, or take over a Salt master's keys
     Import(import::ImportArguments),
-    /// Report how well a Salt state tree would work in Saltern, without applying it
+    /// Report whether each host of a Salt installation will behave as it does under Salt
     Assess(migration::AssessArguments),
     /// Test a state tree on this machine
     #[command(subcommand)]

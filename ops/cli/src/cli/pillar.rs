@@ -3,6 +3,7 @@
 //! These commands create no job, so the pillar data is not stored anywhere.
 
 use super::{CliError, Session};
+use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_api_types::endpoints::{Endpoint, ShowPillar};
@@ -58,6 +59,9 @@ pub async fn run(command: PillarCommand, session: &mut Session) -> Result<u8, Cl
 
     let response = session.client.send(ShowPillar { id: minion.clone() }.query(&query)).await?;
     let view: PillarView = session.unwrap_response(response)?;
+    for warning in &view.warnings {
+        session.screen.warn(&sanitize(warning))?;
+    }
 
     match key {
         Some(key) => session.screen.show(&PillarExplanation { key, view })?,

@@ -10,7 +10,7 @@ use super::tally::{Tally, TallyUpdate};
 use super::target::TargetOptions;
 use super::{CliError, EXIT_MISSING, Session, lookup};
 use crate::output::style::sanitize;
-use saltern_api_types::changes::JobChanges;
+use saltern_api_types::changes::{GroupedChange, JobChanges, StateSummary};
 use saltern_api_types::endpoints::{Endpoint, ShowJobChanges, SubmitJob};
 use saltern_api_types::{SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
@@ -37,7 +37,7 @@ pub enum PlanCommand {
     /// newest staged revision, and says so.
     #[command(
         after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev\n  \
-                      saltern plan '*' --at 3f2a9c"
+                      saltern plan '*' --at 3f2a9c\n  saltern plan '*' strict=True"
     )]
     Plan(PlanArguments),
     /// Apply the changes in a plan from `saltern plan`
@@ -68,8 +68,8 @@ pub struct StateSelection {
     /// expression
     #[arg(value_name = "TARGET")]
     expression: String,
-    /// The SLS names, and any of the options saltenv=, pillarenv=, pillar=, exclude= and failhard=
-    /// [default: the states in the top file]
+    /// The SLS names, and any of the options saltenv=, pillarenv=, pillar=, exclude=, failhard=
+    /// and strict= [default: the states in the top file]
     #[arg(value_name = "SLS")]
     words: Vec<String>,
     #[command(flatten)]
@@ -291,6 +291,7 @@ async fn show_changes(
     let mut report: JobChanges = session.unwrap_response(response)?;
     let is_drift = matches!(command, PlanCommand::Drift(_));
     if is_drift {
+        separate_stock_changes(&mut report);
         retain_drift(&mut report);
     }
 
@@ -314,7 +315,9 @@ async fn show_changes(
     // Suggest the next command: apply the plan, or inspect the job.
     match (command, report.plan_with_changes()) {
         (_, Some(plan)) => {
-            if report.changed_minions().len() >= ROLLOUT_HINT_MINIONS_MIN {
+            if report.changed_minions().len() >= ROLLOUT_HINT_MINIONS_MIN
+                && report.faulty.is_empty()
+            {
                 session.screen.note(&format!(
                     "To apply this plan in waves, run: saltern rollout start {plan}"
                 ))?;
@@ -349,6 +352,23 @@ async fn show_changes(
         (false, true) => 0,
         (false, false) => EXIT_MISSING,
     })
+}
+
+/// Takes the stock minions out of the groups whose native minions have not drifted. On a stock
+/// minion, the same change may be drift.
+fn separate_stock_changes(report: &mut JobChanges) {
+    let stock: BTreeSet<_> = report.stock.iter().collect();
+    for mut change in std::mem::take(&mut report.changes) {
+        let module = change.state.function.split('.').next().unwrap_or_default();
+        let cause = ChangeCause::on_stock_minion(module);
+        if cause.is_some() && change.state.cause.is_some() && !change.state.is_drift() {
+            let minions = change.minions.extract_if(.., |id| stock.contains(&*id)).collect();
+            let state = StateSummary { cause, ..change.state.clone() };
+            report.changes.push(GroupedChange { state, minions });
+        }
+        report.changes.push(change);
+    }
+    report.changes.retain(|change| !change.minions.is_empty());
 }
 
 /// Reduces `report` to the drifted and the failed states, for `saltern drift`. A state has drifted

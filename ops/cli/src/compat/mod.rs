@@ -35,6 +35,7 @@ use crate::cli::migration::minion_program;
 use crate::cli::{CliError, EXIT_PIPE, EXIT_USAGE, GlobalOptions, Session};
 use crate::output::{ColorWhen, Format, Screen};
 use clap::{CommandFactory, FromArgMatches, Parser};
+use saltern_api_types::endpoints::ListSettings;
 use saltern_salt_cli::{options, salt_call};
 use saltern_system::clock::SystemClock;
 use saltern_system::stdio;
@@ -239,9 +240,25 @@ pub async fn main(
     };
 
     let result = match salt_command {
-        SaltCommand::Salt => run_in_session(&matches, entropy, salt::run).await,
+        SaltCommand::Salt => {
+            let run = async |mut parsed: salt::Arguments, session: &mut Session| {
+                if parsed.needs_masters() {
+                    parsed = parse_with_defaults(&arguments, session).await?;
+                }
+                salt::run(parsed, session).await
+            };
+            run_in_session(&matches, entropy, run).await
+        }
         SaltCommand::SaltKey => run_in_session(&matches, entropy, salt_key::run).await,
-        SaltCommand::SaltRun => run_in_session(&matches, entropy, salt_run::run).await,
+        SaltCommand::SaltRun => {
+            let run = async |mut parsed: salt_run::Arguments, session: &mut Session| {
+                if parsed.needs_masters() {
+                    parsed = parse_with_defaults(&arguments, session).await?;
+                }
+                salt_run::run(parsed, session).await
+            };
+            run_in_session(&matches, entropy, run).await
+        }
         SaltCommand::SaltCp => run_in_session(&matches, entropy, salt_cp::run).await,
         SaltCommand::SaltCloud => run_in_session(&matches, entropy, salt_cloud::run).await,
         SaltCommand::SaltSsh => salt_ssh::run(&matches, &arguments).await,
@@ -278,6 +295,23 @@ async fn run_in_session<A: FromArgMatches + AsRef<CommonOptions>>(
         log_file.record_error(&SystemClock::new(), &error.to_string());
     }
     result
+}
+
+/// Parses the command line `words` with the cluster's `cli_defaults`, and adapts the screen of
+/// `session` to the result.
+///
+/// Fails if the setting cannot be read, because a job must not start without `batch_safe_limit`.
+async fn parse_with_defaults<A: Parser + AsRef<CommonOptions>>(
+    words: &[OsString],
+    session: &mut Session,
+) -> Result<A, CliError> {
+    let response = session.client.send(ListSettings).await?;
+    let words = options::with_defaults(&A::command(), words, &response.value.cli_defaults)
+        .map_err(|error| CliError::Usage(format!("in the setting `cli_defaults`, {error}")))?;
+
+    let arguments = A::try_parse_from(words).map_err(|error| CliError::Usage(error.to_string()))?;
+    session.screen = screen(arguments.as_ref())?;
+    Ok(arguments)
 }
 
 /// Prints a command-line error, or the help or version text, and returns the exit code. For an

@@ -166,6 +166,11 @@ impl AsRef<CommonOptions> for Arguments {
 }
 
 impl Arguments {
+    /// Returns whether the arguments describe a job. Otherwise [`run`] only reports their mistake.
+    pub(super) fn needs_masters(&self) -> bool {
+        (!self.doc || self.clone().expand_doc().is_ok()) && self.to_request().is_ok()
+    }
+
     fn function(&self) -> &str {
         self.function.as_deref().unwrap_or_default()
     }

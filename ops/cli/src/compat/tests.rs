@@ -222,3 +222,44 @@ fn differences_page_lists_exactly_the_unsupported_flags() {
         );
     }
 }
+
+/// Returns the command line `line` of `program`, completed with `defaults`. It has to parse.
+fn completed(program: SaltCommand, line: &str, defaults: &saltern_wire::Value) -> String {
+    let words: Vec<OsString> = line.split(' ').map(Into::into).collect();
+    let defaults = defaults.as_object().expect("a mapping");
+    let words = options::with_defaults(&program.command(), &words, defaults).expect("valid");
+
+    program.command().try_get_matches_from(&words).expect("the command takes the flags");
+    words.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_command_obeys_every_value_of_every_default() {
+    use saltern_wire::cli_defaults::{OPTIONS, Values};
+
+    for &(name, flag, values) in OPTIONS {
+        let values: Vec<saltern_wire::Value> = match values {
+            Values::Switch(meaning) => vec![meaning.into()],
+            Values::Integer(min, max) => vec![min.into(), max.into()],
+            Values::Seconds => vec![0.5.into()],
+            Values::BatchSize => vec![3.into(), "10%".into()],
+            Values::OneOf(words) => words.split(' ').map(Into::into).collect(),
+        };
+
+        for value in values {
+            let defaults = serde_json::json!({ name: value });
+            let lines = [SaltCommand::Salt, SaltCommand::SaltRun, SaltCommand::SaltCall]
+                .map(|program| completed(program, "program a.b c.d", &defaults));
+            assert!(lines.concat().contains(&format!("--{flag}")), "{defaults}");
+        }
+    }
+}
+
+#[test]
+fn a_flag_overrides_its_default() {
+    let defaults = serde_json::json!({"timeout": 30, "show_timeout": false, "batch_safe_limit": 9});
+
+    let line = completed(SaltCommand::Salt, "salt -t 2 --show-timeout * test.ping", &defaults);
+
+    assert_eq!(line, "salt --batch-safe-limit=9 -t 2 --show-timeout * test.ping");
+}

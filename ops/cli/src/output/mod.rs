@@ -14,6 +14,7 @@
 //! `?`, and the other formats escape them. Text is always rendered with colours, and the `Screen`
 //! strips them if they are disabled.
 
+mod assessment;
 pub(crate) mod changes;
 pub mod progress;
 pub mod screen;

@@ -202,3 +202,8 @@ pub fn error_reply(code: &str, message: &str) -> Reply {
     };
     Reply::Json(status, json!({"error": {"code": code, "message": message}}))
 }
+
+/// Returns the response to `GET /v1/config` of a cluster with the default settings.
+pub fn settings_reply() -> Reply {
+    ok_reply(json!(saltern_model::settings::Settings::default()))
+}

@@ -7,7 +7,9 @@
 //!
 //! A command's transcript consists of its stdout, its stderr and its exit code, in that order.
 
-use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::fake_master::{
+    FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply, settings_reply,
+};
 use crate::waiting::{done_event, return_event};
 use saltern_model::batch::{BatchPolicy, BatchView, JobStatus};
 use saltern_wire::batch::BatchSize;
@@ -235,6 +237,7 @@ fn transcript_handler(
 
     let lookups = AtomicUsize::new(0);
     move |request| match request.line.split('?').next().unwrap_or_default() {
+        "GET /v1/config" => settings_reply(),
         "GET /v1/keys" => ok_reply(json!([key("web-a"), key("web-b")])),
         "POST /v1/runners" => ok_reply(json!({"value": runner_value(&request.body, &output)})),
         "POST /v1/jobs" if request.body["target"]["expression"] == "nope*" => {

@@ -1,10 +1,12 @@
 //! Tests how `saltern` reacts to Ctrl-C, SIGTERM, a closed terminal (SIGHUP) and a closed stdout.
 //! In each case it must stop promptly, clean up, and exit with the matching code.
 
-use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::fake_master::{
+    FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply, settings_reply,
+};
 use crate::waiting::{JID, job_handler, return_event};
 use rustix::process::{Pid, Signal, kill_process};
-use saltern_api_types::endpoints::{Endpoint, StreamEvents};
+use saltern_api_types::endpoints::{Endpoint, ListSettings, StreamEvents};
 use serde_json::json;
 use std::path::Path;
 use std::process::Stdio;
@@ -100,6 +102,7 @@ async fn watch_commands_exit_with_0_on_a_signal() {
     let master = FakeMaster::start(dir.path(), "m1", move |request| {
         match request.line.contains(StreamEvents::PATH) {
             true => Reply::Events(vec![event.clone()], StreamEnding::Silence),
+            false if request.line.contains(ListSettings::PATH) => settings_reply(),
             false => ok_reply(json!([])),
         }
     });

@@ -1,7 +1,9 @@
 //! Tests the output of `saltern run` as returns arrive, and its report on minions that do not
 //! return.
 
-use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::fake_master::{
+    FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply, settings_reply,
+};
 use crate::shell::{CliOutput, saltern};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -49,6 +51,7 @@ pub fn job_handler(
     lookup: impl Fn() -> Reply + Send + Sync + 'static,
 ) -> impl Fn(&RecordedRequest) -> Reply + Send + Sync + 'static {
     move |request| match request.line.split('?').next().unwrap_or_default() {
+        "GET /v1/config" => settings_reply(),
         "POST /v1/jobs" => submitted(targeted),
         line if line.ends_with("/events") => events(),
         line if line == format!("GET /v1/jobs/{JID}") => lookup(),
@@ -347,4 +350,19 @@ async fn a_batch_whose_masters_are_lost_says_so_and_ends() {
     assert_eq!(code, Some(69), "{messages}");
     assert_eq!(messages.matches("No master with a quorum responds").count(), 1, "{messages}");
     assert!(messages.contains(&format!("salt-run jobs.lookup_jid {JID}")), "{messages}");
+}
+
+#[tokio::test]
+async fn salt_starts_no_job_unless_it_knows_the_safety_limit() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let master =
+        FakeMaster::start(dir.path(), "m1", |request| match request.line.starts_with("POST") {
+            true => submitted(&["web-a"]),
+            false => error_reply("invalid", "no settings"),
+        });
+
+    let (code, messages) = salt(&master, &["--async", "*", "test.ping"]).await;
+
+    assert!(code != Some(0) && messages.contains("no settings"), "{messages}");
+    assert!(master.requests().iter().all(|request| request.line.starts_with("GET /v1/config")));
 }

@@ -11,6 +11,7 @@ use saltern_model::automation::returner::{BUILT_IN, is_password_option, plain};
 use saltern_salt_config::convert::{Class, refers_to_database, to_mapping, to_text};
 use saltern_salt_config::items;
 use saltern_wire::returner::parse_names;
+use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -62,6 +63,7 @@ impl MasterConverter<'_> {
         let mut warnings = Vec::new();
         for (name, mut entry) in entries {
             let key = format!("schedule:{name}");
+            self.converter.convert_schedule(&name, &mut entry);
             let has_local_time = LOCAL_TIME_KEYS
                 .iter()
                 .any(|key| entry.get(*key).is_some() || shared.contains_key(*key));
@@ -70,7 +72,14 @@ impl MasterConverter<'_> {
             let function = ["function", "func", "fun"].iter().find_map(|key| entry.get(*key));
             let function = function.map(to_text).unwrap_or_default();
             let (allow, wide) = super::reactor::permissions_for(&name, &function, &entry);
+            let call = RunnerCall {
+                client: Client::Runner,
+                function,
+                arguments: items(&entry["args"]).into(),
+                keywords: to_mapping(&entry["kwargs"]),
+            };
             if let Some(fields) = entry.as_object_mut() {
+                fields.insert("start_paused".into(), true.into());
                 fields.extend(zone.map(|zone| ("timezone".to_owned(), json!(zone))));
                 fields.extend(allow.map(|allow| ("allow".to_owned(), allow)));
             }
@@ -82,7 +91,13 @@ impl MasterConverter<'_> {
             }
 
             warnings.extend(wide);
-            self.check_call(&format!("the schedule {name}"), "runner", &function);
+            let reason = "the schedules must not run while Salt's master still runs them; start \
+                          them with `saltern schedule resume --all`";
+            self.converter.report("schedule:start_paused", Class::Added, reason);
+            if let Some((class, text)) = self.examine_runner(&format!("the schedule {name}"), &call)
+            {
+                self.converter.report(&key, class, text);
+            }
             if let Some(zone) = zone {
                 let reason = format!("Salt reads its times in this host's time zone, {zone}");
                 self.converter.report(&format!("{key}:timezone"), Class::Added, reason);
@@ -110,7 +125,7 @@ impl MasterConverter<'_> {
                 let consequence = "it moves to automation.yaml, where a pattern must match a whole \
                                    id or function; append `.*` to one that is meant as a prefix, \
                                    and name a custom function in full to allow its arguments";
-                self.converter.report(key, Class::Converted, consequence);
+                self.converter.report(key, Class::Differs, consequence);
             }
         }
     }
@@ -196,7 +211,8 @@ impl MasterConverter<'_> {
         for secret in &secrets {
             consequence += &format!("; a password becomes the secret {}", secret.name);
         }
-        self.converter.report(&key, Class::Converted, consequence);
+        let class = if name == plain::FILE { Class::Differs } else { Class::Converted };
+        self.converter.report(&key, class, consequence);
         self.secrets.extend(secrets);
 
         if !BUILT_IN.contains(&name) {
@@ -344,7 +360,10 @@ mod tests {
 
         let schedules = &conversion.automation["schedule"];
         assert_eq!(schedules["splay"], 10);
-        assert_eq!(schedules["update"], json!({"function": "fileserver.update", "minutes": 5}));
+        assert_eq!(
+            schedules["update"],
+            json!({"function": "fileserver.update", "minutes": 5, "start_paused": true})
+        );
         assert_eq!(schedules["clean"]["allow"], json!({"keys": ["*"]}));
         assert!(
             schedules.get("deploy").is_none() && !conversion.config.keys.contains_key("schedule")

@@ -33,6 +33,8 @@ pub struct MasterConversion {
     pub access: AccessRules,
     /// The secrets to which the configuration and the automations refer by name.
     pub secrets: Vec<Secret>,
+    /// The reaction files that are on this host.
+    pub reaction_files: Vec<PathBuf>,
 }
 
 /// A credential that the operator has to store with `saltern secret set`.
@@ -58,13 +60,14 @@ struct MasterConverter<'a> {
     salt: &'a SaltConfig,
     converter: Converter<'a>,
     secrets: Vec<Secret>,
+    reaction_files: Vec<PathBuf>,
 }
 
 /// Converts `salt`, the configuration of a master, and keeps only what `check` accepts.
 ///
 /// Reads the directories in `file_roots` and `pillar_roots`, to expand globs, to find the
-/// targets of symbolic links, and to see whether pillar templates use the master's host. Also reads
-/// the reaction files, to find the permissions that they need, and this host's time zone.
+/// targets of symbolic links, and to see whether pillar templates use the master's host. Also tries
+/// the reaction files without running anything, and reads this host's time zone.
 pub fn convert_master(salt: &SaltConfig, check: Check<'_>) -> MasterConversion {
     let mut master = MasterConverter::new(salt, check);
 
@@ -93,7 +96,13 @@ pub fn convert_master(salt: &SaltConfig, check: Check<'_>) -> MasterConversion {
     config.security_warnings.extend(reactor.security_warnings);
     config.security_warnings.extend(schedule_warnings);
     config.security_warnings.extend(access::security_warnings(&access));
-    MasterConversion { config, automation: reactor.config, access, secrets: master.secrets }
+    MasterConversion {
+        config,
+        automation: reactor.config,
+        access,
+        secrets: master.secrets,
+        reaction_files: master.reaction_files,
+    }
 }
 
 impl MasterConversion {
@@ -105,7 +114,12 @@ impl MasterConversion {
 
 impl<'a> MasterConverter<'a> {
     fn new(salt: &'a SaltConfig, check: Check<'a>) -> Self {
-        Self { salt, converter: Converter::new(salt, check), secrets: Vec::new() }
+        Self {
+            salt,
+            converter: Converter::new(salt, check),
+            secrets: Vec::new(),
+            reaction_files: Vec::new(),
+        }
     }
 
     /// Sets the roots of both trees, and the paths to which their symbolic links may point.

@@ -6,13 +6,23 @@
 
 use super::MasterConverter;
 use super::sign_in::PAM_SERVICE;
+use crate::template::{self, Call};
 use saltern_config_loader::FILE_BYTES_MAX;
 use saltern_salt_config::SaltConfig;
+use saltern_salt_config::convert::{Class, refers_to_database};
+use saltern_sls::Renderer;
 use saltern_sls::pillar::HOST_FUNCTIONS;
-use saltern_wire::{Map, Value};
+use saltern_wire::reaction::SIGNATURE_FUNCTION;
+use saltern_wire::{Map, Value, master_options};
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+/// The modules that need Salt's daemons, so that the bridge does not help a template with them.
+const DAEMON_MODULES: [&str; 6] = ["beacons", "event", "mine", "publish", "saltutil", "schedule"];
+
+/// The options that every pillar template can read, besides the cluster's options for rendering.
+const PUBLIC_OPTIONS: [&str; 4] = ["file_roots", "id", "nodegroups", "pillar_roots"];
 
 /// The keys of a master that are risky with the given value, each with its risk.
 const RISKS: [(&str, bool, &str); 6] = [
@@ -33,9 +43,12 @@ impl MasterConverter<'_> {
     /// Adds the keys that trust pillar templates and minions, if the pillar depends on that trust.
     /// `pillar_dirs` are the directories of `pillar_roots`.
     pub(super) fn add_needed_trust(&mut self, pillar_dirs: &[PathBuf]) {
-        let options = self.converter.names_in("salt_options");
-        if let Some(reason) = find_host_access(pillar_dirs, &options) {
-            self.converter.add("pillar_host_access", true.into(), &reason);
+        for (path, source) in text_files(pillar_dirs) {
+            self.allow_functions(&path, &source);
+            self.allow_options(&path, &source);
+            if path.extension().is_some_and(|extension| extension == "sls") {
+                self.allow_renderers(&path, &source);
+            }
         }
 
         let roots = self.salt.get("pillar_roots").as_object();
@@ -43,6 +56,80 @@ impl MasterConverter<'_> {
         if has_others || self.converter.is_set("git_pillar") {
             let reason = "in Salt, `pillarenv` selects the top file of its own environment";
             self.converter.add("pillar_trust_pillarenv", true.into(), reason);
+        }
+    }
+
+    /// Adds the keys without which the template at `path` cannot call its functions on a master.
+    pub(super) fn allow_functions(&mut self, path: &Path, source: &str) {
+        for Call { function, line, .. } in template::calls(source) {
+            let reason = format!("{}:{line} uses `{function}`", path.display());
+            let module = function.split('.').next().unwrap_or_default();
+            if HOST_FUNCTIONS.contains(&function) {
+                self.converter.add("pillar_host_access", true.into(), &reason);
+            } else if !Renderer::has_function(function)
+                && !DAEMON_MODULES.contains(&module)
+                && function != SIGNATURE_FUNCTION
+            {
+                self.enable_python(&reason);
+            }
+        }
+    }
+
+    /// Lets the pillar template at `path` read the keys of Salt's files that it names.
+    fn allow_options(&mut self, path: &Path, source: &str) {
+        let reads = template::reads(source).into_iter().filter(|read| read.path[0] == "opts");
+        let mut names: Vec<_> =
+            reads.filter_map(|read| Some((read.path.get(1)?.clone(), read.line))).collect();
+        for call in
+            template::calls(source).iter().filter(|call| call.function.starts_with("config."))
+        {
+            names.extend(call.key.map(|name| (name.to_owned(), call.line)));
+        }
+
+        for (name, line) in names {
+            let is_public = PUBLIC_OPTIONS.contains(&name.as_str())
+                || master_options::names().any(|public| public == name);
+            let value = self.salt.options.get(&name).filter(|value| !refers_to_database(value));
+            let Some(value) = value.filter(|_| !is_public) else { continue };
+
+            let reason = format!("{}:{line} uses `{name}`", path.display());
+            self.converter.add("pillar_host_access", true.into(), &reason);
+            if !self.converter.names_in("salt_options").contains(&name.as_str()) {
+                let key = format!("salt_options:{name}");
+                self.converter.set_in("salt_options", &key, &name, value.clone());
+                self.converter.report(&key, Class::Added, reason);
+            }
+        }
+    }
+
+    /// Adds the keys that the renderers of the pillar file at `path` need, and reports missing keys
+    /// of gpg.
+    fn allow_renderers(&mut self, path: &Path, source: &str) {
+        let written = source.lines().next().and_then(|line| line.strip_prefix("#!"));
+        let pipe =
+            written.filter(|pipe| !pipe.starts_with('/')).or(self.salt.get("renderer").as_str());
+        let steps: Vec<&str> = pipe.unwrap_or("yaml").split(['|', '_']).map(str::trim).collect();
+
+        // Masters decrypt by themselves only as the last step.
+        let mut earlier = steps.strip_suffix(&["gpg"]).unwrap_or(&steps).iter();
+        if let Some(name) = earlier.find(|name| !["jinja", "yaml", "json"].contains(*name)) {
+            self.enable_python(&format!("{}:1 uses the renderer {name}", path.display()));
+        }
+
+        let keydir = self.salt.get("gpg_keydir").as_str().unwrap_or("gpgkeys");
+        let keydir = self.salt.dir.join(keydir);
+        if let Some(offset) =
+            source.find("-----BEGIN PGP MESSAGE").filter(|_| steps.contains(&"gpg"))
+            && !keydir.is_dir()
+            && self.converter.class_of("gpg_keydir:missing").is_none()
+        {
+            let text = format!(
+                "this value needs the keys in {}, which this host lacks; unlike in Salt 3006, a \
+                 pillar fails if a value cannot be decrypted",
+                keydir.display()
+            );
+            let line = template::line_at(source, offset);
+            self.converter.report_at("gpg_keydir:missing", Class::Unchecked, text, path, line);
         }
     }
 }
@@ -98,9 +185,9 @@ fn has_option(keys: &Map, name: &str, value: bool) -> bool {
         || remotes.any(|remotes| remotes.to_string().contains(&format!("\"{name}\":{value}")))
 }
 
-/// Searches the files below `dirs` for a template that uses the master's host, or that reads one of
-/// the master's own `options`. Returns a clause that names the first such line.
-fn find_host_access(dirs: &[PathBuf], options: &[&str]) -> Option<String> {
+/// Returns the path and the content of each text file below `dirs`.
+fn text_files(dirs: &[PathBuf]) -> Vec<(PathBuf, String)> {
+    let mut files = Vec::new();
     let mut pending = dirs.to_vec();
     let mut visited = BTreeSet::new();
 
@@ -113,25 +200,8 @@ fn find_host_access(dirs: &[PathBuf], options: &[&str]) -> Option<String> {
                 pending.extend(children.into_iter().rev());
             }
         } else if metadata.is_file() && metadata.len() <= FILE_BYTES_MAX {
-            let text = fs::read_to_string(&path).unwrap_or_default();
-            for (index, line) in text.lines().enumerate() {
-                if let Some(name) = used_name(line, options) {
-                    return Some(format!("{}:{} uses `{name}`", path.display(), index + 1));
-                }
-            }
+            files.extend(fs::read_to_string(&path).ok().map(|text| (path, text)));
         }
     }
-    None
-}
-
-/// Returns the function that `line` calls on the master's host, or the one of `options` that it
-/// reads.
-fn used_name<'a>(line: &str, options: &[&'a str]) -> Option<&'a str> {
-    let is_called = |name: &&str| {
-        line.contains(*name)
-            && ["salt.", "salt['", "salt[\""].iter().any(|by| line.contains(&format!("{by}{name}")))
-    };
-    let reads_options = line.contains("config.") || line.contains("opts");
-    let option = options.iter().copied().find(|name| reads_options && line.contains(*name));
-    HOST_FUNCTIONS.into_iter().find(is_called).or(option)
+    files
 }

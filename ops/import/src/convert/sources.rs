@@ -194,7 +194,7 @@ impl MasterConverter<'_> {
                     }
                     "update_interval" => {
                         let consequence = "the global interval applies to every remote";
-                        self.converter.report(&finding_key, Class::NotNeeded, consequence);
+                        self.converter.report(&finding_key, Class::Differs, consequence);
                     }
                     "passphrase" | "refspecs" => {
                         let row = salt::classify(Role::Master, &format!("gitfs_{name}"));
@@ -229,7 +229,7 @@ impl MasterConverter<'_> {
             "masters read pillar from the same server with the secret {name}; minions get no \
              tokens from them"
         );
-        self.converter.report("vault", Class::Converted, consequence);
+        self.converter.report("vault", Class::Differs, consequence);
 
         let mut converted = json!({"token_secret": name});
         for key in ["url", "namespace", "verify"] {

@@ -5,7 +5,8 @@
 //! its name to a row with the [`Handling`] that it now has.
 //!
 //! `stock.json` records the keys of Salt 3008 with their defaults. A test compares it with an
-//! installed Salt, and another fails if one of its keys has no row.
+//! installed Salt, and another fails if one of its keys has no row. The keys that only Salt 3006
+//! or 3007 has, and the options of command lines, are known by their rows alone.
 
 mod table;
 
@@ -34,11 +35,18 @@ pub enum Handling {
     Same,
     /// The key keeps its effect under `salt_options`.
     SaltOption,
+    /// The key stays readable under `salt_options`, but nothing that is built in obeys it.
+    Kept,
+    /// The key keeps its effect under `cli_defaults`.
+    CliDefault,
     /// Saltern has the same capability under another name or in another form.
     Rewritten,
     /// The key configures a part of Salt that Saltern replaces. No value of it changes the ids,
     /// grains, pillar or states of hosts.
     NotNeeded,
+    /// A value other than the default has no effect. Operators may notice that, but it does not
+    /// change what hosts get.
+    Differs,
     /// Saltern always behaves as Salt does with the key's default, so another value is lost.
     Unsupported,
 }
@@ -185,6 +193,15 @@ mod tests {
                     assert!(seen.insert((role.name(), name)), "{role}: {name}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn every_default_of_a_command_has_a_flag() {
+        let rows = ROWS.iter().filter(|row| row.handling == Handling::CliDefault);
+        for name in rows.flat_map(Row::names) {
+            let mut options = saltern_wire::cli_defaults::OPTIONS.iter();
+            assert!(options.any(|(known, ..)| *known == name), "{name}");
         }
     }
 

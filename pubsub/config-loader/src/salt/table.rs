@@ -3,7 +3,9 @@
 //! A key is `NotNeeded` only if none of its values changes the ids, grains, pillar or states of
 //! hosts, because the operator is told to remove it.
 
-use super::Handling::{self, NotNeeded, Rewritten, SaltOption, Same, Unsupported};
+use super::Handling::{
+    self, CliDefault, Differs, Kept, NotNeeded, Rewritten, SaltOption, Same, Unsupported,
+};
 use super::{Role, Row};
 
 const MASTER: &[Role] = &[Role::Master];
@@ -233,6 +235,12 @@ pub static ROWS: &[Row] = &[
          minion_restart_command update_url update_restart_services",
         "the minion supervises each job in its own process, and systemd supervises the minion",
     ),
+    row(
+        MINION,
+        Differs,
+        "minion_memory_headroom minion_memory_max",
+        "jobs do not wait for free memory; limit their number with `jobs_running_max`",
+    ),
     row(MASTER, NotNeeded, "loop_interval", "masters schedule their own maintenance"),
     row(
         BOTH,
@@ -263,7 +271,6 @@ pub static ROWS: &[Row] = &[
         "event_return_queue event_return_queue_max_seconds",
         "a returner collects events into batches by itself",
     ),
-    row(MASTER, NotNeeded, "return", "only a minion reads it"),
     row(
         MASTER,
         Unsupported,
@@ -288,16 +295,40 @@ pub static ROWS: &[Row] = &[
     ),
     row(
         MASTER,
-        NotNeeded,
-        "timeout gather_job_timeout show_jid show_timeout cli_summary color output",
-        "it only affects how commands wait and print, which their flags control",
+        CliDefault,
+        "timeout show_jid show_timeout cli_summary verbose static async subset batch batch_wait \
+         batch_safe_limit batch_safe_size",
+        "the command `salt` obeys it on every machine",
     ),
     row(
         BOTH,
+        CliDefault,
+        "output output_indent color no_color force_color state_output state_output_diff \
+         state_output_pct state_verbose state_compress_ids",
+        "`salt` and `salt-run` obey the master's value, and `salt-call` the minion's",
+    ),
+    row(MINION, CliDefault, "retcode_passthrough", "`salt-call` obeys it"),
+    row(
+        MASTER,
         NotNeeded,
-        "state_output state_output_diff state_output_pct state_output_profile state_verbose \
-         state_compress_ids",
-        "it only affects how commands print states, which their flags control",
+        "gather_job_timeout batch_presence_ping_timeout batch_presence_ping_gather_job_timeout",
+        "the masters know which minions are connected, and which are running a job",
+    ),
+    row(MASTER, Differs, "batch_delay", "batches do not wait for this time; use `batch_wait`"),
+    row(
+        BOTH,
+        Differs,
+        "state_output_profile state_tabular state_output_exclude state_output_terse color_theme \
+         strip_colors output_file output_file_append print_metadata",
+        "commands print as with Salt's default, unless their flags say otherwise",
+    ),
+    row(
+        MASTER,
+        Unsupported,
+        "return return_config return_kwargs module_executors executor_opts no_parse args_stdin \
+         args_separator delimiter preview_target progress start_event eauth mktoken quiet \
+         preserve_minions include_all include_accepted include_rejected include_denied chunked",
+        "commands do not take this option from a configuration; pass its flag, if they have it",
     ),
     row(
         BOTH,
@@ -323,7 +354,7 @@ pub static ROWS: &[Row] = &[
         BOTH,
         Unsupported,
         "file_recv file_recv_max_size",
-        "minions cannot upload files with `cp.push`",
+        "`cp.push` is refused until you give the cluster's setting `file_recv_bytes_max` a value",
     ),
     // States
     row(MASTER, Same, "nodegroups", "targets and top files have the same node groups"),
@@ -355,7 +386,7 @@ pub static ROWS: &[Row] = &[
         MINION,
         SaltOption,
         "state_queue state_max_parallel disabled_requisites global_state_conditions backup_mode \
-         hash_type pillar_mask_output features use_superseded",
+         hash_type pillar_mask_output",
         "state runs and functions read it as in Salt",
     ),
     row(
@@ -403,14 +434,20 @@ pub static ROWS: &[Row] = &[
     row(
         MINION,
         SaltOption,
-        "proxy_host proxy_port proxy_username proxy_password no_proxy http_connect_timeout \
-         http_max_body http_request_timeout use_os_truststore",
+        "proxy_host http_connect_timeout http_max_body http_request_timeout",
         "functions that make HTTP requests read it; a built-in one that cannot obey it needs \
          `salt_bridge`",
     ),
     row(
+        MINION,
+        Kept,
+        "proxy_port proxy_username proxy_password no_proxy use_os_truststore features \
+         use_superseded gpg_keydir username password",
+        "only templates, and the modules that `salt_bridge` runs, read it",
+    ),
+    row(
         MASTER,
-        SaltOption,
+        Kept,
         "http_connect_timeout http_max_body http_request_timeout use_os_truststore features \
          pass_dir pass_gnupghome pass_strict_fetch pass_variable_prefix",
         "the modules that `salt_bridge` runs read it as in Salt",
@@ -494,13 +531,13 @@ pub static ROWS: &[Row] = &[
         BOTH,
         NotNeeded,
         "roots_update_interval hgfs_update_interval svnfs_update_interval minionfs_update_interval \
-         s3fs_update_interval",
+         s3fs_update_interval azurefs_update_interval",
         "directories are watched, and no other backend than git is polled",
     ),
     row(
         MASTER,
         Unsupported,
-        "hgfs_* svnfs_* minionfs_*",
+        "hgfs_* svnfs_* minionfs_* azurefs",
         "the files of this backend are not served; move them to a directory or a git repository",
     ),
     row(
@@ -590,7 +627,6 @@ pub static ROWS: &[Row] = &[
         "vault",
         "set `url`, and name a `saltern secret` with the token in `token_secret`",
     ),
-    row(MINION, SaltOption, "gpg_keydir", "the renderer `gpg` reads it as in Salt"),
     row(
         BOTH,
         NotNeeded,
@@ -675,7 +711,7 @@ pub static ROWS: &[Row] = &[
     row(MASTER, Unsupported, "queue_dirs sqlite_queue_dir", "queues are not available"),
     row(
         BOTH,
-        NotNeeded,
+        Differs,
         "auth_events auth_events_pend_autosign_grains minion_data_cache_events \
          enable_legacy_startup_events event_match_type",
         "masters always send the same types of events",
@@ -728,8 +764,8 @@ pub static ROWS: &[Row] = &[
         "auth.ldap.uri auth.ldap.server auth.ldap.port auth.ldap.tls auth.ldap.starttls \
          auth.ldap.basedn auth.ldap.binddn auth.ldap.bindpw auth.ldap.filter auth.ldap.scope \
          auth.ldap.groupou auth.ldap.groupclass auth.ldap.groupattribute \
-         auth.ldap.accountattributename auth.ldap.persontype auth.ldap.activedirectory \
-         auth.ldap.freeipa auth.ldap.group_basedn auth.ldap.group_filter auth.ldap.anonymous",
+         auth.ldap.accountattributename auth.ldap.activedirectory \
+         auth.ldap.freeipa auth.ldap.group_basedn auth.ldap.group_filter",
         "the directory is configured under `auth_ldap`",
     ),
     row(
@@ -750,6 +786,12 @@ pub static ROWS: &[Row] = &[
         "auth.ldap.minion_stripdomains",
         "minions are not looked up in the directory; name them by globs in the access rules",
     ),
+    row(
+        MASTER,
+        Differs,
+        "auth.ldap.persontype auth.ldap.anonymous",
+        "only `user_filter` and `bind_dn` under `auth_ldap` decide how a user's entry is found",
+    ),
     row(MASTER, Rewritten, "auth.pam.service", "PAM is configured under `auth_pam`"),
     row(MASTER, NotNeeded, "auth.pam.python", "masters reach PAM through saslauthd"),
     row(
@@ -758,7 +800,6 @@ pub static ROWS: &[Row] = &[
         "sharedsecret",
         "there is no shared password; give each program a token from `saltern token create`",
     ),
-    row(MINION, SaltOption, "username password", "modules and templates read it as in Salt"),
     row(
         MASTER,
         NotNeeded,

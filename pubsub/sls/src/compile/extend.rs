@@ -2,7 +2,7 @@
 //! `use` are translated into such extensions.
 
 use super::high::{Declaration, High, StateBody, collect_errors};
-use super::requisite::{REVERSIBLE_REQUISITES, StateReference, is_forward_requisite};
+use super::requisite::{REVERSIBLE_REQUISITES, StateReference, is_forward_requisite, not_a_list};
 use crate::data::{Value, ValueKind, get, items, list_of, map_of, pairs, python_str};
 use crate::error::{Error, SourceLocation};
 use indexmap::IndexMap;
@@ -44,6 +44,15 @@ impl High {
 
         // Merge the items of each module, adding the module if the declaration lacks it.
         for (module, body) in &extension.bodies {
+            // Salt finds the declaration by the first module alone, and loses the others.
+            if same_module && !self.declarations[index].bodies.contains_key(module) {
+                self.warnings.add(body.location.error(format!(
+                    "the requisite '{module}: {target}' is ignored, because '{target}' refers to a \
+                     state of another module; use the module and the ID of the state that you mean"
+                )));
+                continue;
+            }
+
             let empty_body = || StateBody { location: body.location.clone(), items: Vec::new() };
             let extended =
                 self.declarations[index].bodies.entry(module.clone()).or_insert_with(empty_body);
@@ -90,7 +99,7 @@ impl High {
             }
         };
 
-        for (name, list) in body.arguments() {
+        for (name, list) in body.leading_arguments() {
             if self.disabled_requisites.contains(&name) {
                 continue;
             }
@@ -99,7 +108,7 @@ impl High {
                 name.strip_suffix("_in").filter(|name| REVERSIBLE_REQUISITES.contains(name))
             {
                 // `a: require_in: [b]` is the same as extending `b` with `require: [a]`.
-                let others = self.resolve_references(&list, &body.location)?;
+                let others = self.resolve_references(&name, &list, &body.location)?;
                 if self.excludes_sls(&self.declarations[id].sls) {
                     continue;
                 }
@@ -111,8 +120,11 @@ impl High {
             } else if name == "use" || name == "use_in" {
                 // `use` copies the other state's arguments to this state, and `use_in` copies them
                 // in the opposite direction.
-                for other in self.resolve_references(&list, &body.location)? {
+                for other in self.resolve_references(&name, &list, &body.location)? {
                     let indices = self.find_declarations(&other.module, &other.target);
+                    if indices.is_empty() {
+                        self.warnings.add(other.ignored(&name, &body.location));
+                    }
                     for (other_id, declaration) in
                         indices.into_iter().filter_map(|index| self.declarations.get_index(index))
                     {
@@ -154,18 +166,19 @@ impl High {
             .collect()
     }
 
-    /// Resolves the value of an `_in` requisite or of `use` to the states that it lists, each with
-    /// its module.
+    /// Resolves the value of `requisite`, which is `use` or an `_in` form, to the states that it
+    /// lists, each with its module.
     ///
     /// An `sls:` item expands to all states of that SLS. A bare ID or name resolves to the first
     /// state that has it.
     fn resolve_references(
         &self,
+        requisite: &str,
         list: &Value,
         location: &SourceLocation,
     ) -> Result<Vec<StateReference>, Error> {
         // The value may be a single map `{module: target}` instead of a list.
-        if list.kind() != ValueKind::Seq {
+        if list.kind() == ValueKind::Map && !requisite.starts_with("use") {
             return Ok(pairs(list)
                 .iter()
                 .map(|(module, target)| StateReference {
@@ -173,6 +186,11 @@ impl High {
                     target: python_str(target),
                 })
                 .collect());
+        }
+
+        if list.kind() != ValueKind::Seq {
+            self.warnings.add(not_a_list(requisite, location));
+            return Ok(Vec::new());
         }
 
         // Collects a reference to every declared state that satisfies a predicate.
@@ -194,10 +212,17 @@ impl High {
         let mut references = Vec::new();
         let mut accumulated = Vec::new();
         for item in items(list) {
-            let Some(reference) = StateReference::parse(&item, location)? else { continue };
+            let Some(reference) =
+                StateReference::parse(requisite, &item, location, &self.warnings)?
+            else {
+                continue;
+            };
             match reference.module.as_str() {
                 "sls" => {
-                    accumulated = select(&|_, declaration, _| declaration.sls == reference.target)
+                    accumulated = select(&|_, declaration, _| declaration.sls == reference.target);
+                    if accumulated.is_empty() {
+                        self.warnings.add(reference.ignored(requisite, location));
+                    }
                 }
 
                 // The item names no module. A state with that ID takes precedence over one with
@@ -207,6 +232,7 @@ impl High {
                         select(&|_, _, body| body.argument("name").as_ref() == Some(&item));
                     let by_id = select(&|id, _, _| id == reference.target);
                     let Some(first_match) = by_id.into_iter().chain(by_name).next() else {
+                        self.warnings.add(reference.ignored(requisite, location));
                         continue;
                     };
                     accumulated.push(first_match);

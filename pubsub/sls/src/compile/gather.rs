@@ -1,11 +1,13 @@
 //! Renders SLS files and their includes, and collects their state declarations into one [`High`].
 
-use super::high::{Declaration, High, StateBody};
+use super::high::{Declaration, High, StateBody, is_misplaced_requisite};
+use super::ignored;
 use crate::data::{Value, ValueKind, get, items, list_of, map_of, pairs, python_str};
 use crate::error::Error;
 use crate::jinja::{Document, Renderer, missing_sls};
 use crate::top::SlsSelection;
 use crate::tree::resolve_include;
+use crate::warnings::Warnings;
 use std::collections::{BTreeSet, HashSet};
 
 /// The `order` given to the first state that does not set its own. Later states count up from here.
@@ -81,6 +83,8 @@ impl<'a> HighCollector<'a> {
     fn new(renderer: &'a Renderer) -> Self {
         let mut high = High::default();
         high.guard = renderer.guard().clone();
+        high.warnings = renderer.warnings().clone();
+        high.salt_version = renderer.salt_version();
         high.surroundings.pillar = renderer.pillar().clone();
         Self {
             renderer,
@@ -197,7 +201,8 @@ impl<'a> HighCollector<'a> {
         let bodies = self.high.declarations[own_declarations]
             .values_mut()
             .flat_map(|declaration| declaration.bodies.values_mut());
-        for body in bodies.filter(|body| body.argument("order").is_none()) {
+        for body in bodies.filter(|body| !body.leading_arguments().any(|(name, _)| name == "order"))
+        {
             body.items.push(map_of([("order", self.next_order.into())]));
             self.next_order += 1;
         }
@@ -222,6 +227,7 @@ impl<'a> HighCollector<'a> {
             checked.map_err(|refusal| Error::from(refusal).at(&location))
         };
         let origin = &Declaration { id: id.clone(), ..origin.clone() };
+        let warnings = self.renderer.warnings();
         match id.as_str() {
             None => {
                 return Err(
@@ -239,7 +245,13 @@ impl<'a> HighCollector<'a> {
                     check(&body)?;
                     self.high.extensions.push((
                         python_str(&id),
-                        parse_declaration(document, origin, &["extend", &python_str(&id)], &body)?,
+                        parse_declaration(
+                            document,
+                            origin,
+                            &["extend", &python_str(&id)],
+                            &body,
+                            warnings,
+                        )?,
                     ));
                 }
             }
@@ -259,7 +271,7 @@ impl<'a> HighCollector<'a> {
                 }
                 self.high
                     .declarations
-                    .insert(id.into(), parse_declaration(document, origin, &[id], body)?);
+                    .insert(id.into(), parse_declaration(document, origin, &[id], body, warnings)?);
             }
         }
 
@@ -276,6 +288,7 @@ fn parse_declaration(
     origin: &Declaration,
     keys: &[&str],
     body: &Value,
+    warnings: &Warnings,
 ) -> Result<Declaration, Error> {
     let id = keys.join(": ");
     let mut declaration = Declaration { location: document.locate(keys), ..origin.clone() };
@@ -299,6 +312,15 @@ fn parse_declaration(
 
     entries.retain(|(key, _)| !python_str(key).starts_with("__"));
 
+    // Salt refuses a second state of a module only if it has the form `module.function`, and is not
+    // in an extension. Otherwise the last state of that form replaces the other.
+    let module_of = |key: &Value| python_str(key).split('.').next().map(str::to_owned);
+    let may_replace = keys.len() > 1
+        || entries.iter().enumerate().all(|(position, (key, _))| {
+            !python_str(key).contains('.')
+                || entries[..position].iter().all(|(other, _)| module_of(other) != module_of(key))
+        });
+
     // Salt assigns `order` to states written as `module:` before those written as
     // `module.function:`.
     entries.sort_by_key(|(key, _)| python_str(key).contains('.'));
@@ -314,17 +336,28 @@ fn parse_declaration(
         }
 
         // In the form `module.function`, the function becomes the last item of the body.
-        let (module, function) = key
-            .split_once('.')
-            .map_or((&*key, None), |(module, function)| (module, Some(function)));
-        if declaration.bodies.contains_key(module) {
-            return Err(location.error(format!(
-                "'{id}' has two states of the module {module}; give each its own ID"
-            )));
+        let mut parts = key.split('.');
+        let module = parts.next().unwrap_or_default();
+        let function = parts.next();
+        if let Some(rest) = parts.next() {
+            warnings.add(location.error(format!("'.{rest}' in {key} is ignored; remove it")));
+        }
+
+        if let Some(other) = declaration.bodies.get(module) {
+            let mistake = format!("'{id}' has two states of the module {module}");
+            if !may_replace {
+                return Err(location.error(format!("{mistake}; give each its own ID")));
+            }
+            let message = format!("{mistake}, and this one is ignored; give each its own ID");
+            warnings.add(other.location.error(message));
         }
 
         let items = items(&arguments).into_iter().chain(function.map(Value::from)).collect();
-        declaration.bodies.insert(module.into(), StateBody { location, items });
+        let body = StateBody { location, items };
+        if !is_misplaced_requisite(module) {
+            ignored::warn(&id, &body, warnings);
+        }
+        declaration.bodies.insert(module.into(), body);
     }
 
     Ok(declaration)

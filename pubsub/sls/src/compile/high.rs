@@ -1,13 +1,15 @@
 //! State declarations in the form in which SLS files contain them. Salt calls this the high data.
 
 use super::low::{Low, State};
-use super::requisite::{is_forward_requisite, is_requisite};
+use super::requisite::{CHECKED_REQUISITES, is_requisite};
 use crate::data::{
     Value, ValueKind, fnmatch, from_json, get, items, list_of, map_of, pairs, python_str,
 };
 use crate::error::{Error, SourceLocation};
 use crate::guard::{Guard, Surroundings};
+use crate::warnings::Warnings;
 use indexmap::IndexMap;
+use saltern_wire::master_options::SaltVersion;
 use std::collections::BTreeSet;
 
 /// The high data of one state run: all state declarations, before they are compiled into ordered
@@ -33,6 +35,10 @@ pub struct High {
     pub(super) guard: Guard,
     /// What the guard needs to know about the run.
     pub(crate) surroundings: Surroundings,
+    /// The warnings of the renderer from which the declarations come.
+    pub(super) warnings: Warnings,
+    /// The release of Salt whose order of states applies.
+    pub(super) salt_version: SaltVersion,
 }
 
 /// The declaration of one state ID, which holds at most one state for each module.
@@ -101,8 +107,7 @@ impl High {
     /// Compiles the declarations into the ordered states of a run.
     ///
     /// Fails with all errors of the first stage that has any. Examples are a malformed state, an
-    /// `extend` or a requisite that refers to no state, and a cycle of requisites, or a foreign
-    /// value that changes a command line.
+    /// `extend` that refers to no state, and a foreign value that changes a command line.
     pub fn compile(mut self) -> Result<Low, Vec<Error>> {
         self.resolve()?;
 
@@ -129,7 +134,7 @@ impl High {
             prepared
                 .map_err(|refusal| state.location.error(format!("state {:?}: {refusal}", state.id)))
         }))?;
-        Low::order(states.into_iter())
+        Low::order(states, &self)
     }
 
     /// Returns the states in the declarations, without sorting them or checking their requisites.
@@ -138,6 +143,7 @@ impl High {
             declaration
                 .bodies
                 .iter()
+                .filter(|(_, body)| body.functions().next().is_some())
                 .flat_map(move |(module, body)| State::expand(id, declaration, module, body))
         });
 
@@ -173,11 +179,9 @@ impl High {
         )?;
 
         // Check the structure only now, because an extension may have supplied the function.
-        collect_errors(
-            self.declarations.iter().flat_map(|(id, declaration)| {
-                declaration.bodies.values().map(|body| body.check(id))
-            }),
-        )?;
+        collect_errors(self.declarations.iter().flat_map(|(id, declaration)| {
+            declaration.bodies.iter().map(|(module, body)| body.check(id, module, &self.warnings))
+        }))?;
 
         // Apply the `_in` requisites and `use`, which must name a state of the right module.
         let implied = self.implied_extensions()?;
@@ -225,16 +229,32 @@ impl StateBody {
         self.items.iter().flat_map(pairs).map(|(name, value)| (python_str(&name), value))
     }
 
+    /// Returns the arguments that have a dash of their own. Salt looks only at these when it checks
+    /// or extends a state.
+    pub(super) fn leading_arguments(&self) -> impl Iterator<Item = (String, Value)> {
+        let first_entries = self.items.iter().filter_map(|item| pairs(item).into_iter().next());
+        first_entries.map(|(name, value)| (python_str(&name), value))
+    }
+
+    /// Returns the names of the declared functions. A valid state has exactly one.
+    pub(super) fn functions(&self) -> impl Iterator<Item = &str> {
+        self.items.iter().filter_map(Value::as_str)
+    }
+
     /// Returns the value of the argument `name`. If the argument is repeated, the last value wins.
     pub(super) fn argument(&self, name: &str) -> Option<Value> {
         self.items.iter().rev().find_map(|item| get(item, name))
     }
 
     /// Checks that the state has exactly one function, and that `names` and its requisites are
-    /// lists. `id` is used in error messages.
-    fn check(&self, id: &str) -> Result<(), Error> {
-        let functions: Vec<&str> = self.items.iter().filter_map(Value::as_str).collect();
+    /// lists. `id` and `module` are those under which it is declared.
+    fn check(&self, id: &str, module: &str, warnings: &Warnings) -> Result<(), Error> {
+        let functions: Vec<&str> = self.functions().collect();
         match functions[..] {
+            [] if is_misplaced_requisite(module) => warnings.add(self.location.error(format!(
+                "state '{id}': '{module}' is ignored, because it is not an argument; indent it, \
+                 and put a dash before it"
+            ))),
             [] => {
                 return Err(self.location.error(format!(
                     "no function is declared in state '{id}'; write module.function, such as \
@@ -250,8 +270,9 @@ impl StateBody {
             }
         }
 
-        let mut lists =
-            self.arguments().filter(|(name, _)| name == "names" || is_forward_requisite(name));
+        let mut lists = self
+            .arguments()
+            .filter(|(name, _)| name == "names" || CHECKED_REQUISITES.contains(&name.as_str()));
         match lists.find(|(_, value)| value.kind() != ValueKind::Seq) {
             Some((name, _)) => Err(self
                 .location
@@ -259,6 +280,12 @@ impl StateBody {
             None => Ok(()),
         }
     }
+}
+
+/// Returns whether `key`, which stands in the place of a state module, is one of the requisites
+/// that Salt 3006 ignores there.
+pub(super) fn is_misplaced_requisite(key: &str) -> bool {
+    ["require", "watch"].contains(&key)
 }
 
 /// Runs all `steps`, even after one has failed, and returns their errors without consecutive

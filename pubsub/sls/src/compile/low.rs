@@ -1,12 +1,13 @@
 //! Compiled states, and the ordered list of them that Salt calls the low state.
 
 use super::high::{Declaration, StateBody};
-use super::order::Step;
+use super::order::{MissingListenTarget, Step};
 use super::reaction::Reaction;
-use super::requisite::is_requisite;
+use super::requisite::{Requisite, is_requisite};
 use crate::data::{Value, items, list_of, map_of, pairs, python_str, to_json};
 use crate::error::SourceLocation;
 use indexmap::IndexMap;
+use saltern_wire::master_options::SaltVersion;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,6 +56,9 @@ const GLOBAL_ARGUMENTS: [&str; 21] = [
     "saltenv",
 ];
 
+/// The keys of a low chunk that Salt 3006 does not show.
+const KEYS_SINCE_3008: [&str; 3] = ["__sls_included_from__", "__prereq__", "__prerequiring__"];
+
 /// Returns whether `name` is a requisite, or another argument that any state may have.
 pub fn is_global_argument(name: &str) -> bool {
     GLOBAL_ARGUMENTS.contains(&name) || is_requisite(name)
@@ -87,20 +91,31 @@ pub struct State {
     pub is_one_of_names: bool,
     /// Whether the state's module reacts to `watch`.
     pub(super) reacts_to_watch: bool,
+    /// The reason why the compiler has given up this state, such as a requisite that refers to no
+    /// state. In its turn, the state fails with this comment, and makes no call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defect: Option<String>,
 }
 
 /// The low state: the compiled states of one run, and the order in which they run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Low {
+    /// The warnings of the rendering, if its caller stores them with the states.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     pub(crate) states: Vec<Arc<State>>,
     /// The steps of the run in execution order. Each refers to a state by its index in `states`.
     pub(crate) steps: Vec<Step>,
     /// The `listen` relations, as pairs of indices into `states`: the listening state, then the
     /// state that it listens to.
     pub(crate) listeners: Vec<(usize, usize)>,
-    /// The `listen` items that refer to no state, each as the index of the listening state, a
-    /// module and a target. As in Salt, they fail only at the end of the run.
-    pub(crate) missing_listen_targets: Vec<(usize, String, String)>,
+    pub(crate) missing_listen_targets: Vec<MissingListenTarget>,
+    /// The indices of the states as `state.show_lowstate` lists them.
+    #[serde(default)]
+    pub(crate) listing: Vec<usize>,
+    /// The release of Salt whose rules for requisites apply.
+    #[serde(default)]
+    pub(crate) salt_version: SaltVersion,
     /// The `watch`, `listen` and `onchanges` relations. They include those of the states that
     /// [`Low::retain_id`] has removed, because a change makes their reactions due all the same.
     pub(crate) reactions: BTreeSet<Reaction>,
@@ -173,7 +188,7 @@ impl State {
 
         // An entry of `names` is a name, or a map from a name to arguments for that state alone.
         // `name_order` is the entry's position, counted from 1, or 0 if there is no `names`.
-        let function = body.items.iter().find_map(Value::as_str).unwrap_or_default();
+        let function = body.functions().next().unwrap_or_default();
         let make_state = |(entry, name_order): (&Value, u32)| {
             let (name, own_arguments) =
                 pairs(entry).into_iter().next().unwrap_or((entry.clone(), Value::UNDEFINED));
@@ -201,6 +216,7 @@ impl State {
                 name_order,
                 is_one_of_names: name_order > 0,
                 reacts_to_watch: WATCH_MODULES.contains(&module),
+                defect: None,
             }
         };
 
@@ -240,10 +256,34 @@ impl Low {
         self.listeners.iter().map(|(listener, _)| &*self.states[*listener])
     }
 
-    /// Returns the low chunks in the format of `state.show_lowstate`. The target of a `prereq`
-    /// appears twice, once for its dry run and once for its real run.
+    /// Returns each state that `fails`, and each state that such a failure may keep from running.
+    pub fn stopped_by(&self, fails: impl Fn(&State) -> bool) -> Vec<&State> {
+        let needs_success =
+            |kind| !matches!(kind, Requisite::Onfail | Requisite::OnfailAny | Requisite::OnfailAll);
+
+        // Dependencies come earlier in the order, so one pass finds them all.
+        let mut stopped: BTreeSet<usize> = BTreeSet::new();
+        for step in &self.steps {
+            let mut awaited = step.dependencies.iter();
+            if fails(&self.states[step.state])
+                || awaited.any(|(kind, other)| needs_success(*kind) && stopped.contains(other))
+            {
+                stopped.insert(step.state);
+            }
+        }
+        stopped.into_iter().map(|state| &*self.states[state]).collect()
+    }
+
+    /// Returns the low chunks in the format of `state.show_lowstate`.
+    ///
+    /// Salt 3008 lists the steps as they run, so the target of a `prereq` appears twice. Salt 3006
+    /// lists the states by their `order` alone.
     pub fn show(&self) -> Value {
-        list_of(self.steps.iter().map(|step| map_of(self.states[step.state].chunk.clone())))
+        let is_shown = |(key, _): &(String, Value)| {
+            self.salt_version == SaltVersion::V3008 || !KEYS_SINCE_3008.contains(&key.as_str())
+        };
+        let chunks = self.listing.iter().map(|state| self.states[*state].chunk.clone());
+        list_of(chunks.map(|chunk| map_of(chunk.into_iter().filter(is_shown))))
     }
 
     /// Removes all states from the run except those with the ID `id` and the states that they
@@ -258,7 +298,8 @@ impl Low {
         }
 
         self.steps.retain(|step| kept.contains(&step.key()));
-        self.missing_listen_targets.retain(|(listener, ..)| kept.contains(&(*listener, false)));
+        self.missing_listen_targets.retain(|missing| kept.contains(&(missing.state, false)));
+        self.listing.retain(|state| kept.contains(&(*state, false)));
         self.listeners.retain(|(listener, _)| kept.contains(&(*listener, false)));
     }
 }

@@ -8,12 +8,15 @@
 //!
 //! **Invariants.** In a [`Low`], every requisite is resolved, there are no cycles, and each state
 //! comes after all states that it depends on. Each stage reports all of its errors, not only the
-//! first.
+//! first. Only what both Salt 3006 and 3008 refuse is an error. Any other mistake is a warning, and
+//! at worst the [defect](State::defect) of one state (ADR 136).
 
 mod checked_pillar;
+mod depth_first;
 mod extend;
 mod gather;
 mod high;
+mod ignored;
 mod inputs;
 mod low;
 mod order;
@@ -24,7 +27,7 @@ pub use checked_pillar::CHECKED_PILLAR;
 pub use high::High;
 pub use inputs::affects_result;
 pub use low::{Low, State, is_global_argument};
-pub(crate) use order::Step;
+pub(crate) use order::{MissingListenTarget, Step};
 pub(crate) use reaction::Reaction;
 pub use reaction::ReactionKind;
 pub(crate) use requisite::Requisite;

@@ -1,18 +1,23 @@
 //! Resolves requisites and sorts states into the order in which they run.
 //!
-//! A state runs after the states that it depends on. Otherwise `order` decides, and a state moves
-//! up to the `order` of its earliest dependent.
+//! A state runs after the states that it depends on. Otherwise `order` decides. With Salt 3008, a
+//! state moves up to the `order` of its earliest dependent. With Salt 3006, a state runs its
+//! requisites just before itself (see [`depth_first`]).
+//!
+//! As in Salt 3006, a requisite that matches no state, or that closes a cycle, fails only the state
+//! that has it.
 //!
 //! `a: prereq: [b]` produces three steps: a dry run of `b`, which changes nothing, then `a`, then
 //! the real run of `b`.
 
-use super::high::collect_errors;
+use super::high::{High, collect_errors};
 use super::low::{Low, State};
-use super::reaction;
-use super::requisite::{REQUISITES, Requisite, StateReference};
-use crate::data::{Value, fnmatch, is_glob, python_str};
+use super::requisite::{REQUISITES, Requisite, StateReference, not_a_list};
+use super::{depth_first, reaction};
+use crate::data::{Value, ValueKind, fnmatch, is_glob, python_str};
 use crate::error::Error;
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
+use saltern_wire::master_options::SaltVersion;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +27,7 @@ use std::sync::Arc;
 const LAST_ORDER_OFFSET: f64 = 1_000_000.0;
 
 /// The identity of a step: the index of its state, and whether the step is that state's dry run.
-type StepKey = (usize, bool);
+pub(super) type StepKey = (usize, bool);
 
 /// One step of a state run: either the real run of a state, or its dry run for a `prereq`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -34,9 +39,30 @@ pub(crate) struct Step {
     pub is_dry_run: bool,
     /// The indices of the states that this step waits for, each with the kind of requisite.
     pub dependencies: BTreeSet<(Requisite, usize)>,
+    /// Whether this is a dry run for which Salt 3006 first has to run a requisite. It then takes
+    /// place whatever the results of the requisites are, and predicts a reaction to `watch`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconditional: bool,
+}
+
+/// An item of `listen` or `listen_in` that matches no state. As in Salt, it fails only at the end
+/// of the run.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct MissingListenTarget {
+    /// The index of the state that has the item.
+    pub state: usize,
+    pub module: String,
+    pub target: String,
+    /// Whether the item fails only if that state has made changes, as one of `listen_in` does.
+    pub needs_changes: bool,
 }
 
 impl Step {
+    /// Creates a step that waits for nothing.
+    pub(crate) fn new(state: usize, is_dry_run: bool) -> Self {
+        Self { state, is_dry_run, dependencies: BTreeSet::new(), is_unconditional: false }
+    }
+
     pub(super) fn key(&self) -> StepKey {
         (self.state, self.is_dry_run)
     }
@@ -52,43 +78,48 @@ impl Low {
     /// Resolves the requisites of `states` and sorts them into execution order. Of several states
     /// with the same module, ID, name and function, only the last is kept.
     ///
-    /// Fails if a requisite is malformed or refers to no state, or if the requisites form a cycle.
-    pub(super) fn order(states: impl Iterator<Item = State>) -> Result<Self, Vec<Error>> {
-        let distinct: IndexMap<String, State> = states.map(|state| (state.tag(), state)).collect();
-        let mut graph = RequisiteGraph::new(distinct.into_values().collect());
+    /// Fails if a requisite is malformed.
+    pub(super) fn order(states: Vec<State>, high: &High) -> Result<Self, Vec<Error>> {
+        let distinct: IndexMap<String, State> =
+            states.into_iter().map(|state| (state.tag(), state)).collect();
+        let mut graph = RequisiteGraph::new(distinct.into_values().collect(), high);
         collect_errors((0..graph.states.len()).map(|state| graph.add_requisites(state)))?;
 
-        let steps = graph.sort().map_err(|error| vec![error])?;
+        // A state with a defect waits for nothing, but it still owes its reactions.
+        let mut reactions = reaction::of_steps(graph.steps.values());
+        let traversal = graph.break_cycles();
+        let steps = match high.salt_version {
+            SaltVersion::V3006 => graph.sort_depth_first(&traversal),
+            SaltVersion::V3008 => graph.sort_by_rank(),
+        };
+        let listing = match high.salt_version {
+            SaltVersion::V3006 => graph.by_order.clone(),
+            SaltVersion::V3008 => steps.iter().map(|step| step.state).collect(),
+        };
 
-        // Collect (listener, source) pairs. `listen_in` is `listen` declared by the source.
-        let mut listeners = Vec::new();
-        collect_errors(steps.iter().map(|step| {
-            for source in graph.targets(step.state, "listen")? {
-                listeners.push((step.state, source));
-            }
-            for listener in graph.targets(step.state, "listen_in")? {
-                listeners.push((listener, step.state));
-            }
-            Ok(())
-        }))?;
+        let each_once: IndexSet<&usize> = listing.iter().collect();
+        collect_errors(each_once.into_iter().map(|state| graph.add_listeners(*state)))?;
+        reactions.extend(reaction::of_listeners(&graph.listeners));
 
-        let missing_listen_targets = graph.missing_listen_targets();
-        let states = graph.states.into_iter().map(Arc::new).collect();
-        let reactions = reaction::collect(&steps, &listeners);
-        Ok(Self { states, steps, listeners, missing_listen_targets, reactions })
+        let RequisiteGraph { states, listeners, missing_listen_targets, .. } = graph;
+        let states = states.into_iter().map(Arc::new).collect();
+        let salt_version = high.salt_version;
+        Ok(Self {
+            warnings: Vec::new(),
+            states,
+            steps,
+            listing,
+            listeners,
+            missing_listen_targets,
+            reactions,
+            salt_version,
+        })
     }
 }
 
-/// Returns whether a `listen` for `target` of `module` that matches no state fails at the end of
-/// the run, as in Salt. Any other such item refuses the run, because Salt would skip it without a
-/// word.
-fn fails_after_run(module: &str, target: &str) -> bool {
-    !matches!(module, "id" | "sls") && !is_glob(target)
-}
-
 /// The dependency graph of the steps of one state run.
-#[derive(Default)]
-struct RequisiteGraph {
+struct RequisiteGraph<'a> {
+    high: &'a High,
     states: Vec<State>,
     /// The indices of the states that a requisite can refer to, by its module (or `id` or `sls`)
     /// and its target.
@@ -97,20 +128,42 @@ struct RequisiteGraph {
     steps: BTreeMap<StepKey, Step>,
     /// For each step, the steps that wait for it, in the order of their declarations.
     dependents: BTreeMap<StepKey, Vec<(Requisite, StepKey)>>,
+    /// For each state, the steps that its own requisites name, in the order of their items.
+    requisites: Vec<Vec<(Requisite, usize)>>,
+    /// The indices of the states, sorted by `order` alone.
+    by_order: Vec<usize>,
+    /// The position of each state in `by_order`.
+    positions: Vec<usize>,
+    /// The pairs of a listening state and a state that it listens to.
+    listeners: Vec<(usize, usize)>,
+    missing_listen_targets: Vec<MissingListenTarget>,
     /// The `order` of states that set none. It is higher than every declared number.
     default_order: f64,
 }
 
-impl RequisiteGraph {
+impl<'a> RequisiteGraph<'a> {
     /// Creates a graph with one step for each state and no dependencies yet.
-    fn new(states: Vec<State>) -> Self {
-        let mut graph = Self { default_order: 1.0, ..Self::default() };
+    fn new(states: Vec<State>, high: &'a High) -> Self {
+        let mut graph = Self {
+            high,
+            states: Vec::new(),
+            index: BTreeMap::new(),
+            steps: BTreeMap::new(),
+            dependents: BTreeMap::new(),
+            requisites: vec![Vec::new(); states.len()],
+            by_order: Vec::new(),
+            positions: vec![0; states.len()],
+            listeners: Vec::new(),
+            missing_listen_targets: Vec::new(),
+            default_order: 1.0,
+        };
         for (position, state) in states.iter().enumerate() {
-            // A requisite can refer to a state by its ID or name, by its SLS, or by an SLS that
-            // includes that one.
+            // A requisite can refer to a state by its ID or name, or by its SLS. Since Salt 3008,
+            // it can also name an SLS that includes that one.
             let files = state
                 .list("__sls_included_from__")
                 .into_iter()
+                .filter(|_| high.salt_version == SaltVersion::V3008)
                 .map(|sls| python_str(&sls))
                 .chain([state.sls.clone()]);
             let names = ["id", &state.module]
@@ -122,10 +175,7 @@ impl RequisiteGraph {
 
             // Add the step for the state's real run. A step's key is the state's index and whether
             // the step is a dry run. Dry-run steps are added later, for `prereq`.
-            graph.steps.insert(
-                (position, false),
-                Step { state: position, is_dry_run: false, dependencies: BTreeSet::new() },
-            );
+            graph.steps.insert((position, false), Step::new(position, false));
 
             // Keep the default order above every declared order.
             let order = state.chunk.get("order").and_then(Value::as_i64).unwrap_or(0) as f64;
@@ -134,84 +184,148 @@ impl RequisiteGraph {
             }
         }
 
-        Self { states, ..graph }
+        graph.states = states;
+        let mut by_order: Vec<usize> = (0..graph.states.len()).collect();
+        by_order
+            .sort_by_cached_key(|state| (sortable(graph.final_order(*state)), graph.label(*state)));
+        for (position, state) in by_order.iter().enumerate() {
+            graph.positions[*state] = position;
+        }
+        Self { by_order, ..graph }
     }
 
-    /// Returns the indices of the states that the state at index `state` lists under the requisite
-    /// `name`.
-    ///
-    /// Fails if an item is malformed or matches no state. Only a glob of SLS names, and
-    /// some items of `listen`, may match nothing.
-    fn targets(&self, state: usize, name: &str) -> Result<Vec<usize>, Error> {
+    /// Returns the items that the state at index `state` lists under the requisite `name`. Fails if
+    /// one is malformed.
+    fn references(&self, state: usize, name: &str) -> Result<Vec<StateReference>, Error> {
         let state = &self.states[state];
-        let mut targets = Vec::new();
-        for item in state.list(name) {
-            let Some(StateReference { module, target }) =
-                StateReference::parse(&item, &state.location)?
-            else {
-                continue;
-            };
-
-            // The index maps a module and a target, such as an ID or a name, to the states that
-            // match them.
-            let matching: Vec<&usize> = if is_glob(&target) {
-                self.index
-                    .iter()
-                    .filter(|(key, _)| key.0 == module && fnmatch(&target, &key.1))
-                    .flat_map(|(_, matching)| matching)
-                    .collect()
-            } else {
-                self.index.get(&(module.clone(), target.clone())).into_iter().flatten().collect()
-            };
-
-            let may_be_missing = (module == "sls" && is_glob(&target))
-                || (name == "listen" && fails_after_run(&module, &target));
-            if matching.is_empty() && !may_be_missing {
-                let id = &state.id;
-                return Err(state.location.error(format!(
-                    "Referenced state does not exist for requisite [{name}: ({module}: \
-                     {target})] in state [{id}]"
-                )));
-            }
-
-            targets.extend(matching);
-        }
-
-        Ok(targets)
+        let parse = |item| StateReference::parse(name, &item, &state.location, &self.high.warnings);
+        state.list(name).into_iter().filter_map(|item| parse(item).transpose()).collect()
     }
 
-    /// Returns the `listen` items that match no state and are reported at the end of the run, each
-    /// with the index of its state.
-    fn missing_listen_targets(&self) -> Vec<(usize, String, String)> {
-        let mut missing = Vec::new();
-        for (index, state) in self.states.iter().enumerate() {
-            for item in state.list("listen") {
-                if let Ok(Some(StateReference { module, target })) =
-                    StateReference::parse(&item, &state.location)
-                    && fails_after_run(&module, &target)
-                    && !self.index.contains_key(&(module.clone(), target.clone()))
-                {
-                    missing.push((index, module, target));
-                }
-            }
+    /// Returns the indices of the states that `reference` matches.
+    fn matches(&self, StateReference { module, target }: &StateReference) -> Vec<usize> {
+        let mut matching: Vec<usize> = if is_glob(target) {
+            let entries = self.index.iter();
+            let entries = entries.filter(|(key, _)| key.0 == *module && fnmatch(target, &key.1));
+            entries.flat_map(|(_, matching)| matching).copied().collect()
+        } else {
+            self.index.get(&(module.clone(), target.clone())).cloned().unwrap_or_default()
+        };
+
+        if self.high.salt_version == SaltVersion::V3006 {
+            matching.sort_by_key(|state| self.positions[*state]);
         }
-        missing
+        matching
     }
 
-    /// Adds the dependencies for all requisites of the state at index `state`.
+    /// Returns whether a state runs although its requisite `reference` matches no state. It does if
+    /// that names an SLS of the run, or since Salt 3008 any glob of SLS names.
+    fn may_match_nothing(&self, StateReference { module, target }: &StateReference) -> bool {
+        module == "sls"
+            && (self.high.rendered_sls.iter().any(|(_, sls)| fnmatch(target, sls))
+                || (is_glob(target) && self.high.salt_version == SaltVersion::V3008))
+    }
+
+    /// Adds a warning that the state at index `state` will fail because of `mistake`.
+    fn warn_of_failure(&self, state: usize, mistake: &str) {
+        let State { id, location, .. } = &self.states[state];
+        self.high.warnings.add(location.error(format!("state '{id}' fails, because {mistake}")));
+    }
+
+    /// Adds the dependencies for all requisites of the state at index `state`, and gives it a
+    /// defect if one of them matches no state. Fails if an item is malformed.
     fn add_requisites(&mut self, state: usize) -> Result<(), Error> {
-        self.states[state].downgrade_watch();
+        // Salt 3006 shows `watch` in the low state even if it acts as `require`.
+        if self.high.salt_version == SaltVersion::V3008 {
+            self.states[state].downgrade_watch();
+        }
+
+        let warnings = &self.high.warnings;
+        let mut not_found = String::new();
         for (name, requisite) in REQUISITES {
-            for target in self.targets(state, name)? {
-                // With `prereq`, this state waits for the target's dry run, and the target's real
-                // run waits for this state.
-                if requisite == Requisite::Prereq {
-                    self.states[state].chunk.insert("__prerequiring__".into(), true.into());
-                    self.add_dry_run(target);
-                    self.add_dependency((target, false), Requisite::Require, state);
+            let Some(list) = self.states[state].chunk.get(name) else { continue };
+            let is_list = list.kind() == ValueKind::Seq;
+            if !is_list && !list.is_true() {
+                warnings.add(not_a_list(name, &self.states[state].location));
+                continue;
+            }
+
+            let mut missing = String::new();
+            for reference in self.references(state, name)? {
+                let targets = self.matches(&reference);
+                let mistake = if !is_list {
+                    "is not in a list; put a dash before it"
+                } else if !targets.is_empty() {
+                    self.add_requisite(state, requisite, targets);
+                    continue;
+                } else if self.may_match_nothing(&reference) {
+                    warnings.add(reference.ignored(name, &self.states[state].location));
+                    continue;
+                } else {
+                    "matches no state; check the ID, and that its SLS is included"
+                };
+                self.warn_of_failure(state, &format!("'{reference}' under {name} {mistake}"));
+                missing += &format!("{:23}{reference}\n", "");
+            }
+            if !missing.is_empty() {
+                not_found += &format!("{:19}{name}:\n{missing}", "");
+            }
+        }
+
+        // The comment has the words and the indentation of Salt 3006.
+        if !not_found.is_empty() {
+            let comment = format!("The following requisites were not found:\n{not_found}");
+            self.states[state].defect = Some(comment);
+        }
+        Ok(())
+    }
+
+    /// Makes the state at index `state` depend on the states `targets` through `requisite`.
+    fn add_requisite(&mut self, state: usize, requisite: Requisite, targets: Vec<usize>) {
+        let reacts = self.states[state].reacts_to_watch;
+        let requisite = if reacts { requisite } else { requisite.without_watch() };
+        for target in targets {
+            // With `prereq`, this state waits for the target's dry run, and the target's real run
+            // waits for this state.
+            if requisite == Requisite::Prereq {
+                self.states[state].chunk.insert("__prerequiring__".into(), true.into());
+                self.add_dry_run(target);
+                self.add_dependency((target, false), Requisite::Require, state);
+            }
+            self.add_dependency((state, true), requisite, target);
+            self.add_dependency((state, false), requisite, target);
+            self.requisites[state].push((requisite, target));
+        }
+    }
+
+    /// Records the `listen` and `listen_in` of the state at index `state`. Fails if an item is
+    /// malformed.
+    fn add_listeners(&mut self, state: usize) -> Result<(), Error> {
+        let warnings = &self.high.warnings;
+        for (name, is_source) in [("listen", false), ("listen_in", true)] {
+            let State { chunk, location, .. } = &self.states[state];
+            if chunk.get(name).is_some_and(|list| list.kind() != ValueKind::Seq) {
+                warnings.add(not_a_list(name, location));
+                continue;
+            }
+
+            for reference in self.references(state, name)? {
+                let others = self.matches(&reference);
+                if !others.is_empty() {
+                    let pair = |other| if is_source { (other, state) } else { (state, other) };
+                    self.listeners.extend(others.into_iter().map(pair));
+                } else if reference.module == "id" {
+                    warnings.add(reference.ignored(name, location));
+                } else {
+                    warnings.add(location.error(format!(
+                        "'{reference}' under {name} matches no state, which can fail the run at \
+                         its end; check the ID, and that its SLS is included"
+                    )));
+                    let StateReference { module, target } = reference;
+                    let missing =
+                        MissingListenTarget { state, module, target, needs_changes: is_source };
+                    self.missing_listen_targets.push(missing);
                 }
-                self.add_dependency((state, true), requisite, target);
-                self.add_dependency((state, false), requisite, target);
             }
         }
         Ok(())
@@ -225,8 +339,7 @@ impl RequisiteGraph {
         }
 
         self.states[state].chunk.insert("__prereq__".into(), true.into());
-        self.steps
-            .insert((state, true), Step { state, is_dry_run: true, dependencies: BTreeSet::new() });
+        self.steps.insert((state, true), Step::new(state, true));
         for (requisite, target) in self.steps[&(state, false)].dependencies.clone() {
             self.add_dependency((state, true), requisite, target);
         }
@@ -247,9 +360,60 @@ impl RequisiteGraph {
         }
     }
 
-    /// Sorts the steps topologically with Kahn's algorithm, always taking the ready step with the
-    /// lowest rank. Fails if the requisites form a cycle.
-    fn sort(&mut self) -> Result<Vec<Step>, Error> {
+    /// Returns the steps that `step` waits for, in the order in which Salt 3006 runs them: by the
+    /// kind of requisite, then as they are listed, and last the states that name it in `prereq`.
+    fn awaited_in_order(&self, step: &Step) -> Vec<StepKey> {
+        let mut own = self.requisites[step.state].clone();
+        own.sort_by_key(|(kind, _)| REQUISITES.iter().position(|(_, other)| other == kind));
+        let own = own.into_iter().map(|(kind, state)| (state, kind == Requisite::Prereq));
+        own.chain(step.awaited_steps()).collect()
+    }
+
+    /// Gives a defect to the state that closes each cycle, and lets all states with a defect wait
+    /// for nothing. Returns the search that has found the cycles.
+    fn break_cycles(&mut self) -> depth_first::Traversal {
+        let intact = self.steps.values().filter(|step| self.states[step.state].defect.is_none());
+        let awaited = intact.map(|step| (step.key(), self.awaited_in_order(step))).collect();
+        let roots = self.by_order.iter().map(|state| (*state, false));
+        let traversal = depth_first::traverse(roots, &awaited);
+
+        for cycle in &traversal.cycles {
+            let Some(&(last, _)) = cycle.last() else { continue };
+            let describe = |(state, _): &StepKey| {
+                let State { id, location, .. } = &self.states[*state];
+                format!("'{id}' ({})", location.qualified())
+            };
+            let names = Vec::from_iter(cycle.iter().map(describe)).join(", which waits for ");
+            self.warn_of_failure(last, &format!("it waits for {names}; remove one requisite"));
+            self.states[last].defect = Some("Recursive requisite found".into());
+        }
+
+        let has_defect = |state: usize| self.states[state].defect.is_some();
+        for step in self.steps.values_mut().filter(|step| has_defect(step.state)) {
+            step.dependencies.clear();
+        }
+        for dependents in self.dependents.values_mut() {
+            dependents.retain(|(_, (state, _))| !has_defect(*state));
+        }
+        traversal
+    }
+
+    /// Returns the steps in the order of Salt 3006, which `traversal` has found.
+    fn sort_depth_first(&mut self, traversal: &depth_first::Traversal) -> Vec<Step> {
+        for state in 0..self.states.len() {
+            self.store_final_order(state);
+        }
+
+        let steps = traversal.order.iter().filter_map(|key| self.steps.remove(key));
+        let had_to_wait = |step: &Step| traversal.had_to_wait.contains(&step.key());
+        steps
+            .map(|step| Step { is_unconditional: step.is_dry_run && had_to_wait(&step), ..step })
+            .collect()
+    }
+
+    /// Returns the steps in the order of Salt 3008. This is Kahn's algorithm, which always takes
+    /// the ready step with the lowest rank.
+    fn sort_by_rank(&mut self) -> Vec<Step> {
         let mut pending_counts: BTreeMap<StepKey, usize> =
             self.steps.iter().map(|(key, step)| (*key, step.dependencies.len())).collect();
 
@@ -267,7 +431,7 @@ impl RequisiteGraph {
             }
         }
 
-        self.cycle_error().map_or(Ok(sorted), Err)
+        sorted
     }
 
     /// Computes the final `order` of a step's state, stores it in the low chunk, and returns the
@@ -277,15 +441,8 @@ impl RequisiteGraph {
     /// state's own order, then by its module, name and function, and last by its tag
     /// (`module_|-id_|-name_|-function`).
     fn rank(&mut self, key: StepKey) -> ([i64; 2], String, String) {
-        // `key.0` is the index of the step's state. The state's position in `names` is added as a
-        // fraction, and is reset so that it counts once. A negative order counts from the end of
-        // the run.
-        let declared = self.declared_order(key.0);
-        let name_order = std::mem::take(&mut self.states[key.0].name_order);
-        let mut order = declared + f64::from(name_order) / 10_000.0;
-        if order < 0.0 {
-            order += self.default_order + LAST_ORDER_OFFSET;
-        }
+        let (state, _) = key;
+        let order = self.store_final_order(state);
 
         // Move up to the earliest dependent. As in Salt, a dependent is ignored if its kind of
         // requisite has a lower priority than that of a dependent before it. `Onfail` has the
@@ -299,15 +456,32 @@ impl RequisiteGraph {
             }
         }
 
-        let state = &mut self.states[key.0];
-        state.chunk.insert(
-            "order".into(),
-            if order.fract() == 0.0 { (order as i64).into() } else { order.into() },
-        );
+        ([earliest, order].map(sortable), self.label(state), self.states[state].tag())
+    }
 
-        // Floats are not `Ord`, so the orders are compared in millionths.
-        let label = format!("{}{}{}", state.module, state.name, state.function);
-        ([earliest, order].map(|order| (order * 1e6).round() as i64), label, state.tag())
+    /// Returns the text by which Salt sorts states of the same `order`.
+    fn label(&self, state: usize) -> String {
+        let State { module, name, function, .. } = &self.states[state];
+        format!("{module}{name}{function}")
+    }
+
+    /// Stores the final `order` of the state at index `state` in its low chunk, and returns it.
+    fn store_final_order(&mut self, state: usize) -> f64 {
+        let order = self.final_order(state);
+        let value = if order.fract() == 0.0 { (order as i64).into() } else { order.into() };
+        self.states[state].chunk.insert("order".into(), value);
+
+        // The position in `names` must not be added again for another step of the state.
+        self.states[state].name_order = 0;
+        order
+    }
+
+    /// Returns the declared `order` of the state at index `state`, with its position in `names` as
+    /// a fraction. A negative order counts from the end of the run.
+    fn final_order(&self, state: usize) -> f64 {
+        let order =
+            self.declared_order(state) + f64::from(self.states[state].name_order) / 10_000.0;
+        if order < 0.0 { order + (self.default_order + LAST_ORDER_OFFSET) } else { order }
     }
 
     /// Returns the `order` of the state at index `state` as a number, resolving `first`, `last` and
@@ -320,33 +494,9 @@ impl RequisiteGraph {
             Some(_) | None => f64::try_from(order).unwrap_or(self.default_order),
         }
     }
+}
 
-    /// Returns an error that describes a cycle among the steps left after sorting, or `None` if no
-    /// step is left.
-    ///
-    /// Each remaining step waits for another remaining step, so following the dependencies must
-    /// reach a cycle.
-    fn cycle_error(&self) -> Option<Error> {
-        let mut path = Vec::new();
-        let mut key = *self.steps.keys().next()?;
-        while !path.contains(&key) {
-            path.push(key);
-            key = self.steps[&key]
-                .awaited_steps()
-                .find(|awaited| self.steps.contains_key(awaited))?;
-        }
-
-        let cycle = path
-            .iter()
-            .skip_while(|step| **step != key)
-            .chain([&key])
-            .map(|(state, _)| &self.states[*state]);
-        let names: Vec<String> =
-            cycle.map(|state| format!("'{}' ({})", state.id, state.location.qualified())).collect();
-        Some(
-            self.states[key.0]
-                .location
-                .error(format!("Recursive requisites were found: {}", names.join(" waits for "))),
-        )
-    }
+/// Converts an `order` to millionths, because floats are not `Ord`.
+fn sortable(order: f64) -> i64 {
+    (order * 1e6).round() as i64
 }

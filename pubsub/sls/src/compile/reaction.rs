@@ -27,9 +27,8 @@ pub(crate) struct Reaction {
     pub kind: ReactionKind,
 }
 
-/// Returns the reactions that the dependencies of `steps` and the `listeners` declare. Each item of
-/// `listeners` has the listening state first.
-pub(super) fn collect(steps: &[Step], listeners: &[(usize, usize)]) -> BTreeSet<Reaction> {
+/// Returns the reactions that the dependencies of `steps` declare.
+pub(super) fn of_steps<'a>(steps: impl Iterator<Item = &'a Step>) -> BTreeSet<Reaction> {
     let mut reactions = BTreeSet::new();
     for step in steps {
         for &(requisite, source) in &step.dependencies {
@@ -46,9 +45,14 @@ pub(super) fn collect(steps: &[Step], listeners: &[(usize, usize)]) -> BTreeSet<
             reactions.insert(Reaction { source, reactor: step.state, kind });
         }
     }
-
-    for &(reactor, source) in listeners {
-        reactions.insert(Reaction { source, reactor, kind: ReactionKind::Listen });
-    }
     reactions
+}
+
+/// Returns the reactions of `listeners`, each of which has the listening state first.
+pub(super) fn of_listeners(listeners: &[(usize, usize)]) -> impl Iterator<Item = Reaction> {
+    listeners.iter().map(|&(reactor, source)| Reaction {
+        source,
+        reactor,
+        kind: ReactionKind::Listen,
+    })
 }

@@ -2,6 +2,7 @@
 
 use crate::data::{Value, pairs, python_str};
 use crate::error::{Error, SourceLocation};
+use crate::warnings::Warnings;
 use serde::{Deserialize, Serialize};
 
 /// The kind of requisite by which one state depends on another.
@@ -20,6 +21,19 @@ pub(crate) enum Requisite {
     Watch,
     WatchAny,
     Prereq,
+}
+
+impl Requisite {
+    /// Returns the requisite as which this one acts for a state that does not react to `watch`.
+    pub(super) fn without_watch(self) -> Self {
+        if self == Self::Watch {
+            Self::Require
+        } else if self == Self::WatchAny {
+            Self::RequireAny
+        } else {
+            self
+        }
+    }
 }
 
 /// The argument name of each requisite, in the order in which requisites are resolved.
@@ -41,6 +55,17 @@ pub(super) const REQUISITES: [(&str, Requisite); 10] = [
 pub(super) const REVERSIBLE_REQUISITES: [&str; 5] =
     ["require", "watch", "onfail", "onchanges", "prereq"];
 
+/// The requisites whose form every release of Salt checks before a run. Salt 3006 reads the others
+/// only when their state is due.
+pub(super) const CHECKED_REQUISITES: [&str; 4] = ["require", "watch", "prereq", "onchanges"];
+
+/// Returns whether the compiler turns the argument `name` into an extension, as it does with
+/// `require_in` and `use`.
+pub(super) fn implies_extension(name: &str) -> bool {
+    ["use", "use_in"].contains(&name)
+        || name.strip_suffix("_in").is_some_and(|name| REVERSIBLE_REQUISITES.contains(&name))
+}
+
 /// Returns whether the argument `name` is a requisite that lists the dependencies of its own state,
 /// such as `require` but not `require_in`.
 pub(super) fn is_forward_requisite(name: &str) -> bool {
@@ -51,9 +76,14 @@ pub(super) fn is_forward_requisite(name: &str) -> bool {
 /// Returns whether the argument `name` is a requisite of any kind, including `use` and the `_in`
 /// forms.
 pub fn is_requisite(name: &str) -> bool {
-    is_forward_requisite(name)
-        || ["use", "use_in", "listen_in"].contains(&name)
-        || name.strip_suffix("_in").is_some_and(|name| REVERSIBLE_REQUISITES.contains(&name))
+    is_forward_requisite(name) || implies_extension(name) || name == "listen_in"
+}
+
+/// Returns the warning for a `requisite` that has no effect, because its value is not a list.
+pub(super) fn not_a_list(requisite: &str, location: &SourceLocation) -> Error {
+    location.error(format!(
+        "'{requisite}' is ignored, because it is not a list; put a dash before each item"
+    ))
 }
 
 /// One item in a requisite's list, such as `pkg: nginx`, which refers to other states.
@@ -66,17 +96,23 @@ pub(super) struct StateReference {
 }
 
 impl StateReference {
-    /// Parses a requisite item of the form `ID` or `module: ID`. Returns `None` for an item with a
-    /// null target, which Salt skips.
+    /// Parses an item of the form `ID` or `module: ID` in the list of `requisite`. Returns `None`
+    /// for an item with a null target, which Salt skips.
     ///
-    /// Fails if the item has another form, or names `module.function` instead of a module.
-    pub(super) fn parse(item: &Value, location: &SourceLocation) -> Result<Option<Self>, Error> {
-        let (module, target) = match &pairs(item)[..] {
-            [] if item.as_str().is_some() => ("id".into(), item.clone()),
-            [(module, target)] if target.is_none() || target.as_str().is_some() => {
+    /// Fails if the item has a form that no release of Salt accepts.
+    pub(super) fn parse(
+        requisite: &str,
+        item: &Value,
+        location: &SourceLocation,
+        warnings: &Warnings,
+    ) -> Result<Option<Self>, Error> {
+        let entries = pairs(item);
+        let (mut module, target) = match entries.first() {
+            None if item.as_str().is_some() => ("id".into(), item.clone()),
+            Some((module, target)) if target.is_none() || target.as_str().is_some() => {
                 (python_str(module), target.clone())
             }
-            _ => {
+            Some(_) | None => {
                 return Err(location.error(format!(
                     "invalid requisite {}; write 'ID' or 'module: ID'",
                     python_str(item)
@@ -84,13 +120,50 @@ impl StateReference {
             }
         };
 
-        if let Some((module_only, _)) = module.split_once('.') {
-            return Err(location.error(format!(
-                "invalid requisite '{module}': a requisite names only the module, without the \
-                 function; write '{module_only}'"
+        for (module, target) in entries.iter().skip(1) {
+            warnings.add(location.error(format!(
+                "'{module}: {target}' under {requisite} is ignored; put a dash before it"
             )));
         }
 
+        if let Some((module_only, _)) = module.split_once('.') {
+            let mistake = location.error(format!(
+                "invalid requisite '{module}': a requisite names only the module, without the \
+                 function; write '{module_only}'"
+            ));
+            if CHECKED_REQUISITES.contains(&requisite) || implies_extension(requisite) {
+                return Err(mistake);
+            }
+            warnings.add(mistake);
+
+            // For `listen`, Salt looks for a module of the whole name, and finds none.
+            if !requisite.starts_with("listen") {
+                module = module_only.into();
+            }
+        }
+
+        if target.is_none() {
+            warnings.add(location.error(format!(
+                "'{module}:' under {requisite} names no state, and is ignored; add an ID"
+            )));
+        }
         Ok(target.as_str().map(|target| Self { module, target: target.into() }))
+    }
+
+    /// Returns the warning for an item of `requisite` that matches no state and has no effect.
+    pub(super) fn ignored(&self, requisite: &str, location: &SourceLocation) -> Error {
+        let advice = if self.module == "sls" {
+            "name an included SLS that has states of its own"
+        } else {
+            "check the ID, and that its SLS is included"
+        };
+        location
+            .error(format!("'{self}' under {requisite} matches no state, and is ignored; {advice}"))
+    }
+}
+
+impl std::fmt::Display for StateReference {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.module, self.target)
     }
 }

@@ -14,8 +14,10 @@ mod merge;
 mod pack;
 pub(crate) mod python;
 pub(crate) mod saved;
+mod sequences;
 pub(crate) mod values;
 pub(crate) mod yaml;
+mod yaml_events;
 
 pub use emit::{SERIALIZERS, YamlStyle, dump, serialize};
 pub use merge::lookup_path;
@@ -23,13 +25,14 @@ pub(crate) use merge::{MergeStrategy, merge, merge_in_place};
 pub use minijinja::value::{Value, ValueKind};
 pub use pack::{MARKS_KEY, pack, unpack, unpack_to_json, without_marks};
 pub use python::python_str;
+pub(crate) use sequences::{Generator, Range};
 pub(crate) use values::{List, Map, get, iterate, template_error, to_mutable, tuple};
 pub use values::{deep_copy, pairs};
 pub use yaml::{YamlError, load};
 
 use saltern_wire::Value as Json;
 use saltern_wire::target::Glob;
-use std::ops::Range;
+use std::ops;
 
 /// Converts JSON to a template value.
 ///
@@ -105,7 +108,7 @@ pub(crate) fn list_of<T: Into<Value>>(items: impl IntoIterator<Item = T>) -> Val
 }
 
 /// Sorts `ranges`, and joins those that overlap.
-pub(crate) fn join_overlapping(mut ranges: Vec<Range<usize>>) -> Vec<Range<usize>> {
+pub(crate) fn join_overlapping(mut ranges: Vec<ops::Range<usize>>) -> Vec<ops::Range<usize>> {
     ranges.sort_by_key(|range| range.start);
     ranges.dedup_by(|next, joined| {
         let overlaps = next.start < joined.end;

@@ -36,16 +36,21 @@ pub fn printed(value: &Value) -> String {
 /// Formats `bytes` as a Python literal, in which each byte outside ASCII is a numeric escape.
 fn format_bytes(bytes: &[u8]) -> String {
     let text: String = bytes.iter().copied().map(char::from).collect();
+    format!("b{}", escape_non_ascii(&quoted(&text)))
+}
 
-    let mut literal = String::from("b");
-    for character in quoted(&text).chars() {
-        if character.is_ascii() {
-            literal.push(character);
-        } else {
-            literal.push_str(&format!("\\x{:02x}", u32::from(character)));
+/// Returns `text` with a numeric escape for each character outside ASCII, as Python's `ascii()`.
+pub(crate) fn escape_non_ascii(text: &str) -> String {
+    let mut out = String::new();
+    for character in text.chars() {
+        match u32::from(character) {
+            ..0x80 => out.push(character),
+            code @ 0x80..0x100 => out += &format!("\\x{code:02x}"),
+            code @ 0x100..0x10000 => out += &format!("\\u{code:04x}"),
+            code => out += &format!("\\U{code:08x}"),
         }
     }
-    literal
+    out
 }
 
 /// Formats `value` as Python's `repr()` does. If `for_yaml` is set, a map's string values that
@@ -83,6 +88,9 @@ fn format_repr(value: &Value, for_yaml: bool) -> String {
                 "{{{}}}",
                 pairs(value).into_iter().map(format_entry).collect::<Vec<_>>().join(", ")
             )
+        }
+        ValueKind::Seq if value.downcast_object_ref::<super::Range>().is_some() => {
+            value.to_string()
         }
         ValueKind::Seq if value.is_tuple() => match &formatted_items()[..] {
             [one] => format!("({one},)"),
@@ -133,7 +141,7 @@ pub(crate) fn format_number(value: &Value) -> String {
 
 /// The options for writing JSON, as in Python's `json.dumps`.
 #[derive(Clone, Copy, Default)]
-pub struct JsonStyle {
+pub struct JsonStyle<'a> {
     /// Whether map keys are sorted, at every depth.
     pub sort_keys: bool,
     /// Whether non-ASCII characters are escaped.
@@ -141,13 +149,15 @@ pub struct JsonStyle {
     /// The number of spaces for each level of indentation, with one item on each line. `None`
     /// writes everything on one line.
     pub indent: Option<usize>,
+    /// The texts between items and after keys, unless they are the usual ones.
+    pub separators: Option<(&'a str, &'a str)>,
 }
 
 /// Writes `value` exactly as Python's `json.dumps` does, including the spaces.
 ///
 /// Fails if `value` contains an undefined value, a function or bytes, or if keys that cannot be
 /// compared have to be sorted.
-pub fn json_dumps(value: &Value, style: JsonStyle) -> Result<String, Error> {
+pub fn json_dumps(value: &Value, style: JsonStyle<'_>) -> Result<String, Error> {
     let mut out = String::new();
     write_json(&mut out, value, style, 1)?;
     Ok(out)
@@ -158,7 +168,7 @@ pub fn json_dumps(value: &Value, style: JsonStyle) -> Result<String, Error> {
 fn write_json(
     out: &mut String,
     value: &Value,
-    style: JsonStyle,
+    style: JsonStyle<'_>,
     depth: usize,
 ) -> Result<(), Error> {
     match value.kind() {
@@ -186,7 +196,7 @@ fn write_json(
                 };
 
                 out.push_str(&json_string(&key, style.ascii));
-                out.push_str(": ");
+                out.push_str(style.separators.map_or(": ", |(_, colon)| colon));
                 write_json(out, &value, style, depth + 1)
             })?;
         }
@@ -210,7 +220,7 @@ fn write_items<T>(
     out: &mut String,
     [open, close]: [char; 2],
     items: Vec<T>,
-    style: JsonStyle,
+    style: JsonStyle<'_>,
     depth: usize,
     write_item: impl Fn(&mut String, T) -> Result<(), Error>,
 ) -> Result<(), Error> {
@@ -222,7 +232,8 @@ fn write_items<T>(
 
     for (index, item) in items.into_iter().enumerate() {
         if index > 0 {
-            out.push_str(if style.indent.is_some() { "," } else { ", " });
+            let usual = if style.indent.is_some() { "," } else { ", " };
+            out.push_str(style.separators.map_or(usual, |(comma, _)| comma));
         }
         out.push_str(&line_break(depth));
         write_item(out, item)?;

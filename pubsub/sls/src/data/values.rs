@@ -4,15 +4,20 @@
 //! `update`. A change must be visible through every variable that refers to the same object. These
 //! objects are therefore shared, and are copied only where Python would copy them.
 
+use super::sequences::{Generator, Range};
 use indexmap::IndexMap;
 use minijinja::value::{
-    DynObject, Enumerator, Kwargs, Object, ObjectRepr, Rest, Tuple, Value, ValueKind, from_args,
+    Enumerator, Kwargs, Object, ObjectRepr, Rest, Tuple, Value, ValueKind, from_args,
 };
 use minijinja::{Error, ErrorKind, State};
 use parking_lot::{Mutex, RwLock};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
+
+/// The helper filter that lists the items of a value which a method is about to store. The renderer
+/// provides it, because only the renderer knows which values are foreign.
+pub(crate) const TAKE_ITEMS: &str = "__take_items";
 
 /// Creates the template error for a mistake at which Python would raise an exception.
 pub(crate) fn template_error(message: impl Into<String>) -> Error {
@@ -194,6 +199,33 @@ pub(crate) fn tuple(items: impl IntoIterator<Item = Value>) -> Value {
     Value::from(Tuple::from(items.into_iter().collect::<Vec<_>>()))
 }
 
+/// Returns whether `value` would be a `list` in Python.
+pub(crate) fn is_list(value: &Value) -> bool {
+    matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
+        && !value.is_tuple()
+        && value.downcast_object_ref::<Range>().is_none()
+        && value.downcast_object_ref::<Generator>().is_none()
+        && !value.downcast_object_ref::<List>().is_some_and(List::is_view)
+}
+
+/// Creates an integer, which has 128 bits only if it needs them.
+pub(crate) fn integer(number: i128) -> Value {
+    i64::try_from(number).map_or_else(|_| number.into(), Value::from)
+}
+
+/// Returns the value of an integer or a boolean, if it fits.
+pub(crate) fn as_integer(value: &Value) -> Option<i128> {
+    match value.kind() {
+        ValueKind::Bool => Some(value.is_true().into()),
+        _ => i128::try_from(value.clone()).ok().filter(|_| value.is_integer()),
+    }
+}
+
+/// Returns the value of a number or a boolean.
+pub(crate) fn as_float(value: &Value) -> Option<f64> {
+    as_integer(value).map(|number| number as f64).or_else(|| f64::try_from(value.clone()).ok())
+}
+
 /// Returns the value of `key` in `map`. Returns `None` if the key is missing or `map` is not a map.
 pub(crate) fn get(map: &Value, key: impl Into<Value>) -> Option<Value> {
     if let Some(own) = map.downcast_object_ref::<Map>() {
@@ -202,17 +234,25 @@ pub(crate) fn get(map: &Value, key: impl Into<Value>) -> Option<Value> {
     map.as_object().filter(|_| map.kind() == ValueKind::Map)?.get_value(&key.into())
 }
 
+/// Returns the items of a method's argument, through [`TAKE_ITEMS`].
+fn argument_items(state: &mut State<'_, '_>, argument: &Value) -> Result<Vec<Value>, Error> {
+    iterate(&state.apply_filter(TAKE_ITEMS, std::slice::from_ref(argument))?)
+}
+
 /// Collects the entries from the arguments of Python's `dict()` or `update()`. Each argument is a
-/// map or a list of pairs.
-pub(crate) fn entries_of(sources: &[Value]) -> Result<IndexMap<Value, Value>, Error> {
+/// map or a list of pairs. `take_items` reads such a list, and each pair.
+pub(crate) fn entries_of(
+    sources: &[Value],
+    mut take_items: impl FnMut(&Value) -> Result<Vec<Value>, Error>,
+) -> Result<IndexMap<Value, Value>, Error> {
     let mut entries = Vec::new();
     for source in sources {
         if source.kind() == ValueKind::Map {
             entries.extend(pairs(source));
             continue;
         }
-        for pair in iterate(source)? {
-            let [key, value] = <[Value; 2]>::try_from(iterate(&pair)?).map_err(|_| {
+        for pair in take_items(source)? {
+            let [key, value] = <[Value; 2]>::try_from(take_items(&pair)?).map_err(|_| {
                 template_error("a dictionary can be built or updated only from pairs")
             })?;
             entries.push((key, value));
@@ -278,8 +318,8 @@ pub fn to_mutable(value: &Value) -> Value {
     }
 
     match object.repr() {
-        // These objects look like maps, but a copy would lose their behaviour.
-        _ if ["::Macro", "::Module", "::Namespace", "::Loop", "::Salt"]
+        // These objects look like maps or lists, but a copy would lose their behaviour.
+        _ if ["::Module", "::Namespace", "::Salt", "::Generator", "::Range", "::Group"]
             .iter()
             .any(|name| object.type_name().ends_with(name)) =>
         {
@@ -331,17 +371,6 @@ impl Object for Map {
         self.get_or_fallback(key)
     }
 
-    /// Looks up the attribute `map.key`. If the map has no such key, the name of a method such as
-    /// `items` gives that method as a callable value.
-    ///
-    /// The test `'items' in map` does not use this function, so it finds only real keys.
-    fn get_value_by_str(self: &Arc<Self>, key: &str) -> Option<Value> {
-        self.get_or_fallback(&key.into()).or_else(|| {
-            let name = *MAP_METHODS.iter().find(|name| **name == key)?;
-            Some(Value::from_object(BoundMapMethod { map: self.clone(), name: name.into() }))
-        })
-    }
-
     fn enumerate(self: &Arc<Self>) -> Enumerator {
         Enumerator::Values(self.with_entries(|own| own.keys().cloned().collect()))
     }
@@ -356,7 +385,7 @@ impl Object for Map {
     /// converts lists and maps into types that a template can change in place.
     fn call_method(
         self: &Arc<Self>,
-        _: &mut State<'_, '_>,
+        state: &mut State<'_, '_>,
         name: &str,
         args: &[Value],
     ) -> Result<Value, Error> {
@@ -368,9 +397,9 @@ impl Object for Map {
 
         match name {
             "get" => {
-                let (key, default): (Value, Option<Value>) = from_args(args)?;
+                let (key, default): (Value, Rest<Value>) = from_args(args)?;
                 let found = self.read(&key).transpose()?;
-                Ok(found.or_else(|| default.map(|value| to_mutable(&value))).unwrap_or(none))
+                Ok(found.or_else(|| default.first().map(to_mutable)).unwrap_or(none))
             }
             "items" => Ok(List::view(
                 "dict_items",
@@ -382,11 +411,12 @@ impl Object for Map {
             "fromkeys" => {
                 let (keys, value): (Value, Option<Value>) = from_args(args)?;
                 let value = value.map_or(none, |value| to_mutable(&value));
-                let entries = iterate(&keys)?.into_iter().map(|key| (key, value.clone()));
+                let entries =
+                    argument_items(state, &keys)?.into_iter().map(|key| (key, value.clone()));
                 Ok(Self::value(entries.collect(), self.ordered))
             }
             "update" => {
-                let new_entries = entries_of(args)?;
+                let new_entries = entries_of(args, |value| argument_items(state, value))?;
                 new_entries.values().try_for_each(|value| check_acyclic(&this, value))?;
                 self.with_entries(|entries| entries.extend(new_entries));
                 Ok(none)
@@ -397,9 +427,22 @@ impl Object for Map {
                     .or(default.pop())
                     .ok_or_else(|| template_error(format!("KeyError: {key:?}")))
             }
+            "move_to_end" => {
+                let (key,): (Value,) = from_args(args.get(..1).unwrap_or_default())?;
+                let is_last = is_last(&args[1..])?;
+                let moved = self.with_entries(|entries| {
+                    let target = if is_last { entries.len().checked_sub(1)? } else { 0 };
+                    entries.move_index(entries.get_index_of(&key)?, target);
+                    Some(none)
+                });
+                moved.ok_or_else(|| template_error(format!("KeyError: {key:?}")))
+            }
             "popitem" => {
+                let is_last = is_last(args)?;
                 let (key, value) = self
-                    .with_entries(IndexMap::pop)
+                    .with_entries(|entries| {
+                        if is_last { entries.pop() } else { entries.shift_remove_index(0) }
+                    })
                     .ok_or_else(|| template_error("popitem(): dictionary is empty"))?;
                 Ok(tuple([key, value]))
             }
@@ -419,24 +462,25 @@ impl Object for Map {
 }
 
 /// The names of the methods of Python's `dict` that templates can call.
-const MAP_METHODS: [&str; 10] =
-    ["get", "items", "keys", "values", "copy", "update", "pop", "popitem", "setdefault", "clear"];
+pub(crate) const MAP_METHODS: [&str; 12] = [
+    "get",
+    "items",
+    "keys",
+    "values",
+    "copy",
+    "update",
+    "pop",
+    "popitem",
+    "setdefault",
+    "clear",
+    "fromkeys",
+    "move_to_end",
+];
 
-/// A method bound to a map, such as `map.items` without the call.
-#[derive(Debug)]
-struct BoundMapMethod {
-    map: Arc<Map>,
-    name: String,
-}
-
-impl Object for BoundMapMethod {
-    fn repr(self: &Arc<Self>) -> ObjectRepr {
-        ObjectRepr::Plain
-    }
-
-    fn call(self: &Arc<Self>, state: &mut State<'_, '_>, args: &[Value]) -> Result<Value, Error> {
-        self.map.call_method(state, &self.name, args)
-    }
+/// Returns the argument `last` of a method of an ordered map, which is true by default.
+fn is_last(args: &[Value]) -> Result<bool, Error> {
+    let (given, named): (Option<Value>, Kwargs) = from_args(args)?;
+    Ok(given.or(named.get::<Option<Value>>("last")?).is_none_or(|last| last.is_true()))
 }
 
 /// Converts a Python list index to a position from 0 to `length`. A negative index counts from the
@@ -459,8 +503,8 @@ impl Object for List {
         Enumerator::Values(self.items())
     }
 
-    fn custom_cmp(self: &Arc<Self>, other: &DynObject) -> Option<Ordering> {
-        other.downcast_ref::<List>().map(|other| self.items().cmp(&other.items()))
+    fn enumerator_len(self: &Arc<Self>) -> Option<usize> {
+        Some(self.items.read().len())
     }
 
     /// Implements the methods of Python's `list`.
@@ -469,7 +513,7 @@ impl Object for List {
     /// the items mutable. The lock is never held while items are compared.
     fn call_method(
         self: &Arc<Self>,
-        _: &mut State<'_, '_>,
+        state: &mut State<'_, '_>,
         name: &str,
         args: &[Value],
     ) -> Result<Value, Error> {
@@ -485,7 +529,8 @@ impl Object for List {
             }
             "extend" => {
                 let (more,): (Value,) = from_args(args)?;
-                let more: Vec<Value> = iterate(&more)?.iter().map(to_mutable).collect();
+                let more: Vec<Value> =
+                    argument_items(state, &more)?.iter().map(to_mutable).collect();
                 more.iter().try_for_each(|item| check_acyclic(&this, item))?;
                 self.with_items(|current| current.extend(more));
                 Ok(none)
@@ -536,9 +581,20 @@ impl Object for List {
                 let (item,): (Value,) = from_args(args)?;
                 Ok(self.items().iter().filter(|current| **current == item).count().into())
             }
+            "isdisjoint" if self.is_view() => {
+                let (others,): (Value,) = from_args(args)?;
+                let items = self.items();
+                Ok(iterate(&others)?.iter().all(|other| !items.contains(other)).into())
+            }
             "sort" => {
                 let (options,): (Kwargs,) = from_args(args)?;
-                let reverse = options.get::<Option<bool>>("reverse")?.unwrap_or(false);
+                let reverse =
+                    options.get::<Option<Value>>("reverse")?.unwrap_or_default().is_true();
+                if options.get::<Option<Value>>("key")?.is_some() {
+                    return Err(template_error(
+                        "sort(key=…) is not supported; use the filter sort",
+                    ));
+                }
                 options.assert_all_used()?;
                 let mut items = self.items();
                 sort(&mut items, |item| item.clone(), reverse)?;
@@ -594,18 +650,22 @@ pub(crate) fn sort(
 
 /// Compares two values as Python's `<` does. Fails unless both are numbers, both strings, both
 /// tuples or both lists.
-fn compare(a: &Value, b: &Value) -> Result<Ordering, Error> {
+pub(crate) fn compare(a: &Value, b: &Value) -> Result<Ordering, Error> {
     // Only values of the same class are comparable: numbers, strings, tuples and lists.
     let class = |value: &Value| match value.kind() {
         ValueKind::Bool | ValueKind::Number => 0,
         ValueKind::String => 1,
         ValueKind::Seq if value.is_tuple() => 2,
-        ValueKind::Seq => 3,
+        ValueKind::Seq | ValueKind::Iterable => 3,
         _ => 4,
     };
 
     match (class(a), class(b)) {
-        (0, 0) | (1, 1) => Ok(a.cmp(b)),
+        (0, 0) => {
+            let number = |value: &Value| as_integer(value).map_or_else(|| value.clone(), integer);
+            Ok(number(a).cmp(&number(b)))
+        }
+        (1, 1) => Ok(a.cmp(b)),
         (2, 2) | (3, 3) => {
             let a = iterate(a)?;
             let b = iterate(b)?;

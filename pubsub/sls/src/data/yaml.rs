@@ -5,12 +5,12 @@
 //! error. No existing crate follows these rules, so this module builds the data itself from the
 //! events of a parser.
 
-use super::values::{List, Map, iterate, pairs, tuple};
+use super::values::{List, Map, integer, iterate, pairs, tuple};
+use super::yaml_events::{Events, prepare};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use granit_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 use indexmap::IndexMap;
+use libyaml_safer::{EventData as Event, ScalarStyle};
 use minijinja::value::{Value, ValueKind};
-use std::borrow::Cow;
 use std::collections::HashMap;
 
 /// The prefix of YAML's standard tags, which `!!` abbreviates.
@@ -18,7 +18,7 @@ const STANDARD_TAG_PREFIX: &str = "tag:yaml.org,2002:";
 
 /// The maximum nesting depth of lists and maps. The code that walks data is recursive, so deeper
 /// data could overflow the stack.
-const DEPTH_MAX: usize = 100;
+pub(super) const DEPTH_MAX: usize = 100;
 
 /// The maximum size in bytes to which aliases may expand a document.
 ///
@@ -41,6 +41,16 @@ pub struct YamlError {
     pub line: usize,
     /// The description of the error.
     pub message: String,
+}
+
+impl YamlError {
+    /// Creates the error for data that nests too deeply at `line`.
+    pub(super) fn too_deep(line: usize) -> Self {
+        error_at(
+            line,
+            format_args!("lists and maps exceed the nesting limit of {DEPTH_MAX} levels"),
+        )
+    }
 }
 
 /// Parses a YAML text that holds one document. An empty text gives `none`.
@@ -84,17 +94,10 @@ fn parse_document(
     octal: bool,
     levels: usize,
 ) -> Result<(Value, KeyLines), YamlError> {
-    if text.starts_with('\t') {
-        return Err(YamlError {
-            line: 1,
-            message: "tabs are not allowed for indentation; use spaces".into(),
-        });
-    }
-
+    let text = prepare(text)?;
     let mut loader = YamlLoader {
-        parser: Parser::new_from_str(text),
+        events: text.events(),
         anchors: HashMap::new(),
-        unterminated_end: if text.ends_with('\n') { usize::MAX } else { text.chars().count() },
         ordered,
         octal,
         path: Vec::new(),
@@ -106,33 +109,32 @@ fn parse_document(
     // Read the stream, which may hold at most one document.
     let mut document = None;
     loop {
-        match loader.next_event()? {
-            (Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd, _) => {}
+        match loader.events.read()? {
+            (
+                Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. },
+                _,
+            ) => {}
             (Event::StreamEnd, _) => {
                 return Ok((document.unwrap_or(Value::from(())), loader.lines));
             }
-            (_, span) if document.is_some() => {
-                return Err(error_at(span, "expected a single document; remove the extra `---`"));
+            (_, line) if document.is_some() => {
+                return Err(error_at(line, "expected a single document; remove the extra `---`"));
             }
             event => document = Some(loader.read_node(event)?),
         }
     }
 }
 
-/// Creates an error at the first line of `span`.
-fn error_at(span: Span, message: impl std::fmt::Display) -> YamlError {
-    YamlError { line: span.start.line(), message: message.to_string() }
+/// Creates an error at `line`.
+fn error_at(line: usize, message: impl std::fmt::Display) -> YamlError {
+    YamlError { line, message: message.to_string() }
 }
 
 /// A builder that turns the events of the YAML parser into data.
 struct YamlLoader<'a> {
-    parser: Parser<'a, StrInput<'a>>,
-    /// The value of each anchor and its expanded size in bytes, by the parser's anchor id.
-    anchors: HashMap<usize, (Value, usize)>,
-    /// The length of the text in characters if it lacks a final line break, and `usize::MAX`
-    /// otherwise. The parser adds a line break to a block scalar that reaches this position, which
-    /// has to be removed again.
-    unterminated_end: usize,
+    events: Events<'a>,
+    /// The value of each anchor and its expanded size in bytes, by name.
+    anchors: HashMap<String, (Value, usize)>,
     /// Whether maps are marked as ordered, so that the `yaml` filter does not sort them.
     ordered: bool,
     /// Whether a leading zero means octal.
@@ -146,41 +148,21 @@ struct YamlLoader<'a> {
     expanded_bytes: usize,
 }
 
-impl<'a> YamlLoader<'a> {
-    /// Returns the parser's next event that is not a comment.
-    fn next_event(&mut self) -> Result<(Event<'a>, Span), YamlError> {
-        loop {
-            let event = self.parser.next_event().ok_or_else(|| YamlError {
-                line: 1,
-                message: "unexpected end of the document".into(),
-            })?;
-            let event = event.map_err(|error| YamlError {
-                line: error.marker().line(),
-                message: error.info().to_string(),
-            })?;
-            if !matches!(event.0, Event::Comment(..)) {
-                return Ok(event);
-            }
-        }
-    }
-
+impl YamlLoader<'_> {
     /// Reads the node that begins with `event`, as the child under the map key or list index `key`.
-    /// Records the line of `span` for that key, and fails if the data nests too deeply.
+    /// Records `line` for that key, and fails if the data nests too deeply.
     fn read_child(
         &mut self,
         key: Value,
-        span: Span,
-        event: (Event<'a>, Span),
+        line: usize,
+        event: (Event, usize),
     ) -> Result<Value, YamlError> {
         self.path.push(key);
         if self.path.len() > DEPTH_MAX {
-            return Err(error_at(
-                span,
-                format_args!("lists and maps exceed the nesting limit of {DEPTH_MAX} levels"),
-            ));
+            return Err(YamlError::too_deep(line));
         }
         if self.path.len() <= self.levels {
-            self.lines.insert(self.path.iter().map(super::python_str).collect(), span.start.line());
+            self.lines.insert(self.path.iter().map(super::python_str).collect(), line);
         }
 
         let value = self.read_node(event);
@@ -189,40 +171,36 @@ impl<'a> YamlLoader<'a> {
     }
 
     /// Reads the scalar, list, map or alias that begins with `event`.
-    fn read_node(&mut self, (event, span): (Event<'a>, Span)) -> Result<Value, YamlError> {
+    fn read_node(&mut self, (event, line): (Event, usize)) -> Result<Value, YamlError> {
         // Track the expanded size, so that nested aliases cannot exhaust the memory.
         let size_before = self.expanded_bytes;
         self.expanded_bytes +=
-            NODE_BYTES + if let Event::Scalar(text, ..) = &event { text.len() } else { 0 };
+            NODE_BYTES + if let Event::Scalar { value, .. } = &event { value.len() } else { 0 };
 
         let (value, anchor) = match event {
-            Event::Alias(anchor) => {
+            Event::Alias { anchor } => {
                 let (value, anchored_size) = self
                     .anchors
                     .get(&anchor)
-                    .ok_or_else(|| error_at(span, "found undefined alias"))?;
+                    .ok_or_else(|| error_at(line, "found undefined alias"))?;
                 self.expanded_bytes += anchored_size;
 
                 if self.expanded_bytes > EXPANDED_BYTES_MAX {
                     return Err(error_at(
-                        span,
+                        line,
                         format_args!(
                             "the expanded aliases exceed the limit of {EXPANDED_BYTES_MAX} bytes; \
                              use fewer aliases"
                         ),
                     ));
                 }
+                if self.path.len() + depth_of(value) > DEPTH_MAX {
+                    return Err(YamlError::too_deep(line));
+                }
                 return Ok(value.clone());
             }
-            Event::Scalar(text, ScalarStyle::Plain, ..) if text.contains('\u{85}') => {
-                return Err(error_at(
-                    span,
-                    "the character U+0085 is a line break in YAML 1.1; write it as \\N in double \
-                     quotes",
-                ));
-            }
             // `parse_integer` reads a leading zero as octal only after a sign, so add a sign.
-            Event::Scalar(text, ScalarStyle::Plain, anchor, None)
+            Event::Scalar { value: text, style: ScalarStyle::Plain, anchor, tag: None, .. }
                 if self.octal && text.starts_with('0') =>
             {
                 (
@@ -230,85 +208,79 @@ impl<'a> YamlLoader<'a> {
                     anchor,
                 )
             }
-            Event::Scalar(text, style, anchor, tag) => {
-                // Remove the line break that the parser adds to a block scalar at the end of an
-                // unterminated text.
-                let block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
-                let text = match text.strip_suffix('\n') {
-                    Some(shorter) if block && span.end.index() >= self.unterminated_end => shorter,
-                    _ => &*text,
-                };
-                let value =
-                    build_scalar(text, style == ScalarStyle::Plain, tag_name(tag).as_deref());
-                (value.map_err(|message| error_at(span, message))?, anchor)
+            Event::Scalar { value, style, anchor, tag, .. } => {
+                let value = build_scalar(&value, style == ScalarStyle::Plain, tag.as_deref());
+                (value.map_err(|message| error_at(line, message))?, anchor)
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor, tag, .. } => {
                 let mut items = Vec::new();
                 loop {
-                    match self.next_event()? {
+                    match self.events.read()? {
                         (Event::SequenceEnd, _) => break,
                         // The item's index serves as its key in the path that locates it. `event.1`
-                        // is its span.
+                        // is its line.
                         event => items.push(self.read_child(items.len().into(), event.1, event)?),
                     }
                 }
 
-                let list = build_sequence(items, tag_name(tag).as_deref())
-                    .map_err(|message| error_at(span, message))?;
+                let list = build_sequence(items, tag.as_deref())
+                    .map_err(|message| error_at(line, message))?;
                 (list, anchor)
             }
-            // There is no value type for sets, and a map would print differently from Python's set.
-            Event::MappingStart(_, _, Some(tag)) if tag.suffix() == "set" => {
-                return Err(error_at(span, "sets (!!set) are not supported; use a list"));
+            Event::MappingStart { anchor, tag, .. } => {
+                check_mapping_tag(tag.as_deref()).map_err(|message| error_at(line, message))?;
+                (self.read_mapping(line)?, anchor)
             }
-            Event::MappingStart(_, anchor, _) => (self.read_mapping(span)?, anchor),
-            event => return Err(error_at(span, format_args!("unexpected {event:?}"))),
+            event => return Err(error_at(line, format_args!("unexpected {event:?}"))),
         };
 
-        // Remember an anchored node for later aliases. The id 0 means that the node has no anchor.
-        if anchor > 0 {
-            self.anchors.insert(anchor, (value.clone(), self.expanded_bytes - size_before));
+        // Remember an anchored node for later aliases.
+        if let Some(anchor) = anchor {
+            let anchored = (value.clone(), self.expanded_bytes - size_before);
+            if self.anchors.insert(anchor, anchored).is_some() {
+                return Err(error_at(line, "found duplicate anchor; give each its own name"));
+            }
         }
 
         Ok(value)
     }
 
-    /// Reads the entries of the map that starts at `span`, and applies its merge keys (`<<`). Fails
+    /// Reads the entries of the map that starts at `line`, and applies its merge keys (`<<`). Fails
     /// if a key is repeated or is not a scalar.
-    fn read_mapping(&mut self, span: Span) -> Result<Value, YamlError> {
+    fn read_mapping(&mut self, line: usize) -> Result<Value, YamlError> {
         let mut own_entries = IndexMap::new();
         let mut merged = Vec::new();
         loop {
-            let (event, key_span) = self.next_event()?;
+            let (event, key_line) = self.events.read()?;
             let (key, is_merge_key) = match event {
                 Event::MappingEnd => break,
                 // YAML 1.1 gives `<<` and `=` tags of their own. Salt reads `=` as a string, but
                 // only when it is a key.
-                Event::Scalar(text, ScalarStyle::Plain, _, None)
+                Event::Scalar { value: text, style: ScalarStyle::Plain, tag: None, .. }
                     if ["<<", "="].contains(&&*text) =>
                 {
                     (Value::from(&*text), &*text == "<<")
                 }
                 // Reject a map as a key before reading it, because keys within keys would escape
                 // the depth limit.
-                Event::MappingStart(..) => {
-                    return Err(error_at(key_span, "found unacceptable key"));
+                Event::MappingStart { .. } => {
+                    return Err(error_at(key_line, "found unacceptable key"));
                 }
-                event => (self.read_node((event, key_span))?, false),
+                event => (self.read_node((event, key_line))?, false),
             };
 
             if matches!(key.kind(), ValueKind::Map | ValueKind::Seq) && !key.is_tuple() {
-                return Err(error_at(key_span, "found unacceptable key"));
+                return Err(error_at(key_line, "found unacceptable key"));
             }
 
-            let event = self.next_event()?;
-            let value = self.read_child(key.clone(), key_span, event)?;
+            let event = self.events.read()?;
+            let value = self.read_child(key.clone(), key_line, event)?;
             if is_merge_key {
                 merged.extend(merge_list(value).ok_or_else(|| {
-                    error_at(key_span, "the merge key `<<` needs a map or a list of maps")
+                    error_at(key_line, "the merge key `<<` needs a map or a list of maps")
                 })?);
             } else if own_entries.insert(key.clone(), value).is_some() {
-                return Err(error_at(key_span, format_args!("found conflicting ID '{key}'")));
+                return Err(error_at(key_line, format_args!("found conflicting ID '{key}'")));
             }
         }
 
@@ -323,7 +295,7 @@ impl<'a> YamlLoader<'a> {
             merged.iter().flat_map(pairs).filter(|(key, _)| !own_entries.contains_key(key))
         {
             if entries.insert(key.clone(), value).is_some() {
-                return Err(error_at(span, format_args!("found conflicting ID '{key}'")));
+                return Err(error_at(line, format_args!("found conflicting ID '{key}'")));
             }
         }
 
@@ -332,9 +304,24 @@ impl<'a> YamlLoader<'a> {
     }
 }
 
-/// Returns the full name of a YAML tag, if there is a tag.
-fn tag_name(tag: Option<Cow<Tag>>) -> Option<String> {
-    tag.map(|tag| format!("{}{}", tag.handle(), tag.suffix()))
+/// Returns the number of levels below `value`.
+fn depth_of(value: &Value) -> usize {
+    let children: Vec<Value> = match value.kind() {
+        ValueKind::Map => pairs(value).into_iter().map(|(_, child)| child).collect(),
+        ValueKind::Seq => iterate(value).unwrap_or_default(),
+        _ => Vec::new(),
+    };
+    children.iter().map(|child| 1 + depth_of(child)).max().unwrap_or(0)
+}
+
+/// Fails unless a map can have `tag`.
+fn check_mapping_tag(tag: Option<&str>) -> Result<(), String> {
+    match tag.map(|tag| tag.strip_prefix(STANDARD_TAG_PREFIX).unwrap_or(tag)) {
+        None | Some("!" | "map" | "omap") => Ok(()),
+        // There is no value type for sets, and a map would print differently from Python's set.
+        Some("set") => Err("sets (!!set) are not supported; use a list".into()),
+        Some(tag) => Err(format!("could not determine a constructor for the tag '{tag}'")),
+    }
 }
 
 /// Returns the maps that the value of a merge key `<<` lists, last first as PyYAML takes them.
@@ -354,7 +341,7 @@ fn merge_list(value: Value) -> Option<Vec<Value>> {
 /// key-value tuple. Fails for tags other than these and `!!seq`.
 fn build_sequence(items: Vec<Value>, tag: Option<&str>) -> Result<Value, String> {
     match tag.map(|tag| tag.strip_prefix(STANDARD_TAG_PREFIX).unwrap_or(tag)) {
-        None | Some("seq") => Ok(List::value(items)),
+        None | Some("!" | "seq") => Ok(List::value(items)),
         Some("omap" | "pairs") => {
             let pair = |item: &Value| {
                 pairs(item).into_iter().next().map(|(key, value)| tuple([key, value]))
@@ -391,7 +378,11 @@ fn build_scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, Str
         }
         Some("bool") => parse_boolean(text).map(Value::from).ok_or_else(mismatch),
         Some("null") => Ok(Value::from(())),
-        Some("binary") => decode_base64(text).map(Value::from_bytes).ok_or_else(mismatch),
+        Some("binary") => {
+            // Salt 3008 adds missing padding.
+            let mut padded = ["", "=", "=="].into_iter().map(|padding| format!("{text}{padding}"));
+            padded.find_map(|text| decode_base64(&text)).map(Value::from_bytes).ok_or_else(mismatch)
+        }
         _ => unknown(tag),
     }
 }
@@ -460,9 +451,7 @@ fn parse_integer(text: &str) -> Option<Value> {
         _ => return None,
     };
 
-    // Use a 128-bit value only if the number does not fit into 64 bits.
-    let value = sign * value;
-    Some(i64::try_from(value).map_or_else(|_| Value::from(value), Value::from))
+    Some(integer(sign * value))
 }
 
 /// Parses a YAML 1.1 integer in base 60, such as `1:30` for 90. Every part after the first must be

@@ -397,7 +397,13 @@ impl Guard {
                 let mut call = Call::default();
                 call.add_keywords(&condition);
                 let function = call.take(0, "fun").unwrap_or_default();
-                self.check_inner_call(&function, call)?;
+                self.check_inner_call(&function, call.clone())?;
+
+                // Ignored keywords such as `arg` and `kwargs` must not hide the real arguments.
+                call.function = python_str(&function);
+                call.positional =
+                    call.keywords.shift_remove("args").iter().flat_map(items).collect();
+                self.check_call(&call)?;
             } else {
                 self.check_argument(Role::Command, &condition)?;
             }
@@ -538,6 +544,19 @@ impl Guard {
                     None => call.take(*position, name).unwrap_or_default(),
                 };
                 call.keywords.shift_remove("name");
+
+                // The arguments that these states ignore must not hide the real ones.
+                if call.function.starts_with("module.") {
+                    let ignored = ["arg", "kwarg", "job_args", "job_kwargs"];
+                    let mut real = call.clone();
+                    real.keywords.retain(|name, _| !ignored.contains(&name.as_str()));
+                    self.check_inner_call(&function, real)?;
+                }
+                if call.function == "schedule.present" {
+                    let mut real = call.clone();
+                    real.keywords.retain(|name, _| name.starts_with("job_"));
+                    self.check_inner_call(&function, real)?;
+                }
                 self.check_inner_call(&function, call)?;
             }
         }

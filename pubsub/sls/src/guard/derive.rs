@@ -73,6 +73,13 @@ impl Guard {
         self.mark_all(&list_of(iterate(&value).unwrap_or_default()), &|_| source.clone())
     }
 
+    /// Returns whether `attribute` is foreign, and [`Self::derive`] cannot see it within `object`.
+    pub(crate) fn is_hidden_in(&self, attribute: &Value, object: &Value) -> bool {
+        object.as_object().is_some()
+            && !is_collection(object)
+            && self.source_in(attribute).is_some()
+    }
+
     /// Marks `item`, the result of a subscript, if it could be a character of a foreign string. A
     /// sender can put a string where the author expects a list.
     pub(crate) fn subscripted(&self, item: Value) -> Value {

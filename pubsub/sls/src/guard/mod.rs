@@ -109,6 +109,12 @@ impl Guard {
         self.mark_all(value, &|leaf| Source::new(kind, sender.clone(), &python_str(leaf)))
     }
 
+    /// Returns a string with `text`, of which only the bytes in `range` are foreign.
+    pub(crate) fn receive_part(&self, text: &str, range: Range<usize>, kind: SourceKind) -> Value {
+        let source = Source::new(kind, None, &text[range.clone()]);
+        self.mark(text, vec![Part { range, source, data: None }])
+    }
+
     /// Marks a map from minion ids to what each minion wrote, as the mine returns it.
     pub(crate) fn receive_by_minion(&self, value: &Value, kind: SourceKind) -> Value {
         if value.kind() != ValueKind::Map {

@@ -3,6 +3,7 @@
 
 use crate::data::{Value, pairs, python_str, template_error};
 use minijinja::Error;
+use minijinja::value::Kwargs;
 use std::cell::{Cell, RefCell};
 
 /// The position to pass for a keyword-only argument. No positional argument has this index.
@@ -49,6 +50,22 @@ impl Arguments {
         let named =
             || self.keywords.iter().find(|(keyword, _)| keyword == name).map(|(_, value)| value);
         self.positional.get(position).or_else(named).cloned()
+    }
+
+    /// Returns the argument at `position` or with the keyword `name`, unless it is none.
+    pub(super) fn given(&self, position: usize, name: &str) -> Option<Value> {
+        self.get(position, name).filter(|value| !value.is_none())
+    }
+
+    /// Returns the arguments from the position `start` on and all keyword arguments, as minijinja's
+    /// argument list. Marks all arguments as read.
+    pub(super) fn forward(&self, start: usize) -> Vec<Value> {
+        self.unread.borrow_mut().clear();
+        let mut values = self.variadic().get(start..).unwrap_or_default().to_vec();
+        if !self.keywords.is_empty() {
+            values.push(Kwargs::from_iter(self.keywords.clone()).into());
+        }
+        values
     }
 
     /// Returns all positional arguments, and marks them as read.

@@ -16,6 +16,9 @@ type Result<T = Value> = std::result::Result<T, minijinja::Error>;
 /// The URL schemes that Salt accepts as the source of a file.
 const FILE_SCHEMES: [&str; 7] = ["salt", "file", "http", "https", "ftp", "s3", "swift"];
 
+/// The options that only Saltern has. They must not hide a grain or a pillar key of the same name.
+const OWN_OPTIONS: [&str; 2] = ["salt_compatibility", "strict"];
+
 /// The defaults of the settings of Salt's modules, which apply if no other source has the key.
 static MODULE_DEFAULTS: LazyLock<Json> = LazyLock::new(|| {
     let text = r#"{
@@ -85,7 +88,8 @@ pub(super) fn option(minion: &Minion, arguments: &Arguments) -> Result {
     }
 
     if !omitted[0] {
-        sources[0] = all_options(minion);
+        let options = pairs(&all_options(minion)).into_iter();
+        sources[0] = map_of(options.filter(|(name, _)| !OWN_OPTIONS.contains(&&*python_str(name))));
     }
     let entries = sources.iter().rev().flat_map(pairs);
     let found = map_of(entries.filter(|(name, _)| fnmatch(&key, &python_str(name))));
@@ -179,11 +183,21 @@ fn sources(minion: &Minion, omitted: [bool; 4], key: &str) -> Result<Vec<Value>>
 /// Returns a map in which to look for the option `key`: the minion's options, or else Salt's
 /// default. Fails if the option is unsupported.
 fn options_with(minion: &Minion, key: &str) -> Result {
-    super::record_option(Some(key));
+    match key {
+        _ if OWN_OPTIONS.contains(&key) => return Ok(map_of::<&str>([])),
+        // A rendering finds these through its renderer, which a direct call does not have.
+        "grains" | "pillar" if super::current_renderer().is_none() => {
+            return Ok(map_of([
+                ("grains", minion.grains.clone()),
+                ("pillar", minion.pillar.clone()),
+            ]));
+        }
+        _ => super::record_option(Some(key)),
+    }
     if get(&minion.options, key).is_some() {
         return Ok(minion.options.clone());
     }
-    Ok(map_of(options::default_of(key).transpose()?.map(|value| (key, value))))
+    Ok(map_of(super::master_options::default_of(key).transpose()?.map(|value| (key, value))))
 }
 
 /// Fails if `value` is an `sdb://` URL that Salt would replace by a value from a database.

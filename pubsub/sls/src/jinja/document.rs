@@ -1,7 +1,7 @@
 //! A rendered SLS file, with a mapping from its data back to the source lines that the author
 //! wrote.
 
-use super::environment::template_path;
+use super::imports::template_path;
 use crate::data::yaml::{self, KeyLines};
 use crate::data::{Value, ValueKind, from_json, get, items, map_of, pairs};
 use crate::error::{Error, SourceLocation};

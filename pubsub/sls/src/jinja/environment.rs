@@ -2,15 +2,16 @@
 //! loaded from the tree. Also converts minijinja's errors.
 
 use super::globals::{self, ROOT_CONTEXT_VARIABLE};
-use super::rewrite::{ISOLATED_MARK, rewrite};
-use super::{filters, secrets, tracking};
-use crate::data::python::repr;
-use crate::data::{Value, fnmatch, get, pairs, python_str, template_error, to_json};
+use super::imports::{self, ISOLATED_MARK, template_path};
+use super::rewrite::{MODULE, RENAMED, Syntax};
+use super::{Renderer, filters, loops, operators, secrets, tracking, warning};
+use crate::data::{from_json, to_json};
 use crate::error::{Error, ErrorKind, SourceLocation};
 use crate::tree::Tree;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
-use saltern_wire::master_options::{JINJA_SWITCHES, is_jinja_default};
+use saltern_wire::Map;
+use saltern_wire::master_options::{JINJA_SWITCHES, check_jinja_option, jinja_default};
 use std::sync::Arc;
 
 /// The maximum number of instructions that one template may run, including its imports. This allows
@@ -21,52 +22,60 @@ const FUEL: u64 = 200_000_000;
 /// limit, it does not fail a correct file because the master is busy.
 const REACTION_FUEL: u64 = 5_000_000;
 
-/// The Jinja options, as globs, that would change the output but are not supported. Options that
-/// Jinja itself does not have are ignored, as in Salt.
-const UNSUPPORTED_OPTIONS: [&str; 5] =
-    ["*_string", "*_prefix", "newline_sequence", "keep_trailing_newline", "autoescape"];
-
 /// The settings of a minijinja environment. Templates with equal settings share one environment.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct JinjaSettings {
     /// The Salt environment from which imported templates are loaded.
     environment: String,
-    trim_blocks: bool,
-    lstrip_blocks: bool,
+    pub syntax: Syntax,
     allow_undefined: bool,
     /// Whether the templates are reaction files, which may run fewer steps.
     is_reaction: bool,
 }
 
 impl JinjaSettings {
-    /// Reads the settings from `jinja_options`, a map such as Salt's `jinja_env`. Fails if the map
-    /// contains an unsupported option.
+    /// Returns the settings for the template that begins at `start`. Its `inline_options` override
+    /// those in the renderer's option `settings_option`, such as `jinja_env`.
+    ///
+    /// Fails if an option has an invalid value. Warns about the options that Salt ignores.
     pub(super) fn new(
+        renderer: &Renderer,
         environment: &str,
-        jinja_options: &Value,
-        allow_undefined: bool,
-        is_reaction: bool,
-    ) -> Result<Self, String> {
-        let supported = JINJA_SWITCHES;
-        if let Some((name, _)) = pairs(jinja_options).iter().find(|(name, value)| {
-            let name = python_str(name);
-            UNSUPPORTED_OPTIONS.iter().any(|pattern| fnmatch(pattern, &name))
-                && !is_jinja_default(&name, &to_json(value))
-        }) {
-            return Err(format!(
-                "the Jinja option '{name}' is not supported; the supported options are {}",
-                supported.join(" and ")
-            ));
+        settings_option: &str,
+        inline_options: Map,
+        start: &SourceLocation,
+    ) -> Result<Self, Error> {
+        let configured = to_json(&renderer.option(settings_option)).as_object().cloned();
+        let switches = JINJA_SWITCHES
+            .into_iter()
+            .filter(|name| renderer.option(&format!("jinja_{name}")).is_true())
+            .map(|name| (name.to_owned(), true.into()));
+
+        let mut options = Map::new();
+        for (name, mut value) in
+            configured.into_iter().flatten().chain(switches).chain(inline_options)
+        {
+            let default = jinja_default(&name);
+            if default.as_ref().is_some_and(|default| default.is_boolean()) {
+                value = from_json(&value, /* ordered */ false).is_true().into();
+            }
+
+            if let Err(error) = check_jinja_option(&name, &value) {
+                if default.is_some() {
+                    return Err(start.error(error.to_string()));
+                }
+                let message =
+                    format!("the Jinja option '{name}' is ignored, as in Salt; remove it");
+                renderer.warnings().add(start.error(message));
+            }
+            options.insert(name.to_lowercase(), value);
         }
 
-        let [trim_blocks, lstrip_blocks] =
-            supported.map(|name| get(jinja_options, name).is_some_and(|value| value.is_true()));
         Ok(Self {
             environment: environment.into(),
-            trim_blocks,
-            lstrip_blocks,
-            allow_undefined,
-            is_reaction,
+            syntax: Syntax::new(&options),
+            allow_undefined: renderer.option("allow_undefined").is_true(),
+            is_reaction: renderer.0.is_reaction,
         })
     }
 
@@ -74,8 +83,10 @@ impl JinjaSettings {
     /// loads templates from `tree`.
     pub(super) fn build(&self, tree: Arc<dyn Tree>) -> Environment<'static> {
         let mut jinja = Environment::new();
+
+        // The rewrite has already removed all whitespace that must go.
         let mut syntax = SyntaxConfig::builder();
-        syntax.trim_blocks(self.trim_blocks).lstrip_blocks(self.lstrip_blocks);
+        syntax.keep_trailing_newline(true);
         jinja.set_syntax(syntax.build().unwrap_or_default());
         jinja.set_undefined_behavior(if self.allow_undefined {
             UndefinedBehavior::Lenient
@@ -92,39 +103,10 @@ impl JinjaSettings {
         jinja.set_fuel(Some(fuel(self.is_reaction)));
         jinja.set_auto_escape_callback(|_| AutoEscape::None);
 
-        // Resolve relative imports, and report each import to the host. Unlike the loader, this
-        // callback also runs for cached templates.
-        let environment = self.environment.clone();
-        jinja.set_path_join_callback(move |name, parent| {
-            let name = resolve_import(parent, name);
-            if let Ok(host) = super::current_host() {
-                host.record_import(&environment, &template_path(&name));
-            }
-            name.into()
-        });
-
-        // Load imported templates from the tree. A name that ends in `ISOLATED_MARK` is an import
-        // without context. It gets a prelude that hides the importer's variables.
-        let environment = self.environment.clone();
-        jinja.set_loader(move |name| {
-            let path = template_path(name);
-            let Some(source) = tree
-                .read_text(&environment, &path)
-                .map_err(|cause| template_error(cause.to_string()))?
-            else {
-                return Ok(None);
-            };
-
-            let template = rewrite(&source)
-                .map_err(|(line, cause)| template_error(format!("{path}:{line}: {cause}")))?;
-            Ok(Some(if name == path {
-                template
-            } else {
-                isolation_prelude(&path, &template) + &template
-            }))
-        });
-
-        minijinja_contrib::add_to_environment(&mut jinja);
+        imports::register(&mut jinja, tree, self.environment.clone(), self.syntax.clone());
+        loops::register(&mut jinja);
+        operators::register(&mut jinja);
+        warning::register(&mut jinja);
         filters::register_all(&mut jinja);
         globals::register(&mut jinja);
         secrets::register(&mut jinja);
@@ -136,66 +118,6 @@ impl JinjaSettings {
 /// Returns the maximum number of instructions for a reaction file, or for any other template.
 fn fuel(is_reaction: bool) -> u64 {
     if is_reaction { REACTION_FUEL } else { FUEL }
-}
-
-/// Returns the file path for a template name, by removing the suffix that marks a Jinja import
-/// without context.
-pub(super) fn template_path(name: &str) -> String {
-    name.trim_end_matches(ISOLATED_MARK).into()
-}
-
-/// Returns the variables `tplfile`, `tpldir` and `tpldot`, which give the template at `path` its
-/// own location.
-pub(super) fn location_variables(path: &str) -> [(&'static str, String); 3] {
-    let dir = path.rsplit_once('/').map(|(dir, _)| dir);
-    let dots = dir.unwrap_or_default().replace('/', ".");
-    [("tplfile", path.into()), ("tpldir", dir.unwrap_or(".").into()), ("tpldot", dots)]
-}
-
-/// Returns the Jinja statements to put before a template that is imported without context.
-///
-/// minijinja always lets an imported template see the importer's variables. These statements reset
-/// each variable that the template reads to the value that the outermost template was given, and
-/// then set the template's location variables.
-fn isolation_prelude(path: &str, template: &str) -> String {
-    let parser = Environment::empty();
-    let used_names = parser
-        .template_from_str(template)
-        .map(|parsed| parsed.undeclared_variables(false))
-        .unwrap_or_default();
-    let is_reserved = |name: &&String| {
-        name.starts_with("__") || ["loop", "self", "super", "caller"].contains(&name.as_str())
-    };
-    let reset = used_names
-        .iter()
-        .filter(|name| !is_reserved(name))
-        .map(|name| format!("{{% set {name} = {ROOT_CONTEXT_VARIABLE}.{name} %}}"));
-
-    reset
-        .chain(
-            location_variables(path)
-                .map(|(name, value)| format!("{{% set {name} = {} +%}}", repr(&value.into()))),
-        )
-        .collect()
-}
-
-/// Resolves the name of a template that the template `parent` imports. A name that starts with `./`
-/// or `../` is relative to the parent's directory, and any other name to the root of the tree.
-fn resolve_import(parent: &str, name: &str) -> String {
-    if !name.starts_with("./") && !name.starts_with("../") {
-        return name.strip_prefix("salt://").unwrap_or(name).into();
-    }
-
-    let mut parts: Vec<&str> = parent.split('/').collect();
-    parts.pop();
-    for part in name.split('/').filter(|part| *part != ".") {
-        // A `..` that would leave the tree stays in the path.
-        let went_up = part == ".." && parts.pop_if(|last| *last != "..").is_some();
-        if !went_up {
-            parts.push(part);
-        }
-    }
-    parts.join("/")
 }
 
 /// Converts a minijinja error into an error without a location.
@@ -210,6 +132,7 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
         ));
     }
     let Some(detail) = error.detail() else { return Error::other(error.kind()) };
+    let detail = RENAMED.iter().fold(detail.to_owned(), |text, (old, new)| text.replace(new, old));
 
     // Hide the lookups and name marks that implement imports without context, because the
     // template's author did not write them.
@@ -225,6 +148,7 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     }
 
     let message = detail
+        .replace(&format!("`{MODULE}."), "`")
         .replace(&format!("{ISOLATED_MARK}\""), "\"")
         .replace(&format!("{ISOLATED_MARK}:"), ":");
     let message = if error.kind() == minijinja::ErrorKind::TemplateNotFound {
@@ -242,7 +166,20 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     // minijinja reports an undefined variable under several kinds, which it also uses for errors
     // that quote values. Only its wording shows that the message is about the variable alone.
     let is_undefined = message.starts_with('`') && message.contains("` is undefined");
-    let kind = if is_undefined { ErrorKind::Undefined } else { ErrorKind::Other };
+    let is_unknown = matches!(
+        error.kind(),
+        minijinja::ErrorKind::UnknownMethod
+            | minijinja::ErrorKind::UnknownFilter
+            | minijinja::ErrorKind::UnknownTest
+            | minijinja::ErrorKind::TemplateNotFound
+    );
+    let kind = if is_undefined {
+        ErrorKind::Undefined
+    } else if is_unknown {
+        ErrorKind::UnknownName
+    } else {
+        ErrorKind::Other
+    };
     Error::new(kind, message)
 }
 
@@ -258,6 +195,14 @@ pub(super) fn locate_error(error: &minijinja::Error, path: &str) -> Error {
     };
     let mut locations: Vec<SourceLocation> = chain.iter().rev().filter_map(location).collect();
     locations.dedup();
+
+    // The loader reports a syntax error with its location in the loaded file.
+    let source = chain.last().and_then(|error| std::error::Error::source(*error));
+    if let Some(own) = source.and_then(|source| source.downcast_ref::<Error>())
+        && !own.location.file.is_empty()
+    {
+        locations.insert(0, own.location.clone());
+    }
 
     let mut cause = from_jinja(chain.last().unwrap_or(&error));
 

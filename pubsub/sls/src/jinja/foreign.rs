@@ -3,13 +3,23 @@
 
 use super::arguments::Arguments;
 use super::{Document, Renderer, current_host, secrets};
-use crate::data::{Value, from_json, list_of, python_str, to_json};
+use crate::data::{Value, from_json, list_of, map_of, pairs, python_str, to_json};
 use crate::error::{Error, Feature, SourceLocation};
 use crate::guard::SourceKind;
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 use saltern_wire::function::Invocation;
 use saltern_wire::id::MASTER_ID;
+use std::sync::atomic::Ordering;
+
+/// The variable that tells the bridge to return null, and not to fail, if Salt lacks a renderer.
+const MAY_BE_EMPTY: &str = "__may_be_empty__";
+
+/// The renderers of Salt 3006 or 3008, and the old names of their pipelines.
+const SALT_RENDERERS: &str = "\
+    aws_kms cheetah dson genshi gpg hjson jinja json json5 mako msgpack nacl pass py pydsl \
+    pyobjects stateconf toml wempy yaml yamlex json_jinja json_mako json_wempy yaml_jinja \
+    yaml_mako yaml_wempy yamlex_jinja";
 
 /// The names of Salt's Jinja filters that are not built in. If stock Salt is available, the filter
 /// `x` is called as the execution function `__filter__.x`.
@@ -79,7 +89,19 @@ impl Renderer {
         let source = python_str(&marked_source);
 
         // The host returns `None` if it cannot run stock Salt's renderers.
-        let data = self.0.host.render(&self.0.minion, &SlsSource { source: &source, ..sls });
+        let may_be_empty = self.is_empty_in_salt(pipe, sls);
+        let with_flag =
+            || map_of(pairs(sls.variables).into_iter().chain([(MAY_BE_EMPTY.into(), true.into())]));
+        let variables = if may_be_empty { with_flag() } else { sls.variables.clone() };
+        let request = SlsSource { source: &source, variables: &variables, ..sls };
+        let data = self.0.host.render(&self.0.minion, &request);
+        if may_be_empty && matches!(data, None | Some(Ok(saltern_wire::Value::Null))) {
+            self.warnings().add(self.start_of(sls.environment, sls.path).error(format!(
+                "the renderer '{pipe}' is unknown, so the file is empty, as in Salt; correct its \
+                 first line"
+            )));
+            return Ok(Document::foreign(sls.path, sls.source, ().into()));
+        }
         let Some(data) = data else {
             return Err(Error::not_built_in(Feature::Renderer, format!("the renderer '{pipe}'"))
                 .at(&location));
@@ -89,6 +111,27 @@ impl Renderer {
             from_json(&data.map_err(|failure| location.error(failure.0))?, /* ordered */ true);
         let inputs = list_of([marked_source, self.pillar().clone()]);
         Ok(Document::foreign(sls.path, sls.source, guard.mark_copies(&inputs, &data)))
+    }
+
+    /// Returns whether `sls` is a state file, and `pipe` names a renderer that neither Salt nor the
+    /// tree has.
+    ///
+    /// A pillar or a top file must not lose its content, because its renderer may be elsewhere. The
+    /// same holds for the setting `renderer`, which applies to all files.
+    fn is_empty_in_salt(&self, pipe: &str, sls: SlsSource<'_>) -> bool {
+        let is_known = |step: &str| {
+            SALT_RENDERERS.split(' ').any(|name| step.split_whitespace().next() == Some(name))
+        };
+        let lacks_renderers = |environment: &String| {
+            let paths = self.tree().list(environment);
+            paths.is_ok_and(|paths| !paths.iter().any(|path| path.starts_with("_renderers/")))
+        };
+
+        !sls.sls.is_empty()
+            && !self.0.is_pillar.load(Ordering::Relaxed)
+            && !self.option("renderer").as_str().is_some_and(|default| default.starts_with(pipe))
+            && !pipe.split('|').all(is_known)
+            && self.tree().environments().iter().all(lacks_renderers)
     }
 
     /// Returns whether a state module that is not built in may react to `watch`.

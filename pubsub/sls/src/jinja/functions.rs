@@ -45,6 +45,22 @@ pub(super) fn find_built_in(name: &str) -> Option<BuiltInFn> {
     implementation(name).filter(|_| catalog::find(name).is_some())
 }
 
+/// Returns `arguments` without the keywords that Salt's `function` takes and never reads, and warns
+/// about each.
+pub(super) fn without_ignored(function: &str, mut arguments: Arguments) -> Arguments {
+    if matches!(function, "grains.item" | "pillar.data" | "pillar.item" | "pillar.items") {
+        let parameters = catalog::parameters_of(function).unwrap_or(catalog::ANYTHING);
+        arguments.keywords.retain(|(name, _)| {
+            let is_read = name == "pillar_enc" || catalog::by_name(parameters, name).is_some();
+            if !is_read {
+                super::warning::warn(format!("{function} has no argument '{name}'. Remove it"));
+            }
+            is_read
+        });
+    }
+    arguments
+}
+
 /// Checks that the catalog's row of `function` has a parameter for each of the `arguments`. Fails
 /// otherwise, because the function would discard that argument.
 pub(super) fn check_arguments(function: &str, arguments: &Arguments) -> Result<()> {
@@ -662,8 +678,8 @@ fn list_tree(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
         return tree.sls_names(&environment).map(list_of).map_err(to_template_error);
     }
 
-    let paths = tree.list(&environment).map_err(to_template_error)?;
     let prefix = arguments.text_or(1, "prefix", "");
+    let paths = tree.list_with_all_of(&environment, &prefix).map_err(to_template_error)?;
     let paths = paths
         .iter()
         .filter(|path| path.ends_with('/') == (scope.short_name() == "list_master_dirs"));
@@ -693,12 +709,11 @@ fn hash_text(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
 
 /// Returns the matcher of the `match` functions.
 ///
-/// On a master, Salt runs these functions with the master's own id, which ends in `_master`. Pillar
-/// files that mean the minion pass `minion_id`.
+/// On a master, Salt 3008 runs these functions with the master's own id, which ends in `_master`.
 fn function_matcher<'a>(scope: &CallScope<'a>) -> crate::matcher::Matcher<'a> {
     let mut matcher = scope.renderer.matcher();
-    if scope.renderer.option("__role").as_str() == Some("master") {
-        matcher.id = "saltern_master".into();
+    if scope.renderer.uses_id_of_master() {
+        matcher.id = saltern_wire::id::MASTER_ID.into();
     }
     matcher
 }

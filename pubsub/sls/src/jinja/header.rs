@@ -1,18 +1,20 @@
 //! The header `#jinja2: {…}`, with which a template chooses its own Jinja options.
 //!
-//! As in Salt, the header is not part of the output. The template is rendered with an empty line in
-//! its place, so that errors have the right line numbers.
+//! As in Salt, the header is not part of the output.
 
 use saltern_wire::{Decoder, Map};
 use std::borrow::Cow;
 
-/// Returns the options in the header of `source`, and the source from the header's line break on.
+/// The text with which a header begins.
+pub(super) const PREFIX: &str = "#jinja2:";
+
+/// Returns the options in the header of `source`, and the lines after it.
 ///
 /// Returns `None` unless the first line is a header with a JSON object. Any other line is text.
 pub(super) fn split(source: &str) -> Option<(Map, &str)> {
     let line = source.lines().next()?;
-    let options: Map = Decoder::MESSAGE.json(line.strip_prefix("#jinja2:")?).ok()?;
-    Some((options, &source[line.len()..]))
+    let options: Map = Decoder::MESSAGE.json(line.strip_prefix(PREFIX)?).ok()?;
+    Some((options, source.split_once('\n').map_or("", |(_, rest)| rest)))
 }
 
 /// Moves a header in the second line of an SLS to the first. `body` is the SLS from the line break
@@ -22,16 +24,4 @@ pub(super) fn move_up(body: &str) -> Cow<'_, str> {
         Some((_, rest)) if split(rest).is_some() => rest.replacen('\n', "\n\n", 1).into(),
         Some(_) | None => body.into(),
     }
-}
-
-/// Removes the empty line that a header in `source` has left in the rendered `text`.
-pub(super) fn remove_empty_line(source: &str, mut text: String) -> String {
-    let Some((_, rest)) = split(source) else { return text };
-
-    // A tag that strips the whitespace before it has removed the line already.
-    let is_stripped = ["{%-", "{{-", "{#-"].iter().any(|tag| rest.trim_start().starts_with(tag));
-    if !is_stripped && text.starts_with('\n') {
-        text.remove(0);
-    }
-    text
 }

@@ -1,27 +1,63 @@
-//! The methods of Python's strings and numbers that `minijinja_contrib` lacks or implements
-//! differently.
+//! The methods of Python's strings, bytes, numbers and tuples. Lists and maps have theirs in
+//! [`crate::data::values`].
 
 use super::arguments::Arguments;
-use crate::data::{Map, Value, ValueKind, iterate, list_of, python_str, template_error, tuple};
+use super::filters::{cached_regex, escape_html};
+use super::{encodings, formatting, tracking};
+use crate::data::values::identity;
+use crate::data::{
+    Value, ValueKind, get, items, iterate, list_of, map_of, pairs, python_str, template_error,
+    to_mutable, tuple,
+};
 use minijinja::{Error, ErrorKind, State};
-use minijinja_contrib::pycompat::unknown_method_callback;
 
-/// Calls the Python method `method` on `value` with the arguments `values`. Other methods than the
-/// string methods listed here are left to `minijinja_contrib`.
+/// Calls the Python method `method` on `value` with the arguments `values`.
 pub(super) fn call_python_method(
     state: &mut State<'_, '_>,
     value: &Value,
     method: &str,
     values: &[Value],
 ) -> Result<Value, Error> {
-    let Some(string) = value.as_str() else {
-        return match call_number_method(value, method).filter(|_| values.is_empty()) {
-            Some(result) => Ok(result),
-            None => unknown_method_callback(state, value, method, values),
-        };
-    };
+    let mut arguments = Arguments::from_values(values);
+    let bytes = value.as_bytes().unwrap_or_default();
+    match (value.kind(), method) {
+        (ValueKind::Bytes, "decode") => encodings::decode(bytes, &arguments),
+        (ValueKind::Bytes, "hex") if values.is_empty() => Ok(hex::encode(bytes).into()),
+        (ValueKind::String, "format") => {
+            formatting::format(state, value, &arguments.positional, &map_of(arguments.keywords))
+        }
+        (ValueKind::String, "format_map") => {
+            formatting::format(state, value, &[], &arguments.required(0, "mapping")?)
+        }
+        (ValueKind::String, _) => {
+            // A safe string stays safe, and escapes a replacement.
+            if value.is_safe()
+                && method == "replace"
+                && let Some(new) = arguments.positional.get_mut(1)
+            {
+                *new = escape_html(new);
+            }
+            let result =
+                call_string_method(value.as_str().unwrap_or_default(), method, &arguments)?;
+            let is_safe = value.is_safe() && result.kind() == ValueKind::String;
+            Ok(if is_safe { Value::from_safe_string(python_str(&result)) } else { result })
+        }
+        (ValueKind::Seq, "count" | "index") => {
+            list_of(items(value)).call_method(state, method, values)
+        }
+        _ => {
+            // One of minijinja's own lists or maps gets the methods of ours.
+            let mutable = to_mutable(value);
+            if identity(&mutable) != identity(value) {
+                return mutable.call_method(state, method, values);
+            }
+            let result = call_number_method(value, method).filter(|_| values.is_empty());
+            result.ok_or_else(|| ErrorKind::UnknownMethod.into())
+        }
+    }
+}
 
-    let arguments = Arguments::from_values(values);
+fn call_string_method(string: &str, method: &str, arguments: &Arguments) -> Result<Value, Error> {
     let width = || arguments.number(0, "width", 0);
     let fill = || arguments.text_or(1, "fillchar", " ");
     let padding = |fill: &str| fill.repeat(width().saturating_sub(string.chars().count()));
@@ -43,7 +79,7 @@ pub(super) fn call_python_method(
                     .map(Value::from),
             )
         }
-        "split" | "rsplit" => list_of(split(string, &arguments, method == "rsplit")?),
+        "split" | "rsplit" => list_of(split(string, arguments, method == "rsplit")?),
         "splitlines" => list_of(split_lines(string, arguments.flag(0, "keepends", false))),
         "removeprefix" => {
             string.strip_prefix(&arguments.text(0, "prefix")?).unwrap_or(string).into()
@@ -59,19 +95,21 @@ pub(super) fn call_python_method(
             format!("{sign}{}{digits}", padding("0")).into()
         }
         "expandtabs" => expand_tabs(string, arguments.number(0, "tabsize", 8)).into(),
-        // These are `find` and `rfind`, except that a result of -1 becomes an error.
-        "index" | "rindex" => {
-            let position =
-                unknown_method_callback(state, value, &method.replace("index", "find"), values)?;
-            position.as_usize().ok_or_else(|| template_error("substring not found"))?.into()
+        "find" | "rfind" | "index" | "rindex" | "count" | "startswith" | "endswith" => {
+            search(string, method, arguments)?
         }
-        "encode" => Value::from_bytes(string.into()),
-        "decode" if value.kind() == ValueKind::Bytes => string.into(),
-        "title" => string
-            .split_inclusive(|c: char| !c.is_alphabetic())
-            .map(capitalize)
-            .collect::<String>()
-            .into(),
+        "encode" => encodings::encode(string, arguments)?,
+        "lower" => string.to_lowercase().into(),
+        "upper" => string.to_uppercase().into(),
+        "capitalize" => capitalize(string).into(),
+        "title" => title(string).into(),
+        "strip" | "lstrip" | "rstrip" => strip(string, method, arguments).into(),
+        "replace" => {
+            let count = arguments.number(2, "count", usize::MAX);
+            string.replacen(&arguments.text(0, "old")?, &arguments.text(1, "new")?, count).into()
+        }
+        "maketrans" => translation_table(arguments)?,
+        "translate" => translate(string, &arguments.required(0, "table")?)?.into(),
         "casefold" => casefold(string).into(),
         "swapcase" => {
             let swap = |c: char| {
@@ -96,20 +134,131 @@ pub(super) fn call_python_method(
                 .join(string)
                 .into()
         }
-
-        // minijinja would accept the next two cases, but Python and Jinja raise an error.
-        "startswith" | "endswith"
-            if values.iter().any(|value| value.kind() == ValueKind::Seq && !value.is_tuple()) =>
-        {
-            return Err(template_error(format!(
-                "{method}() needs a string or a tuple of strings, not a list"
-            )));
-        }
-        "format" if values.iter().any(Value::is_undefined) => {
-            return Err(ErrorKind::UndefinedError.into());
-        }
-        _ => return unknown_method_callback(state, value, method, values),
+        _ => classify(string, method)?.into(),
     })
+}
+
+/// Implements the methods that search the part of `string` between a start and an end.
+fn search(string: &str, method: &str, arguments: &Arguments) -> Result<Value, Error> {
+    let needle = arguments.required(0, "sub")?;
+    let needles =
+        if needle.is_tuple() && method.ends_with("with") { items(&needle) } else { vec![needle] };
+    let needles: Option<Vec<&str>> = needles.iter().map(Value::as_str).collect();
+    let needles = needles.ok_or_else(|| template_error(format!("{method}() needs a string")))?;
+
+    // The bounds count characters, from the end if they are negative.
+    let length = string.chars().count();
+    let bound = |position, name| {
+        let index = arguments.get(position, name)?.as_i64()?;
+        Some(usize::try_from(index).unwrap_or(length.saturating_add_signed(index as isize)))
+    };
+    let start = bound(1, "start").unwrap_or(0);
+    let count = bound(2, "end").unwrap_or(length).min(length).checked_sub(start);
+    let part: String = string.chars().skip(start).take(count.unwrap_or(0)).collect();
+
+    // Not even an empty string is found if the start is after the end.
+    let mut needles = needles.into_iter().filter(|_| count.is_some());
+    let offset = match method {
+        "startswith" => return Ok(needles.any(|needle| part.starts_with(needle)).into()),
+        "endswith" => return Ok(needles.any(|needle| part.ends_with(needle)).into()),
+        "count" => return Ok(needles.flat_map(|needle| part.matches(needle)).count().into()),
+        "find" | "index" => needles.find_map(|needle| part.find(needle)),
+        _ => needles.find_map(|needle| part.rfind(needle)),
+    };
+    match offset {
+        Some(offset) => Ok((start + part[..offset].chars().count()).into()),
+        None if method.ends_with("find") => Ok((-1).into()),
+        None => Err(template_error("substring not found")),
+    }
+}
+
+/// Implements the methods such as `isdigit`. Fails if `method` is none of them.
+fn classify(string: &str, method: &str) -> Result<bool, Error> {
+    let pattern = match method {
+        "isascii" => return Ok(string.is_ascii()),
+        "isspace" => return Ok(!string.is_empty() && string.chars().all(is_space)),
+        "islower" => return Ok(is_in_case(string, char::is_lowercase)),
+        "isupper" => return Ok(is_in_case(string, char::is_uppercase)),
+        "istitle" => return Ok(string.contains(has_case) && title(string) == string),
+        "isalpha" => r"\p{L}+",
+        "isalnum" => r"[\p{L}\p{N}]+",
+        "isdecimal" => r"\d+",
+        "isdigit" => r"[\d⁰¹²³⁴-⁹₀-₉①-⑨]+",
+        "isnumeric" => r"\p{N}+",
+        "isidentifier" => r"[_\p{XID_Start}]\p{XID_Continue}*",
+        "isprintable" => r"(?: |[^\p{C}\p{Z}])*",
+        _ => return Err(ErrorKind::UnknownMethod.into()),
+    };
+    let is_match = cached_regex(format!(r"\A{pattern}\z"))?.is_match(string);
+    is_match.map_err(|cause| template_error(cause.to_string()))
+}
+
+/// Returns whether `text` has letters with a case, and all of them are `in_case`.
+pub(super) fn is_in_case(text: &str, in_case: fn(char) -> bool) -> bool {
+    text.contains(has_case) && text.chars().filter(|c| has_case(*c)).all(in_case)
+}
+
+fn has_case(character: char) -> bool {
+    character.is_lowercase() || character.is_uppercase()
+}
+
+/// Returns whether `character` is whitespace in Python, which includes four separators of ASCII.
+fn is_space(character: char) -> bool {
+    character.is_whitespace() || ('\x1c'..='\x1f').contains(&character)
+}
+
+fn title(text: &str) -> String {
+    text.split_inclusive(|c| !has_case(c)).map(capitalize).collect()
+}
+
+/// Implements `strip`, `lstrip` or `rstrip`, as `method` says.
+pub(super) fn strip<'a>(text: &'a str, method: &str, arguments: &Arguments) -> &'a str {
+    let characters = arguments.given(0, "chars").as_ref().map(python_str);
+    let is_removed = |c| characters.as_ref().map_or(is_space(c), |listed| listed.contains(c));
+    match method {
+        "lstrip" => text.trim_start_matches(is_removed),
+        "rstrip" => text.trim_end_matches(is_removed),
+        _ => text.trim_matches(is_removed),
+    }
+}
+
+/// Implements `maketrans`, which returns a map from the codes of characters to their replacements.
+fn translation_table(arguments: &Arguments) -> Result<Value, Error> {
+    let code = |key: Value| match key.as_str().and_then(|text| text.parse::<char>().ok()) {
+        Some(character) => Value::from(u32::from(character)),
+        None => key,
+    };
+
+    // The guard does not follow numbers, from which `translate` would make the text again.
+    let guard = tracking::active_guard().unwrap_or_default();
+    if arguments.positional.iter().any(|value| guard.source_in(value).is_some()) {
+        return Err(template_error("maketrans() does not accept a foreign value; use replace()"));
+    }
+
+    let from = arguments.required(0, "x")?;
+    let Some(to) = arguments.get(1, "y") else {
+        return Ok(map_of(pairs(&from).into_iter().map(|(key, value)| (code(key), value))));
+    };
+    if from.len() != to.len() {
+        return Err(template_error("maketrans() needs two strings of the same length"));
+    }
+
+    let removed = iterate(&arguments.text_or(2, "z", "").into())?;
+    let replacements = iterate(&to)?.into_iter().map(code).chain(std::iter::repeat(().into()));
+    Ok(map_of(iterate(&from)?.into_iter().chain(removed).map(code).zip(replacements)))
+}
+
+/// Implements `translate`, which replaces each character that `table` has.
+fn translate(text: &str, table: &Value) -> Result<String, Error> {
+    let mut out = String::new();
+    for character in text.chars() {
+        match get(table, u32::from(character)) {
+            None => out.push(character),
+            Some(code) if code.is_integer() => out.extend(char::from_u32(u32::try_from(code)?)),
+            Some(replacement) => out.extend(replacement.as_str()),
+        }
+    }
+    Ok(out)
 }
 
 /// Calls a method without arguments on a number. Returns `None` if `value` is not a number or lacks
@@ -125,29 +274,6 @@ fn call_number_method(value: &Value, method: &str) -> Option<Value> {
         }
         _ => None,
     }
-}
-
-/// Returns whether it is certain that the Python type of `value` has no method called `name`.
-pub(super) fn python_lacks_method(value: &Value, name: &str) -> bool {
-    let methods = match value.kind() {
-        ValueKind::Number | ValueKind::Bool => {
-            "as_integer_ratio bit_count bit_length conjugate from_bytes from_number fromhex hex \
-             is_integer to_bytes"
-        }
-        ValueKind::String => {
-            "capitalize casefold center count encode endswith expandtabs find format format_map \
-             index isalnum isalpha isascii isdecimal isdigit isidentifier islower isnumeric \
-             isprintable isspace istitle isupper join ljust lower lstrip maketrans partition \
-             removeprefix removesuffix replace rfind rindex rjust rpartition rsplit rstrip split \
-             splitlines startswith strip swapcase title translate upper zfill"
-        }
-        ValueKind::Seq => "append clear copy count extend index insert pop remove reverse sort",
-        _ if value.downcast_object_ref::<Map>().is_some() => {
-            "clear copy fromkeys get items keys move_to_end pop popitem setdefault update values"
-        }
-        _ => return false,
-    };
-    !name.starts_with('_') && !methods.split(' ').any(|method| method == name)
 }
 
 /// Returns `word` with its first character in upper case and the rest in lower case.
@@ -207,7 +333,7 @@ fn expand_tabs(text: &str, size: usize) -> String {
     let mut parts = text.split('\t');
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let column = out.chars().rev().take_while(|c| *c != '\n').count();
+        let column = out.chars().rev().take_while(|c| !matches!(c, '\n' | '\r')).count();
         out += &(" ".repeat(size - column.checked_rem(size).unwrap_or(0)) + part);
     }
     out

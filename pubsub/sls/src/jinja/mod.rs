@@ -13,15 +13,25 @@
 
 mod arguments;
 mod config;
+mod connection_options;
 mod document;
+mod encodings;
 mod encrypted;
 mod environment;
 mod filters;
 mod foreign;
+mod formatting;
 mod functions;
 mod globals;
 mod header;
+mod imports;
+mod loops;
+mod macros;
+mod master_options;
+mod master_pillar;
+mod members;
 mod methods;
+mod operators;
 mod provenance;
 mod reads;
 mod rewrite;
@@ -29,14 +39,16 @@ mod salt;
 mod secrets;
 mod syntax;
 mod tracking;
+mod version_grains;
+mod warning;
 
 pub use document::Document;
 pub(crate) use encrypted::PGP_BEGIN;
 pub use encrypted::{Decrypt, DecryptError, check_sops_keys};
 pub use foreign::{FOREIGN_FILTERS, RendererFailure, SlsSource};
 pub use reads::DataReads;
-pub use salt::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 pub use syntax::check_syntax;
+pub(crate) use warning::warn;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
 use crate::error::{Error, ErrorKind, SourceLocation};
@@ -44,20 +56,22 @@ use crate::guard::{Guard, Refusal, SourceKind};
 use crate::matcher::Matcher;
 use crate::secrets::Secrets;
 use crate::tree::{BASE, Tree};
+use crate::warnings::Warnings;
 use arguments::Arguments;
 use document::RenderedText;
 use environment::JinjaSettings;
 use globals::Variables;
-use minijinja::Environment;
+use minijinja::{Environment, State};
 use parking_lot::Mutex;
 use saltern_wire::Value as Json;
 use saltern_wire::function::Invocation;
-use saltern_wire::master_options::JINJA_SWITCHES;
+use saltern_wire::master_options::SaltVersion;
 use saltern_wire::pillar::LABELS_GRAIN;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 /// The maximum depth to which renderings may nest through functions such as `slsutil.renderer`.
@@ -65,14 +79,30 @@ use std::sync::{Arc, OnceLock};
 const DEPTH_MAX: usize = 16;
 
 thread_local! {
-    /// The renderers of the renderings in progress on this thread, the innermost last. Filters find
-    /// their renderer here, because they are shared between minions and cannot store it.
-    static RENDERERS: RefCell<Vec<Renderer>> = const { RefCell::new(Vec::new()) };
+    /// The renderings in progress on this thread, the innermost last, each with the location for
+    /// its warnings. Filters find their renderer here, because they are shared between minions and
+    /// cannot store it.
+    static RENDERINGS: RefCell<Vec<(Renderer, SourceLocation)>> =
+        const { RefCell::new(Vec::new()) };
 }
 
 /// Returns the renderer of the innermost rendering on this thread, or `None` outside a rendering.
 fn current_renderer() -> Option<Renderer> {
-    RENDERERS.with_borrow(|renderers| renderers.last().cloned())
+    RENDERINGS.with_borrow(|renderings| renderings.last().map(|(renderer, _)| renderer.clone()))
+}
+
+/// Fails if `value` is undefined, unless the template would be allowed to print it.
+fn require_defined(state: &mut State<'_, '_>, value: &Value) -> Result<(), minijinja::Error> {
+    if value.is_undefined() { state.format(value.clone()).map(drop) } else { Ok(()) }
+}
+
+/// Returns `source` with `\n` for each line break, as Jinja reads it.
+fn normalize_line_breaks(source: &str) -> Cow<'_, str> {
+    if source.contains('\r') {
+        source.replace("\r\n", "\n").replace('\r', "\n").into()
+    } else {
+        source.into()
+    }
 }
 
 /// Returns the provider of execution functions, time and secrets for the innermost rendering on
@@ -99,6 +129,11 @@ fn record_option(name: Option<&str>) {
 pub trait Host: Send + Sync {
     /// Returns whether the host has an execution function of this name.
     fn has_function(&self, function: &str) -> bool;
+    /// Returns the text that follows the name of a missing `function` in its error, or `None` if
+    /// the advice is to enable the bridge.
+    fn advice_for_missing_function(&self, _function: &str) -> Option<String> {
+        None
+    }
     /// Runs an execution function and returns its value.
     ///
     /// Fails if the function fails or may not run here. A command that exits with a code other
@@ -153,6 +188,18 @@ pub trait Host: Send + Sync {
     /// Notifies the host that a template looks for the minion's option `name`, in `opts` or with a
     /// function such as `config.get`. `None` means that it reads all options at once.
     fn record_option(&self, _name: Option<&str>) {}
+    /// Returns the value of the master's option `name`, which the renderer's options lack, or
+    /// `None` if the host does not know it. Fails if templates may not read it.
+    fn master_option(&self, _name: &str) -> Option<Result<Json, Error>> {
+        None
+    }
+    /// Returns whether `root`, one of several `pillar_roots` of `environment`, has `path`. It is
+    /// asked only about what the environment has.
+    ///
+    /// Fails if the files cannot be read.
+    fn pillar_root_has(&self, _environment: &str, _root: &str, _path: &str) -> Result<bool, Error> {
+        Ok(true)
+    }
 }
 
 /// The data of the minion for which templates are rendered. All three fields are maps.
@@ -190,6 +237,10 @@ struct RendererInner {
     guard: Guard,
     /// Whether the templates are reaction files, which may run fewer steps.
     is_reaction: bool,
+    /// Whether the tree is a pillar tree.
+    is_pillar: Arc<AtomicBool>,
+    /// The mistakes that were tolerated so far.
+    warnings: Warnings,
 }
 
 /// A cache of a tree's compiled templates. Each template is compiled on first use, and the
@@ -243,7 +294,14 @@ impl Renderer {
         host: Arc<dyn Host>,
         minion: &Minion,
     ) -> Self {
-        Self::create(compiled, tree, host, minion, /* is_reaction */ false)
+        Self::create(
+            compiled,
+            tree,
+            host,
+            minion,
+            Warnings::default(),
+            /* is_reaction */ false,
+        )
     }
 
     /// Creates a renderer with its own copy of the minion's data.
@@ -252,13 +310,16 @@ impl Renderer {
         tree: Arc<dyn Tree>,
         host: Arc<dyn Host>,
         minion: &Minion,
+        warnings: Warnings,
         is_reaction: bool,
     ) -> Self {
         let guard = Guard::default();
         let pillar = guard.import(&minion.pillar);
         let [grains, pillar, pillar_of_sls, options] =
             [&minion.grains, &pillar, &pillar, &minion.options].map(deep_copy);
-        let options = data::Map::with_fallback(&options, crate::options::default_of, record_option);
+        version_grains::adjust(&grains, &options);
+        version_grains::restore_tuple(&grains, &options);
+        let options = data::Map::with_fallback(&options, master_options::default_of, record_option);
         let minion = Minion { grains, pillar, options };
         Self(Arc::new(RendererInner {
             tree,
@@ -268,11 +329,13 @@ impl Renderer {
             compiled,
             guard,
             is_reaction,
+            is_pillar: Arc::default(),
+            warnings,
         }))
     }
 
-    /// Creates a renderer for one reaction file. It shares this renderer's template cache, but has
-    /// its own copy of the data.
+    /// Creates a renderer for one reaction file. It shares this renderer's template cache and
+    /// warnings, but has its own copy of the data.
     pub(crate) fn for_reaction(&self) -> Self {
         let RendererInner { tree, host, minion, compiled, .. } = &*self.0;
         Self::create(
@@ -280,6 +343,7 @@ impl Renderer {
             tree.clone(),
             host.clone(),
             minion,
+            self.0.warnings.clone(),
             /* is_reaction */ true,
         )
     }
@@ -301,6 +365,17 @@ impl Renderer {
     /// Returns the guard that knows the foreign values of this renderer.
     pub(crate) fn guard(&self) -> &Guard {
         &self.0.guard
+    }
+
+    /// Returns the mistakes that were tolerated while files were rendered or compiled with this
+    /// renderer.
+    pub fn warnings(&self) -> &Warnings {
+        &self.0.warnings
+    }
+
+    /// Returns the release of Salt to follow where the releases give conflicting results.
+    pub fn salt_version(&self) -> SaltVersion {
+        SaltVersion::from_option(&data::to_json(&self.option("salt_compatibility")))
     }
 
     /// Returns the tree whose files this renderer renders.
@@ -375,6 +450,15 @@ impl Renderer {
         (!is_alone).then(|| Arc::new(environment.into()))
     }
 
+    /// Returns the location of the first line of a file.
+    fn start_of(&self, environment: &str, path: &str) -> SourceLocation {
+        SourceLocation {
+            environment: self.shown_environment(environment),
+            file: path.into(),
+            line: 1,
+        }
+    }
+
     /// Chooses the renderers for `file`, and runs them.
     fn render_source(&self, file: SlsSource<'_>) -> Result<Document, Error> {
         let SlsSource { environment, sls, path, source, variables } = file;
@@ -431,11 +515,20 @@ impl Renderer {
     /// are not built in are passed to the [`Host`], which may run them in stock Salt.
     fn render_pipeline(&self, pipe: &str, file: SlsSource<'_>) -> Result<Document, Error> {
         let SlsSource { environment, sls, path, source, variables } = file;
+        let mut steps: Vec<&str> = pipe.split('|').map(str::trim).collect();
+        if let Some(last) = steps.last_mut()
+            && let Some((name @ ("yaml" | "json"), _)) = last.split_once(' ')
+        {
+            *last = name;
+            let message = format!("the renderer {name} ignores its arguments; remove them");
+            self.warnings().add(self.start_of(environment, path).error(message));
+        }
+
+        let is_json = steps.iter().any(|step| step.starts_with("json"));
         let parse = |text: RenderedText| {
-            let guard = &self.0.guard;
-            if pipe.contains("json") { text.into_json(guard) } else { text.into_yaml(guard) }
+            if is_json { text.into_json(&self.0.guard) } else { text.into_yaml(&self.0.guard) }
         };
-        match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
+        match steps[..] {
             ["jinja", "yaml" | "json"] | ["yaml_jinja" | "json_jinja"] => {
                 parse(self.render_as_sls(environment, sls, path, source, variables)?)
             }
@@ -464,8 +557,7 @@ impl Renderer {
         source: &str,
         variables: &Value,
     ) -> Result<String, Error> {
-        let rendered = self.render_as_sls(environment, "", "", source, variables)?;
-        Ok(header::remove_empty_line(source, rendered.text))
+        Ok(self.render_as_sls(environment, "", "", source, variables)?.text)
     }
 
     /// Renders the template of a managed file to text. `source` is the template, `path` is its path
@@ -510,7 +602,7 @@ impl Renderer {
         let rendered =
             rendered.map_err(|error| error.in_environment(self.shown_environment(environment)))?;
 
-        let text = header::remove_empty_line(source, rendered.text);
+        let text = rendered.text;
         if !self.0.guard.has_placeholder(&text) {
             return Ok(text);
         }
@@ -548,7 +640,7 @@ impl Renderer {
     /// Marks the grains as foreign, unless their own minion renders. The masters set the id and the
     /// labels themselves.
     pub(crate) fn mark_grains(&self) {
-        if self.option("__role").as_str() != Some("master") {
+        if !self.is_on_master() {
             return;
         }
 
@@ -601,19 +693,19 @@ impl Renderer {
         let mut variables = self.base_variables(environment, &self.0.pillar_of_sls);
         variables.extend([("sls".into(), sls.into()), ("proxy".into(), map_of::<&str>([]))]);
 
-        // Salt provides the file's directory in several spellings, such as `a/b` and `a.b`.
+        // Salt provides the file's directory in several spellings, such as `a/b` and `a.b`. It
+        // knows the directory only from the name of the SLS.
+        let file = if sls.is_empty() { path.rsplit('/').next().unwrap_or(path) } else { path };
+        let dir = imports::directory_of(file);
+        let spellings =
+            [("slspath", "/"), ("slsdotpath", "."), ("slscolonpath", ":"), ("sls_path", "_")];
+        variables.extend(
+            spellings.map(|(name, separator)| (name.into(), dir.replace('/', separator).into())),
+        );
         if !path.is_empty() {
-            let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
-            let spellings =
-                [("slspath", "/"), ("slsdotpath", "."), ("slscolonpath", ":"), ("sls_path", "_")];
-            variables.extend(
-                spellings
-                    .map(|(name, separator)| (name.into(), dir.replace('/', separator).into())),
-            );
-            variables.extend(
-                environment::location_variables(path)
-                    .map(|(name, value)| (name.into(), value.into())),
-            );
+            variables.extend(imports::location_variables(file, dir));
+            let cached = format!("/var/cache/salt/minion/files/{environment}/{path}");
+            variables.push(("tplpath".into(), cached.into()));
         }
 
         variables.extend(pairs(extra_variables));
@@ -647,47 +739,40 @@ impl Renderer {
         source: &str,
         variables: Variables,
     ) -> Result<RenderedText, Error> {
-        let source: Cow<'_, str> =
-            if source.contains('\r') { source.replace("\r\n", "\n").into() } else { source.into() };
+        let source = normalize_line_breaks(source);
         let path = if path.is_empty() { "(text)" } else { path };
         let at_line = |line| SourceLocation::new(path.into(), line);
 
         // Choose Jinja's settings. The template's first line overrides the options.
-        let (inline_settings, source) =
-            header::split(&source).unwrap_or((Default::default(), &*source));
-        let old_switches = JINJA_SWITCHES
-            .into_iter()
-            .filter(|name| self.option(&format!("jinja_{name}")).is_true())
-            .map(|name| (Value::from(name), Value::from(true)));
-        let jinja_options =
-            map_of(pairs(&self.option(settings_option)).into_iter().chain(old_switches).chain(
-                pairs(&from_json(&Json::Object(inline_settings), /* ordered */ false)),
-            ));
-        let settings = JinjaSettings::new(
-            environment,
-            &jinja_options,
-            self.option("allow_undefined").is_true(),
-            self.0.is_reaction,
-        );
+        let start = self.start_of(environment, path);
+        let has_final_break = source.ends_with('\n');
+        let header = header::split(&source);
+        if header.is_none() && source.starts_with(header::PREFIX) {
+            self.warnings()
+                .add(start.error("the line `#jinja2:` is ignored; give it a JSON object"));
+        }
+        let first_line = 1 + usize::from(header.is_some());
+        let (inline_options, source) = header.unwrap_or((Default::default(), &*source));
+        let settings =
+            JinjaSettings::new(self, environment, settings_option, inline_options, &start)?;
 
         // Use the cached template if possible. Otherwise rewrite the source for minijinja and
         // compile it.
-        let jinja = self.environment(settings.map_err(|cause| at_line(1).error(cause))?);
+        let jinja = self.environment(settings.clone());
         let cached =
             self.0.compiled.can_cache(environment, path, source).then(|| jinja.get_template(path));
         let rewritten;
         let template = if let Some(Ok(cached)) = cached {
             Ok(cached)
         } else {
-            rewritten =
-                rewrite::rewrite(source).map_err(|(line, cause)| at_line(line).error(cause))?;
-            jinja.template_from_named_str(path, &rewritten)
+            rewritten = rewrite::rewrite(source, first_line, &settings.syntax)
+                .map_err(|(line, cause)| at_line(line).error(cause))?;
+            jinja.template_from_named_str(path, &rewritten.source)
         };
 
         let variables = globals::RootContext { variables, jinja: Arc::clone(&jinja) };
 
-        // `RENDERERS` is this thread's stack of renderings in progress.
-        if RENDERERS.with_borrow(Vec::len) == DEPTH_MAX {
+        if RENDERINGS.with_borrow(Vec::len) == DEPTH_MAX {
             return Err(at_line(1).error(format!(
                 "templates that render other templates exceed the nesting limit of {DEPTH_MAX}; \
                  check for a template that renders itself"
@@ -695,19 +780,19 @@ impl Renderer {
         }
 
         // Make this renderer available to filters and functions while the template runs.
-        RENDERERS.with_borrow_mut(|renderers| renderers.push(self.clone()));
+        RENDERINGS.with_borrow_mut(|renderings| renderings.push((self.clone(), start)));
         let rendered =
             template.and_then(|template| template.render_with_spans(Value::from_object(variables)));
         let rendered = rendered.map_err(|error| {
             let error = environment::locate_error(&error, path);
             Error { message: self.0.guard.reveal(error.message), ..error }
         });
-        RENDERERS.with_borrow_mut(Vec::pop);
+        RENDERINGS.with_borrow_mut(Vec::pop);
         let (mut text, spans) = rendered?;
 
         // Jinja drops the final line break of every template, and Salt restores it for the
         // outermost template.
-        if source.ends_with('\n') {
+        if has_final_break {
             text.push('\n');
         }
 

@@ -30,8 +30,9 @@ impl Renderer {
     /// message that it reads from the tree. The tag proves that the message does not come from a
     /// minion.
     pub(super) fn with_tagged_tree(&self) -> Self {
-        let RendererInner { tree, host, minion, pillar_of_sls, compiled, guard, is_reaction } =
-            &*self.0;
+        let RendererInner {
+            tree, host, minion, pillar_of_sls, compiled, guard, is_reaction, ..
+        } = &*self.0;
         let compiled = compiled.tagged.get_or_init(|| {
             Arc::new(TemplateCache::new(Arc::new(TaggedTree(compiled.tree.clone()))))
         });
@@ -43,6 +44,8 @@ impl Renderer {
             compiled: compiled.clone(),
             guard: guard.clone(),
             is_reaction: *is_reaction,
+            is_pillar: self.0.is_pillar.clone(),
+            warnings: self.warnings().clone(),
         }))
     }
 }

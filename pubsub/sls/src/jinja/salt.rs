@@ -6,19 +6,15 @@
 use super::Renderer;
 use super::arguments::Arguments;
 use super::functions::{self, CallScope};
+use super::master_pillar;
 use crate::data::{Value, from_json, template_error};
 use crate::error::Feature;
 use crate::guard::{Call, Harm, Refusal, Source, SourceKind};
+use crate::master_calls;
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
 use std::fmt;
 use std::sync::Arc;
-
-/// The execution functions through which a pillar template can read the mine.
-pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
-
-/// The execution functions with which a template on a master calls a runner or a wheel function.
-pub const RUNNER_FUNCTIONS: [&str; 2] = ["saltutil.runner", "saltutil.wheel"];
 
 /// Substrings of the names of execution functions that compute their result from their arguments,
 /// such as hashes and encodings. Such a result is masked if an argument is a secret.
@@ -93,6 +89,10 @@ impl Salt {
             return Err(Refusal { source, harm: Harm::Function }.into());
         }
 
+        let scope =
+            CallScope { renderer: &self.renderer, environment: &self.environment, function };
+        master_pillar::warn_about_id(&scope, values);
+
         let result = self.dispatch(function, values)?;
         if derives_result_from_arguments(function) {
             super::secrets::track_derived(None, values, &result);
@@ -124,6 +124,19 @@ impl Salt {
             keywords: arguments.keywords.iter().cloned().collect(),
         };
         self.renderer.0.guard.prepare_call(&mut call)?;
+
+        // On a minion, the host drops the keywords that Salt ignores.
+        if master_calls::is_command(function) && self.renderer.is_pillar_on_master() {
+            call.keywords.retain(|name, _| {
+                let is_ignored = master_calls::is_ignored_by_commands(name);
+                if is_ignored {
+                    super::warning::warn(format!(
+                        "{function} has no argument '{name}'. Correct its name or remove it"
+                    ));
+                }
+                !is_ignored
+            });
+        }
         let to_call = || call.to_invocation();
 
         let host = &self.renderer.0.host;
@@ -131,6 +144,7 @@ impl Salt {
             .needs_salt(&self.renderer.0.minion, function, &to_call)
             .map_err(crate::Error::into_jinja)?;
         if !needs_salt && let Some(built_in) = functions::find_built_in(function) {
+            let arguments = functions::without_ignored(function, arguments);
             functions::check_arguments(function, &arguments)?;
             return built_in(
                 &CallScope { renderer: &self.renderer, environment: &self.environment, function },
@@ -138,9 +152,18 @@ impl Salt {
             );
         }
 
+        let from_roots = master_pillar::read_roots(&self.renderer, function, &arguments);
+        if let Some(value) = from_roots.map_err(crate::Error::into_jinja)? {
+            return Ok(value);
+        }
+
         if !host.has_function(function) {
             let description = format!("the execution function '{function}'");
-            return Err(crate::Error::not_built_in(Feature::Function, description).into_jinja());
+            let mut error = crate::Error::not_built_in(Feature::Function, &description);
+            if let Some(advice) = host.advice_for_missing_function(function) {
+                error.message = format!("{description} {advice}");
+            }
+            return Err(error.into_jinja());
         }
 
         // JSON would turn an undefined argument into null, so reject it here.

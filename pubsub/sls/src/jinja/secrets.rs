@@ -3,7 +3,7 @@
 //! When a filter, method or slice transforms a secret, the result must be masked too.
 
 use super::{current_host, current_renderer, environment, methods, rewrite, tracking};
-use crate::data::{Value, map_of};
+use crate::data::{Generator, Value, map_of, to_mutable};
 use crate::error::ErrorKind;
 use crate::guard::Guard;
 use minijinja::value::{Kwargs, Rest};
@@ -12,25 +12,15 @@ use std::sync::Arc;
 
 /// The filters that transform text but are not registered through `filters::add_filter`. They need
 /// their own wrapper, which marks a result as secret if an input was.
-const UNTRACKED_FILTERS: [&str; 10] = [
-    "title",
-    "reverse",
-    "split",
-    "lines",
-    "format",
-    "striptags",
-    "load_yaml",
-    "load_json",
-    "quote",
-    rewrite::PERCENT,
-];
+const UNTRACKED_FILTERS: [&str; 6] =
+    ["reverse", "split", "lines", "load_yaml", "load_json", "quote"];
 
 /// Registers the function `secret`, and adds tracking to methods, slices and the filters that lack
 /// it. Must be called after all filters have been registered.
 ///
 /// Tracking means that a value derived from a secret is masked in output too.
 pub(super) fn register(jinja: &mut Environment<'static>) {
-    jinja.add_function("secret", |name: &str| {
+    jinja.add_function(rewrite::SECRET, |name: &str| {
         let host = current_host()?;
         host.record_secret();
         host.secrets().and_then(|secrets| secrets.named(name)).ok_or_else(|| {
@@ -44,12 +34,15 @@ pub(super) fn register(jinja: &mut Environment<'static>) {
 
     // Python's methods and slices all go through this callback, which tracks their results.
     jinja.set_unknown_method_callback(|state, value, method, values| {
-        // The subject may be a character from a subscript, but a separator is the author's.
+        super::require_defined(state, value)?;
+
+        // The subject may be a character from a subscript. A separator is usually the author's, so
+        // the rewrite marks one that is not.
         let subject = match method {
             "join" => value.clone(),
             _ => tracking::with_guard(value.clone(), Guard::subscripted),
         };
-        let inputs = [&[subject], values].concat();
+        let inputs = [subject].into_iter().chain(values.iter().map(Generator::exhaust)).collect();
         tracking::derive(method, inputs, |inputs| {
             let value = &inputs[0];
             let values = &inputs[1..];
@@ -102,5 +95,5 @@ fn slice(state: &State<'_, '_>, value: &Value, bounds: &[Value]) -> Result<Value
     let sliced = state.env().compile_expression("value[start:stop:step]")?.eval(variables);
 
     // Drop the error's location, which points into the helper expression above.
-    sliced.map_err(|cause| environment::from_jinja(&cause).into_jinja())
+    sliced.as_ref().map(to_mutable).map_err(|cause| environment::from_jinja(cause).into_jinja())
 }

@@ -18,11 +18,11 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
     })?;
 
     // A `#!` line names the pipeline of renderers.
-    let source = source.replace("\r\n", "\n");
+    let source = super::normalize_line_breaks(source);
     let first_line = source.lines().next().unwrap_or_default();
     let (pipe, source) = match first_line.strip_prefix("#!").filter(|pipe| !pipe.starts_with('/')) {
         Some(pipe) => (pipe, &source[first_line.len()..]),
-        None => ("jinja|yaml", source.as_str()),
+        None => ("jinja|yaml", &*source),
     };
 
     let has_jinja = ["{{", "{%", "{#"].iter().any(|mark| source.contains(mark));
@@ -33,10 +33,11 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
     match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
         _ if source.trim_start().starts_with("#jinja2:") => Ok(()),
         ["jinja", ..] if has_jinja => {
-            let template =
-                rewrite::rewrite(source).map_err(|(line, cause)| at_line(line).error(cause))?;
-            let parsed =
-                minijinja::Environment::empty().template_from_named_str(path, &template).map(drop);
+            let template = rewrite::rewrite(source, 1, &rewrite::Syntax::new(&Default::default()))
+                .map_err(|(line, cause)| at_line(line).error(cause))?;
+            let parsed = minijinja::Environment::empty()
+                .template_from_named_str(path, &template.source)
+                .map(drop);
             parsed.map_err(|error| environment::locate_error(&error, path))
         }
         ["jinja", "yaml", ..] | ["yaml", ..] => {

@@ -4,21 +4,36 @@
 //! helpers: filters, operators, subscripts, macros and blocks. A new filter is therefore followed
 //! without any code of its own.
 
-use super::arguments::Arguments;
-use super::{current_renderer, rewrite};
+use super::{current_renderer, rewrite, warning};
 use crate::data::python::printed;
-use crate::data::{Value, ValueKind};
+use crate::data::values::TAKE_ITEMS;
+use crate::data::{Generator, Value, ValueKind, items, iterate, list_of, python_str};
 use crate::guard::Guard;
-use minijinja::value::{Kwargs, Object, ObjectRepr, Rest};
-use minijinja::{Environment, Error, ErrorKind, State};
-use std::sync::Arc;
+use minijinja::value::{Kwargs, Rest};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, State};
 
 /// The filters that parse a text, and mark their results themselves.
 const PARSERS: [&str; 2] = ["load_yaml", "load_json"];
 
-/// A macro whose output has its foreign parts marked.
-#[derive(Debug)]
-struct TrackedMacro(Value);
+/// The filters whose lists are a [`Generator`] in Salt.
+pub(super) const GENERATORS: [&str; 16] = [
+    "batch",
+    "combinations",
+    "combinations_with_replacement",
+    "compress",
+    "items",
+    "map",
+    "permutations",
+    "product",
+    "reject",
+    "rejectattr",
+    "reverse",
+    "select",
+    "selectattr",
+    "slice",
+    "zip",
+    "zip_longest",
+];
 
 /// Returns the guard of the rendering on this thread, if a foreign value has reached it.
 pub(super) fn active_guard() -> Option<Guard> {
@@ -27,7 +42,10 @@ pub(super) fn active_guard() -> Option<Guard> {
 
 /// Makes an environment print through the guard, and registers the helpers.
 pub(super) fn register(jinja: &mut Environment<'static>) {
-    jinja.set_formatter(|out, _, value| {
+    jinja.set_formatter(|out, state, value| {
+        Generator::warn_if_printed(value);
+        let must_escape = is_escaping(state) && !value.is_undefined();
+        let value = if must_escape { &escape(state, value.clone())? } else { value };
         let text = match active_guard() {
             Some(guard) => guard.print(value, printed(value)),
             None => printed(value),
@@ -39,15 +57,30 @@ pub(super) fn register(jinja: &mut Environment<'static>) {
     jinja.add_filter(rewrite::RESTORE, restore);
     jinja.add_filter(rewrite::OPERAND, |value: Value| with_guard(value, Guard::conceal_string));
     jinja.add_filter(rewrite::ITEM, |value: Value| with_guard(value, Guard::subscripted));
-    jinja.add_function(rewrite::TRACKED, |inner: Value| Value::from_object(TrackedMacro(inner)));
+    jinja.add_filter(rewrite::TEXT_OPERAND, text_operand);
+    jinja.add_filter(TAKE_ITEMS, |value: Value| take_items(&value).map(Value::from_iter));
+}
 
-    // The operator `~` turns any value into text.
-    jinja.add_filter(rewrite::TEXT_OPERAND, |value: Value| {
-        with_guard(value, |guard, value| match guard.source_in(&value) {
-            Some(_) => guard.print(&value, value.to_string()).into(),
-            None => value,
-        })
-    });
+/// Returns whether the template is within `{% autoescape true %}`.
+pub(super) fn is_escaping(state: &State<'_, '_>) -> bool {
+    !matches!(state.auto_escape(), AutoEscape::None)
+}
+
+/// Applies the filter `escape` to `value`.
+pub(super) fn escape(state: &mut State<'_, '_>, value: Value) -> Result<Value, Error> {
+    derive("escape", vec![value], |inputs| state.apply_filter("escape", inputs))
+}
+
+/// Returns `value` as text with placeholders, for the operator `~`.
+fn text_operand(state: &mut State<'_, '_>, value: Value) -> Value {
+    Generator::warn_if_printed(&value);
+    if value.is_undefined() || (value.is_safe() && is_escaping(state)) {
+        return value;
+    }
+    match active_guard() {
+        Some(guard) => guard.print(&value, python_str(&value)).into(),
+        None => python_str(&value).into(),
+    }
 }
 
 /// Returns `value` as `change` transforms it, or unchanged if no foreign value has arrived.
@@ -56,6 +89,14 @@ pub(super) fn with_guard(value: Value, change: impl FnOnce(&Guard, Value) -> Val
         Some(guard) => change(&guard, value),
         None => value,
     }
+}
+
+/// Returns the items of `value` for code that stores them, which [`derive()`] does not see. The
+/// characters of a foreign string are foreign, and a generator is used up.
+///
+/// Fails if `value` is not iterable.
+pub(super) fn take_items(value: &Value) -> Result<Vec<Value>, Error> {
+    iterate(&with_guard(Generator::exhaust(value), Guard::characters))
 }
 
 /// Runs the filter or method `name` on `inputs` by calling `run`, and marks its result. `run` may
@@ -73,7 +114,7 @@ pub(super) fn derive(
 }
 
 /// Marks the foreign parts of a string that minijinja has assembled.
-fn restore(value: Value) -> Value {
+pub(super) fn restore(value: Value) -> Value {
     with_guard(value, Guard::restore)
 }
 
@@ -85,7 +126,19 @@ fn apply_filter(
     Rest(mut inputs): Rest<Value>,
     named: Kwargs,
 ) -> Result<Value, Error> {
+    // Read generators here, because the filter itself may run twice.
     inputs.insert(0, subject);
+    for input in &mut inputs {
+        let Some(generator) = input.downcast_object::<Generator>() else { continue };
+        match name {
+            "default" | "d" | "is_iter" | "is_list" | "length" | "count" => {}
+            "string" | "pprint" | "yaml" | "format" | rewrite::PERCENT => {
+                Generator::warn_if_printed(input)
+            }
+            "first" => *input = list_of(generator.read().next()),
+            _ => *input = Generator::exhaust(input),
+        }
+    }
     if named.args().next().is_some() {
         let entries = crate::data::pairs(&named.into()).into_iter();
         inputs.push(Kwargs::from_iter(entries.map(|(key, value)| (key.to_string(), value))).into());
@@ -99,28 +152,11 @@ fn apply_filter(
             _ => error,
         })
     };
-    if PARSERS.contains(&name) { run(&inputs) } else { derive(name, inputs, run) }
-}
+    let result = if PARSERS.contains(&name) { run(&inputs) } else { derive(name, inputs, run) }?;
 
-impl Object for TrackedMacro {
-    fn repr(self: &Arc<Self>) -> ObjectRepr {
-        ObjectRepr::Plain
-    }
-
-    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        self.0.get_item(key).ok().filter(|value| value.kind() != ValueKind::Undefined)
-    }
-
-    fn call(self: &Arc<Self>, state: &mut State<'_, '_>, values: &[Value]) -> Result<Value, Error> {
-        // The body of a `call` block is a macro too.
-        let Arguments { mut positional, mut keywords, .. } = Arguments::from_values(values);
-        for (_, body) in keywords.iter_mut().filter(|(name, _)| name == "caller") {
-            *body = Value::from_object(Self(body.clone()));
-        }
-        if !keywords.is_empty() {
-            positional.push(Kwargs::from_iter(keywords).into());
-        }
-
-        self.0.call(state, &positional).map(restore)
-    }
+    let is_list = matches!(result.kind(), ValueKind::Seq | ValueKind::Iterable);
+    Ok(match GENERATORS.into_iter().find(|filter| is_list && *filter == name) {
+        Some(filter) => Generator::value(items(&result), filter, warning::destination()),
+        None => result,
+    })
 }

@@ -7,7 +7,7 @@
 
 mod call;
 
-use crate::data::{Value, from_json, map_of, to_json};
+use crate::data::{Value, from_json, map_of, pairs, to_json};
 use crate::error::{Error, ErrorKind, Feature, SourceLocation};
 use crate::guard::{Guard, SourceKind};
 use crate::{BASE, Renderer};
@@ -45,11 +45,27 @@ pub fn render(
     let source =
         source.ok_or_else(|| crate::jinja::missing_sls(environment, path, &start(path)))?;
 
+    render_source(renderer, environment, path, &source, trigger).map(without_locations)
+}
+
+/// Does what [`render`] does for a file with the text `source`, and also returns the location of
+/// each call.
+pub fn render_source(
+    renderer: &Renderer,
+    environment: &str,
+    path: &str,
+    source: &str,
+    trigger: Trigger<'_>,
+) -> Result<Vec<(SourceLocation, RenderedCall)>, Error> {
     let renderer = renderer.for_reaction();
     let variables = trigger.variables(renderer.guard());
-    let document = renderer.render_document(environment, "", path, &source, &variables);
+    let document = renderer.render_document(environment, "", path, source, &variables);
     let document = document.map_err(explain)?;
     parse(&document.data, renderer.guard(), |keys| document.locate(keys))
+}
+
+fn without_locations(calls: Vec<(SourceLocation, RenderedCall)>) -> Vec<RenderedCall> {
+    calls.into_iter().map(|(_, call)| call).collect()
 }
 
 /// Parses the calls that the Python reaction file at `path` has `returned` for an event.
@@ -65,7 +81,7 @@ pub fn parse_returned(
 ) -> Result<Vec<RenderedCall>, Error> {
     let guard = Guard::default();
     let returned = guard.mark_copies(&trigger.variables(&guard), &from_json(returned, true));
-    parse(&returned, &guard, |_| start(path))
+    parse(&returned, &guard, |_| start(path)).map(without_locations)
 }
 
 impl Trigger<'_> {
@@ -79,9 +95,54 @@ impl Trigger<'_> {
             guard.receive(&value, SourceKind::of_event(self.tag), None)
         };
 
-        let event = [("tag", mark(&self.tag.into())), ("data", mark(self.data))];
+        let mut data = mark(self.data);
+        if let Some(sentence) = self.start_sentence(guard) {
+            let fields = pairs(&data).into_iter().map(|(name, value)| {
+                let value = if name.as_str() == Some("data") { sentence.clone() } else { value };
+                (name, value)
+            });
+            data = map_of(fields);
+        }
+
+        let event = [("tag", mark(&self.tag.into())), ("data", data)];
         let further = self.variables.iter().map(|(name, value)| (name.as_str(), mark(value)));
         map_of(event.into_iter().chain(further))
+    }
+
+    /// Returns the sentence of a start event, with only the minion's id marked. Returns `None` for
+    /// any other event, and if the sentence is not the one that a minion's program composes.
+    fn start_sentence(self, guard: &Guard) -> Option<Value> {
+        const BEFORE_ID: &str = "Minion ";
+
+        let id = self.data["id"].as_str()?;
+        let text = self.data["data"].as_str()?;
+        let time = text.strip_prefix(BEFORE_ID)?.strip_prefix(id)?.strip_prefix(" started at ")?;
+        let is_start = self.tag == "minion_start" || self.tag == format!("salt/minion/{id}/start");
+
+        (is_start && is_start_time(time) && !self.is_trusted).then(|| {
+            guard.receive_part(text, BEFORE_ID.len()..BEFORE_ID.len() + id.len(), SourceKind::Event)
+        })
+    }
+}
+
+/// Returns whether `text` is a time as Saltern's minion or Salt's writes it, such as
+/// `2026-11-23T00:06:30.5Z` or `Mon Nov 23 00:06:30 2026`.
+fn is_start_time(text: &str) -> bool {
+    let is_in = |names: &str, word: &str| names.split(' ').any(|name| name == word);
+    let is_numeric = |word: &str| {
+        word.starts_with(|first: char| first.is_ascii_digit())
+            && word.chars().all(|each| each.is_ascii_digit() || "-T:.Z".contains(each))
+    };
+
+    let words: Vec<&str> = text.split(' ').filter(|word| !word.is_empty()).collect();
+    match words[..] {
+        [timestamp] => is_numeric(timestamp),
+        [weekday, month, day, time, year] => {
+            is_in("Mon Tue Wed Thu Fri Sat Sun", weekday)
+                && is_in("Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec", month)
+                && [day, time, year].into_iter().all(is_numeric)
+        }
+        _ => false,
     }
 }
 
@@ -127,7 +188,7 @@ fn parse(
     rendered: &Value,
     guard: &Guard,
     locate: impl Fn(&[&str]) -> SourceLocation,
-) -> Result<Vec<RenderedCall>, Error> {
+) -> Result<Vec<(SourceLocation, RenderedCall)>, Error> {
     let entries = match to_json(&guard.conceal_strings(rendered)) {
         Json::Object(entries) => entries,
         Json::Null => Map::new(),
@@ -149,7 +210,8 @@ fn parse(
             let request = declaration
                 .and_then(|declaration| declaration.into_request(guard))
                 .map_err(|message| location.error(guard.reveal(message)).to_string());
-            calls.push((order, RenderedCall { id: shown_id.clone(), request }));
+            let call = RenderedCall { id: shown_id.clone(), request };
+            calls.push((order, (location.clone(), call)));
         }
 
         if calls.len() > REACTION_ACTIONS_MAX {

@@ -1,7 +1,8 @@
-//! Continues a run that was saved for a reboot, and ends a run before its last state.
+//! Continues a run that was saved for a reboot, and ends a state or a run early.
 //!
 //! A [`Run`] without detached states can be serialized between any two calls.
 
+use super::replay::StepReplay;
 use super::{FinishedState, Outcome, Run};
 use crate::compile::Low;
 use saltern_wire::StateResult;
@@ -21,6 +22,33 @@ impl Run {
     /// count from now on.
     pub fn restart_clock(&mut self, elapsed: Duration) {
         self.time_before = elapsed;
+    }
+
+    /// Fails the current state with `comment`, instead of answering its pending call. Neither
+    /// `retry`, `check_cmd` nor a reaction to `watch` follows, and a reaction that is due stays
+    /// owed. `now` is a time as for [`Run::next`].
+    pub fn give_up(&mut self, now: Duration, comment: String) {
+        let Some(step) = self.low.steps.get(self.step) else { return };
+        let now = self.time_before + now;
+        let started = self.started.unwrap_or(now);
+
+        // The replay halts at the pending call, and has collected the commands before it.
+        let mut replay = StepReplay::new(self, step);
+        drop(replay.perform());
+
+        let finished = FinishedState {
+            state: Arc::clone(replay.state),
+            report: StateResult::failure(comment),
+            ran: true,
+            commands: replay.commands,
+            started,
+            duration: now.saturating_sub(started),
+            run_number: self.next_run_number,
+            is_parallel: false,
+            settled: Vec::new(),
+            was_owed: false,
+        };
+        self.finish_step(finished);
     }
 
     /// Ends the run, and gives a failed result to each state that has none. This includes the

@@ -29,7 +29,7 @@ pub use entry::mask;
 pub use owed::OwedReaction;
 pub use parallel::DetachedState;
 
-use crate::compile::{Low, ReactionKind, State, Step};
+use crate::compile::{Low, MissingListenTarget, ReactionKind, State, Step};
 use replay::StepReplay;
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, StateResult, Value};
@@ -322,8 +322,13 @@ impl Run {
 
     /// Adds a failed result for each `listen` that refers to no state, in the form that Salt uses.
     fn report_listen_errors(&mut self, now: Duration) {
-        for (listener, module, target) in std::mem::take(&mut self.low.missing_listen_targets) {
-            let mut state = State::clone(&self.low.states[listener]);
+        for missing in std::mem::take(&mut self.low.missing_listen_targets) {
+            let MissingListenTarget { state, module, target, needs_changes } = missing;
+            if needs_changes && !self.result_of(state).is_some_and(|own| own.report.has_changes()) {
+                continue;
+            }
+
+            let mut state = State::clone(&self.low.states[state]);
             state.module = "Listen_Error".into();
             state.function = "Listen_Error".into();
             state.id = format!("listen_{target}");
@@ -363,11 +368,9 @@ impl Run {
                 let mut state = State::clone(&self.low.states[listener]);
                 state.id = format!("listener_{}", state.id);
                 state.function = "mod_watch".into();
-                self.low.steps.push(Step {
-                    state: self.low.states.len(),
-                    is_dry_run: false,
-                    dependencies: BTreeSet::new(),
-                });
+                // The reaction has no requisites, so their defects do not concern it.
+                state.defect = None;
+                self.low.steps.push(Step::new(self.low.states.len(), /* is_dry_run */ false));
                 self.low.states.push(Arc::new(state));
             }
         }

@@ -45,8 +45,11 @@ impl Run {
         };
 
         let low = Low {
+            warnings: Vec::new(),
             states: self.low.states.clone(),
             steps: vec![step.clone()],
+            listing: Vec::new(),
+            salt_version: self.low.salt_version,
             listeners: Vec::new(),
             missing_listen_targets: Vec::new(),
             reactions: self.reactions_to(step.state).copied().collect(),

@@ -64,7 +64,12 @@ impl<'a> StepReplay<'a> {
     /// Returns `Err` with the next call if that call has no outcome yet.
     pub(super) fn perform(&mut self) -> Result<(StateResult, bool), Box<Call>> {
         let (mut report, ran) = match self.run.verdict(self.step) {
-            RequisiteVerdict::Skip(report) => (report, false),
+            RequisiteVerdict::Skip(report) => (report, self.state.defect.is_some()),
+            // A dry run for `prereq` only predicts that the state will react.
+            RequisiteVerdict::React(_) if self.step.is_dry_run => match self.with_retries(None)? {
+                own if own.has_changes() => (own, true),
+                own => (StateResult { result: None, ..own }, true),
+            },
             // A step that reacts to `listen` calls `mod_watch` with an empty list of changed
             // states.
             RequisiteVerdict::Run => (self.with_retries(self.run.listening.then_some(&[]))?, true),

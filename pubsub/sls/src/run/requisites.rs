@@ -7,8 +7,12 @@ use crate::compile::Requisite::{
 };
 use crate::compile::{ReactionKind, State, Step};
 use saltern_wire::StateResult;
+use saltern_wire::master_options::SaltVersion;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The comment of a state whose `prereq` predicts no changes.
+const NO_CHANGES_PREDICTED: &str = "No changes detected";
 
 /// The decision that a step's requisites lead to.
 pub(super) enum RequisiteVerdict {
@@ -30,8 +34,25 @@ pub(super) struct FinishedDependency<'a> {
 
 impl Run {
     /// Decides from the results of its requisites whether `step` runs, runs and reacts to `watch`,
-    /// or is skipped. The checks follow Salt's order.
+    /// or is skipped.
     pub(super) fn verdict(&self, step: &Step) -> RequisiteVerdict {
+        if let Some(defect) = &self.low.states[step.state].defect {
+            return RequisiteVerdict::Skip(StateResult::failure(defect));
+        }
+
+        let verdict = self.verdict_of_results(step);
+        let is_overruled = match &verdict {
+            RequisiteVerdict::Run => false,
+            RequisiteVerdict::React(_) => step.is_dry_run && !step.is_unconditional,
+            RequisiteVerdict::Skip(report) => {
+                step.is_unconditional && report.comment != NO_CHANGES_PREDICTED
+            }
+        };
+        if is_overruled { RequisiteVerdict::Run } else { verdict }
+    }
+
+    /// Returns what the results of its requisites demand of `step`. The checks follow Salt's order.
+    fn verdict_of_results(&self, step: &Step) -> RequisiteVerdict {
         let dependencies = |kinds: &[Requisite]| self.finished_dependencies(step, kinds);
         let failed = |other: &FinishedDependency<'_>| other.report.is_failure();
         let changed = |other: &FinishedDependency<'_>| !failed(other) && other.report.has_changes();
@@ -72,7 +93,7 @@ impl Run {
         // With `prereq`, the state runs only if a target's dry run predicts changes (a result of
         // `None`).
         if none_meet(&[Prereq], &|other| other.report.result.is_none()) {
-            return skip("No changes detected");
+            return skip(NO_CHANGES_PREDICTED);
         }
 
         // If only some of the `prereq` targets would make changes, Salt checks no further
@@ -87,9 +108,14 @@ impl Run {
             dependencies(&[kind]).iter().any(succeeded)
                 && none_meet(&[kind], &|other| other.ran && !succeeded(other))
         };
-        if none_failed(Onfail)
+        let lacks_failure = none_failed(Onfail)
             || none_failed(OnfailAny)
-            || dependencies(&[OnfailAll]).iter().any(succeeded)
+            || dependencies(&[OnfailAll]).iter().any(succeeded);
+
+        // Salt disregards `onfail` if both `onchanges` and `watch` have seen a change.
+        let sees_change = |kinds: &[Requisite]| dependencies(kinds).iter().any(changed);
+        if lacks_failure
+            && !(sees_change(&[Onchanges, OnchangesAny]) && sees_change(&[Watch, WatchAny]))
         {
             return skip("State was not run because onfail req did not change");
         }
@@ -98,7 +124,7 @@ impl Run {
             return skip("State was not run because none of the onchanges reqs changed");
         }
 
-        // React to the watched states that made changes. A dry run for `prereq` never reacts.
+        // React to the watched states that made changes.
         let watched = dependencies(&[Watch, WatchAny])
             .into_iter()
             .filter(|other| changed(other) && !other.report.skip_req);
@@ -111,7 +137,7 @@ impl Run {
             }
         }
 
-        if (watched.is_empty() && !owes_watch) || step.is_dry_run {
+        if watched.is_empty() && !owes_watch {
             RequisiteVerdict::Run
         } else {
             RequisiteVerdict::React(watched)
@@ -165,11 +191,18 @@ impl Run {
                 self.result_of(*index).map(|finished| FinishedDependency {
                     state,
                     report: &finished.report,
-                    ran: finished.ran,
+                    ran: finished.ran || self.counts_as_run(&finished.report),
                 })
             },
         );
         awaited.collect()
+    }
+
+    /// Returns whether a state that its requisites have skipped with `report` counts as having run.
+    /// Salt 3006 excepts only the states that `onfail` or `onchanges` has skipped.
+    fn counts_as_run(&self, report: &StateResult) -> bool {
+        self.low.salt_version == SaltVersion::V3006
+            && (report.is_failure() || report.comment.starts_with(NO_CHANGES_PREDICTED))
     }
 
     /// Returns the result for a step whose requisites failed. As in Salt, a state that had a dry

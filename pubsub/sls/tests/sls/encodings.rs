@@ -62,10 +62,10 @@ fn render(secret: &str, expressions: &[String]) -> Vec<Option<(String, String)>>
     expressions.iter().map(render_one).collect()
 }
 
-/// Returns the names of all Jinja filters, parsed from the output of the engine's `debug()`.
+/// Returns the names of all Jinja filters, parsed from the output of the engine's `__debug()`.
 pub fn filters() -> Vec<String> {
     let debug_output = super::renderer(&[])
-        .render_text(BASE, "{{ debug() }}", &Value::UNDEFINED)
+        .render_text(BASE, "{{ __debug() }}", &Value::UNDEFINED)
         .expect("it renders");
     let (_, rest) = debug_output.rsplit_once("filters: [").expect("a list of filters");
     let (list, _) = rest.split_once(']').expect("its end");

@@ -3,7 +3,7 @@
 use crate::{compile, renderer};
 use proptest::collection::vec;
 use proptest::sample::select;
-use saltern_sls::data::Value;
+use saltern_sls::data::{Value, load};
 use saltern_sls::{BASE, Error, ErrorKind, Feature};
 
 /// Asserts that compiling `files` fails with a message that contains all of `parts` and does not
@@ -50,7 +50,7 @@ fn a_template_error_is_traced_through_includes_and_macros() {
     );
     assert_compile_error(
         &[a, ("b.sls", "{% include 'lib' %}"), ("lib", "\n{{ 'a }}")],
-        &["b.sls:1: lib:2: unclosed string in a Jinja tag"],
+        &["lib:2: unclosed string in a Jinja tag", "(from b.sls:1)"],
     );
     assert_compile_error(
         &[a, ("b.sls", "{% import_yaml 'data' as d %}"), ("data", "a: 1\na: 2")],
@@ -75,7 +75,7 @@ fn an_invalid_sls_is_rejected_with_a_specific_message() {
              set `salt_bridge: true` to run it with stock Salt",
         ),
         ("#!json\n{\n,}", "a.sls:3: JSON: "),
-        (r#"#jinja2: {"line_statement_prefix": "%"}"#, "the Jinja option 'line_statement_prefix'"),
+        (r#"#jinja2: {"block_start_string": ""}"#, "the Jinja option `block_start_string: "),
         (
             "\n{{ salt['lvm.version']() }}",
             "a.sls:2: the execution function 'lvm.version' is not built in",
@@ -101,14 +101,6 @@ fn an_invalid_sls_is_rejected_with_a_specific_message() {
         (
             "x: {test.nop: [require: [pkg.installed: y]]}",
             "'pkg.installed': a requisite names only the module, without the function; write 'pkg'",
-        ),
-        (
-            "x: {test.nop: [listen: [y]]}",
-            "Referenced state does not exist for requisite [listen: (id: y)]",
-        ),
-        (
-            "x: {test.nop: [require: [y]]}\ny: {test.nop: [watch: [x]]}",
-            "Recursive requisites were found: 'x' (a.sls:1) waits for 'y' (a.sls:2)",
         ),
         ("{% set n = namespace() %}{% set n.a = [n] %}{{ n }}", "cannot contain itself"),
         ("{% set l = [] %}{% do l.append({'a': l}) %}", "cannot contain itself"),
@@ -141,13 +133,47 @@ const TAG_TOKENS: &str = "macro endmacro set for in import from as include with 
                      endraw load_yaml endload import_yaml kwargs x é 1 1e 'a' ( ) [ ] { } , . \
                      : = % | - %} {% }} {{ {#";
 
+/// The pieces of random YAML texts.
+const YAML_PIECES: [&str; 24] = [
+    "[", "]", "{", "}", ",", ": ", "? ", "- ", "!", "!!str", "!<", ">", "|", "&a", "*a", "'", "\"",
+    "\\", "%", "#", " ", "\t", "\n", "é",
+];
+
 proptest::proptest! {
     #![proptest_config(proptest::test_runner::Config::with_cases(2000))]
+
+    #[test]
+    fn no_yaml_panics(pieces in vec(select(&YAML_PIECES[..]), 0..9)) {
+        for start in ["", "[", "{a: ", "a: |\n "] {
+            let _ = load(&format!("{start}{}", pieces.concat()), false);
+        }
+    }
 
     #[test]
     fn no_tag_panics(words in vec(select(TAG_TOKENS.split(' ').collect::<Vec<_>>()), 0..7)) {
         let _ = compile(&[("a.sls", &format!("{{% {} %}}kwargs", words.join(" ")))]);
     }
+}
+
+#[test]
+fn text_that_resembles_a_tag_before_a_comma_is_only_text() {
+    for text in ["pw!a:,b", "pw!-,b", "pw!?,b"] {
+        let data = load(&format!("a: {text}\n"), false).unwrap();
+        assert_eq!(data.get_attr("a").unwrap().as_str(), Some(text));
+    }
+
+    // The quotes begin no string, so the tag between them is real.
+    let data = load("- a!:,\"\n- [!!str,b]\n- a\"\n", false).unwrap();
+    assert_eq!(data.len(), Some(3));
+}
+
+#[test]
+fn aliases_count_towards_the_nesting_limit() {
+    let nested = |depth: usize, inner: &str| "[".repeat(depth) + inner + &"]".repeat(depth);
+    let text = |depth| format!("a: &a {}\nb: {}\n", nested(50, "1"), nested(depth, "*a"));
+
+    assert_eq!(load(&text(49), false).err(), None);
+    assert!(load(&text(50), false).unwrap_err().message.contains("nesting limit"));
 }
 
 #[test]

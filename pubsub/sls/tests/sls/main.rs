@@ -15,7 +15,9 @@ mod printed_grains;
 mod public_trees;
 mod reactions;
 mod secrets;
+mod template_warnings;
 mod templates;
+mod tolerated;
 
 use saltern_sls::compile::{High, Low};
 use saltern_sls::data::from_json;

@@ -279,6 +279,23 @@ fn an_event_chooses_neither_a_keyword_nor_a_function() {
 }
 
 #[test]
+fn the_sentence_of_a_start_event_is_not_free_text_unless_the_minion_has_changed_it() {
+    let source = "a:\n  local.cmd.run:\n    - tgt: a\n    - arg:\n      - logger {{ data.data }}";
+    for (time, is_accepted) in [
+        (saltern_wire::LogicalTime::from_unix_micros(1).to_string().as_str(), true),
+        ("Mon Nov  2 00:06:30 2026", true),
+        ("Mon Nov 2 00:06:30 -f", false),
+        ("2026;id", false),
+    ] {
+        let data = json!({"id": "web-1", "data": format!("Minion web-1 started at {time}")});
+
+        let calls = render_event(&renderer(&[("r.sls", source)]), "r.sls", TAG, &data).unwrap();
+
+        assert_eq!(calls[0].request.is_ok(), is_accepted, "{calls:?}");
+    }
+}
+
+#[test]
 fn a_written_keyword_has_the_type_that_it_has_in_salt() {
     let job = only_call(&echo("count={{ data.data.text }}"), &"5".into());
 

@@ -31,6 +31,17 @@ fn time_and_randomness_come_from_the_host_and_an_include_leaks_no_variables() {
 }
 
 #[test]
+fn the_release_of_the_operating_system_is_a_tuple_on_a_minion() {
+    let renderer = renderer(&[]);
+    renderer.set_grain("osrelease_info", Some(vec![22, 4].into()));
+
+    let source = "{{ grains.osrelease_info == (22, 4) }} {{ grains.osrelease_info >= (9,) }}";
+    let text = renderer.fork().render_text(BASE, source, &Value::UNDEFINED);
+
+    assert_eq!(text.as_deref(), Ok("True True"));
+}
+
+#[test]
 fn address_filters_reject_what_they_cannot_convert() {
     check_errors(&[
         ("'::1/64'|ipwrap", "ipwrap cannot put the network ::1/64 in brackets"),
@@ -88,7 +99,7 @@ fn filters_for_lists_and_tables_reject_invalid_input() {
         ("['|a|', '|1|']|mysql_to_dict('b')", "a table that has the column 'b'"),
         ("['|' ~ 'a' * 257]|mysql_to_dict('b')", "column names of at most 256 characters"),
         ("[1]|json_encode_dict", "json_encode_dict or json_decode_dict needs a dictionary"),
-        ("'a'|method_call('translate')", "no method named translate"),
+        ("1|method_call('conjugate')", "no method named conjugate"),
         ("{}.update(['abc'])", "a dictionary can be built or updated only from pairs"),
         ("[1]|load_json", "the filter load_json parses a string, but got a value of type"),
     ]);

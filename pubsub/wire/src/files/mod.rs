@@ -15,12 +15,14 @@
 //! because each symbolic link was replaced with a copy of its target when the revision was made.
 //! [`Modes`] remembers the links. An empty directory is an entry that points to the empty tree.
 
+mod left_out;
 mod name;
 mod object;
 mod source;
 mod tree;
 mod url;
 
+pub use left_out::LeftOut;
 pub use name::{Environment, TreeKind, check_name, entries_below, split_path};
 pub use object::{Commit, Object, ObjectHasher, ObjectId, ObjectKind};
 pub use source::{Source, SourceKind, TopFileRule};

@@ -1,8 +1,11 @@
 //! Git's tree objects, which are directories, and the file modes that git does not record.
 
-use super::{FormatError, Object, ObjectId, ObjectKind, check_name, split_path};
+use super::{FormatError, LeftOut, Object, ObjectId, ObjectKind, check_name, split_path};
 use crate::limits::PATH_BYTES_MAX;
 use std::collections::BTreeMap;
+
+/// The word that takes the place of the mode in the line of a path that was left out.
+const LEFT_OUT_MODE: &str = "-";
 
 /// The type of an entry in a git tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,11 +78,27 @@ impl Tree {
     ///
     /// Fails if the content is malformed, or if a name occurs twice or is rejected by
     /// [`check_name`].
-    pub fn parse(mut content: &[u8]) -> Result<Self, FormatError> {
+    pub fn parse(content: &[u8]) -> Result<Self, FormatError> {
+        Self::parse_with(content, |_, error| Err(error))
+    }
+
+    /// Does the same as [`Self::parse`], but passes each rejected name to `on_invalid`, and skips
+    /// its entry unless that fails.
+    pub fn parse_with(
+        mut content: &[u8],
+        mut on_invalid: impl FnMut(&[u8], FormatError) -> Result<(), FormatError>,
+    ) -> Result<Self, FormatError> {
         let mut entries = BTreeMap::new();
         while !content.is_empty() {
             let (name, entry) = take_entry(&mut content).ok_or(FormatError::Malformed("tree"))?;
-            if entries.insert(check_name(name)?.to_owned(), entry).is_some() {
+            let name = match check_name(name) {
+                Ok(name) => name,
+                Err(error) => {
+                    on_invalid(name, error)?;
+                    continue;
+                }
+            };
+            if entries.insert(name.to_owned(), entry).is_some() {
                 return Err(FormatError::Malformed("tree"));
             }
         }
@@ -155,6 +174,7 @@ impl Root {
 ///
 /// They are stored as a blob with one line per path. A line of permissions looks like
 /// `600 ssh/key`. The line of a link has git's mode for links, the path, a tab and the target.
+/// The line of a path that was left out has `-`, the path, a tab and the message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Modes {
     /// The permission bits of the files whose mode is neither 644 nor 755, by path.
@@ -162,13 +182,15 @@ pub struct Modes {
     /// The target of each symbolic link, as it was written, by the link's path. The tree has a copy
     /// of the target at that path, or nothing if the link is broken.
     pub links: BTreeMap<String, String>,
+    /// The paths that could not be published.
+    pub left_out: LeftOut,
 }
 
 impl Modes {
     /// Parses the content of the blob that lists the modes.
     ///
     /// Fails unless the content is UTF-8 and every line is either an octal mode of at most 7777
-    /// with a path, or a link with a normalised path and a valid target.
+    /// with a path, a link with a normalised path and a valid target, or a path that was left out.
     pub fn parse(content: &[u8]) -> Result<Self, FormatError> {
         let malformed = || FormatError::Malformed("list of file modes");
         let mut modes = Self::default();
@@ -184,13 +206,15 @@ impl Modes {
         let permissions = self.permissions.iter().map(|(path, mode)| format!("{mode:o} {path}\n"));
         let links =
             self.links.iter().map(|(path, target)| format!("{link_mode} {path}\t{target}\n"));
-        let text: String = permissions.chain(links).collect();
+        let left_out =
+            self.left_out.0.iter().map(|(path, text)| format!("{LEFT_OUT_MODE} {path}\t{text}\n"));
+        let text: String = permissions.chain(links).chain(left_out).collect();
         Object { kind: ObjectKind::Blob, content: text.into_bytes() }
     }
 
     /// Returns whether there is nothing to record, so that a revision needs no such blob.
     pub fn is_empty(&self) -> bool {
-        self.permissions.is_empty() && self.links.is_empty()
+        self.permissions.is_empty() && self.links.is_empty() && self.left_out.0.is_empty()
     }
 
     /// Returns the permission bits of the entry at `path`, or the default for `kind` if the path is
@@ -210,6 +234,11 @@ impl Modes {
     /// Adds the content of one line of the blob. Returns `None` if the line is malformed.
     fn parse_line(&mut self, line: &str) -> Option<()> {
         let (mode, rest) = line.split_once(' ')?;
+        if mode == LEFT_OUT_MODE {
+            let (path, message) = rest.split_once('\t')?;
+            self.left_out.0.insert(path.to_owned(), message.to_owned());
+            return Some(());
+        }
         if mode != EntryKind::Link.git_mode() {
             let mode = u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o7777)?;
             self.permissions.insert(rest.to_owned(), mode);

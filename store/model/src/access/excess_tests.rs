@@ -70,3 +70,29 @@ fn an_excess_needs_both_the_function_and_full_control_of_the_same_minion() {
 
     assert_eq!(allowed, [true, false, false]);
 }
+
+#[test]
+fn the_permission_to_apply_states_allows_their_plan_and_nothing_else() {
+    let only_web = "{function: state.apply, args: [web]}";
+    let only_dry = "{function: state.apply, args: [web], kwargs: {test: 'true'}}";
+    for (permission, line, expected) in [
+        ("state.apply", "state.plan", true),
+        ("state.apply", "state.plan web saltenv=dev", true),
+        ("state.apply", "state.plan web pillar='{a: 1}'", false),
+        ("state.apply", "state.plan web at=7", false),
+        ("state.apply", "state.plan web staged=files/base", false),
+        ("state.apply", "state.apply_plan 1", false),
+        ("state.apply", "state.deploy", false),
+        ("state.plan", "state.apply test=True", false),
+        (only_web, "state.plan web", true),
+        (only_web, "state.plan db", false),
+        (only_web, "state.plan web mods=db", false),
+        (only_web, "state.plan web saltenv=dev", false),
+        (only_web, "state.plan", false),
+        (only_dry, "state.plan web", true),
+    ] {
+        let sets = [set(permission, "web-*")];
+        assert_eq!(is_allowed(&sets, line, "web-1"), expected, "{permission}: {line}");
+        assert!(!is_allowed(&sets, line, "db-1"), "{permission}: {line}");
+    }
+}

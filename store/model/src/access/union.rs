@@ -37,7 +37,8 @@ impl JobPermissions {
 
     /// Returns the permissions of this set that match a call. Fails if matching exceeds `budget`.
     ///
-    /// If the set has argument patterns for the function, its function globs do not count.
+    /// If the set has argument patterns for the function, only those count. Otherwise the
+    /// permissions for its [covering calls](DescribedCall::covering_calls) count too.
     fn permits(
         &self,
         described: &DescribedCall,
@@ -54,7 +55,11 @@ impl JobPermissions {
             self.calls.iter().filter(|pattern| pattern.covers(function)).collect();
         if patterns.is_empty() {
             let globs = self.functions.iter().filter(|glob| Glob::new(glob).matches(function));
-            return Ok(globs.map(|glob| permit(glob, Vec::new())).collect());
+            let mut permits: Vec<_> = globs.map(|glob| permit(glob, Vec::new())).collect();
+            for covering in described.covering_calls() {
+                permits.extend(self.permits(&covering, budget)?);
+            }
+            return Ok(permits);
         }
 
         let mut permits = Vec::new();

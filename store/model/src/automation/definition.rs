@@ -159,7 +159,7 @@ pub struct Rule {
     /// beacon events, and no limit for other events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_age_ms: Option<u64>,
-    /// Whether the rule also reacts to events that it caused itself.
+    /// Whether a call is made again for an event to which it has led itself.
     #[serde(default)]
     pub recursive: bool,
     /// Whether the events count as the author's own text, so that they can add YAML and commands.

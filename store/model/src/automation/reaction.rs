@@ -3,7 +3,7 @@
 use super::AutomationId;
 use super::schedule::Occurrences;
 use crate::message::Message;
-use saltern_wire::event::Cursor;
+use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::job::Progress;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::{JobId, LogicalTime, MinionId};
@@ -30,6 +30,23 @@ impl ActionSource {
     pub fn is_same_call(&self, other: &Self) -> bool {
         self.file == other.file && self.id == other.id
     }
+
+    /// Returns the cause of this call's effects, given the `cause` of its whole reaction.
+    pub fn extend(&self, mut cause: Cause) -> Cause {
+        cause.calls.extend(self.digest(&cause.rule));
+        cause
+    }
+
+    /// Returns whether this call of `rule` has led to `cause`, directly or through other calls.
+    pub fn has_led_to(&self, rule: &AutomationId, cause: &Cause) -> bool {
+        self.digest(rule).is_some_and(|digest| cause.calls.contains(&digest))
+    }
+
+    /// Returns the digest of this call in `rule`, or `None` unless it is a valid call in a file.
+    fn digest(&self, rule: &AutomationId) -> Option<u32> {
+        let id = self.id.as_ref().filter(|_| !self.file.is_empty())?;
+        Some(Cause::digest_of_call(rule, &self.file, id, self.function.as_ref()?))
+    }
 }
 
 /// The reason why a rule skipped an event whose tag it matches, or a schedule an occurrence.
@@ -44,7 +61,7 @@ pub enum SkipReason {
     OnceWithin,
     /// The event is older than `max_age`.
     MaxAge,
-    /// The rule caused the event itself, and is not `recursive`.
+    /// A call was left out, because it had led to the event and its rule is not `recursive`.
     OwnCause,
     /// The chain of rules that caused the event has reached its maximum length.
     ChainTooLong,

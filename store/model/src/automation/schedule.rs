@@ -53,6 +53,9 @@ pub struct Schedule {
     pub request: Request,
     /// Whether the schedule has occurrences. A disabled schedule runs only on request.
     pub enabled: bool,
+    /// Whether the push that first defines the schedule also pauses it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub start_paused: bool,
     /// The maximum number of unfinished runs: on each minion for a job, and in total for a runner.
     pub max_running: u32,
     /// Values that the return events of each run repeat, such as the team that owns the schedule.
@@ -132,6 +135,7 @@ impl Schedule {
 
         let request = take_request(&mut entry)?;
         let enabled = take(&mut entry, "enabled", "true or false")?.unwrap_or(true);
+        let start_paused = take(&mut entry, "start_paused", "true or false")?.unwrap_or(false);
         let max_running = take_count(&mut entry, "maxrunning")?.unwrap_or(1);
         let window = entry.shift_remove("window").map(|name| parse_name(&name)).transpose()?;
         let metadata: Map = take(&mut entry, "metadata", "a map")?.unwrap_or_default();
@@ -155,7 +159,7 @@ impl Schedule {
                 str::to_owned,
             ));
         }
-        Ok(Self { timing, request, enabled, max_running, metadata, window })
+        Ok(Self { timing, request, enabled, start_paused, max_running, metadata, window })
     }
 
     /// Returns the entry from which [`Self::parse`] reads this schedule, without default values.
@@ -185,6 +189,7 @@ impl Schedule {
             put("returner", json!(job.returners), json!([]));
         }
         put("enabled", json!(self.enabled), json!(true));
+        put("start_paused", json!(self.start_paused), json!(false));
         put("maxrunning", json!(self.max_running), json!(1));
         put("metadata", json!(self.metadata), json!({}));
         put("window", json!(self.window), Value::Null);

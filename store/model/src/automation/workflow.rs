@@ -61,6 +61,7 @@ impl Workflow {
         let step = WorkflowStep { name: step.to_owned(), user: self.starter.user().to_owned() };
         Cause {
             earlier_rules: rules.cloned().collect(),
+            calls: self.starter.cause().map(|cause| cause.calls.clone()).unwrap_or_default(),
             step: Some(Box::new(step)),
             payer: self.starter.cause().and_then(|cause| cause.payer.clone()),
             ..Cause::of(self.id())

@@ -69,6 +69,7 @@ const RANGE_ROWS: &[(&str, RangeInclusive<u64>)] = &[
     ("reconnect_window_ms_max", 0..=30_000),
     // Minions never send a larger return.
     ("return_bytes_max", 100..=saltern_wire::limits::RETURN_BYTES_MAX as u64),
+    ("salt_compatibility", 3006..=3008),
     ("snapshot_mib_per_second", 0..=COUNT_MAX),
     ("token_quota_bytes", QUOTA_BYTES),
     ("webhook_quota_bytes", QUOTA_BYTES),
@@ -338,13 +339,13 @@ pub struct Settings {
     /// A change applies to jobs that are submitted afterwards.
     pub renderer: String,
 
-    /// The Jinja options `trim_blocks` and `lstrip_blocks` for top files and for the templates of
+    /// The options of Jinja, such as `trim_blocks`, for top files and for the templates of
     /// managed files.
     ///
     /// A change applies to jobs that are submitted afterwards.
     pub jinja_env: Map,
 
-    /// The Jinja options `trim_blocks` and `lstrip_blocks` for state and pillar files other than
+    /// The options of Jinja, such as `trim_blocks`, for state and pillar files other than
     /// top files.
     ///
     /// A change applies to jobs that are submitted afterwards.
@@ -383,6 +384,25 @@ pub struct Settings {
     ///
     /// A change applies to jobs that are submitted afterwards.
     pub state_events: bool,
+
+    /// The release of Salt to follow where Salt's releases give conflicting results, such as in the
+    /// order of states. 3007 has the same effect as 3006, which also suits older trees.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub salt_compatibility: u64,
+
+    /// Whether the mistakes in states and pillar that Salt tolerates are errors instead of
+    /// warnings. A run with such a mistake then does not start.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub strict: bool,
+
+    /// The defaults for the flags of `salt` and `salt-run`, under the names that they have in
+    /// Salt's configuration, such as `state_output`, `timeout` and `batch_safe_limit`. A flag
+    /// overrides its default.
+    ///
+    /// A change applies to the commands that start afterwards.
+    pub cli_defaults: Map,
 
     /// Globs for further tags under `salt/` or `saltern/` that minions may send, such as
     /// `salt/custom/*`. By default, a minion can use only its own tags there. Do not list the tags
@@ -497,6 +517,9 @@ impl Default for Settings {
             failhard: false,
             state_aggregate: false,
             state_events: false,
+            salt_compatibility: 3008,
+            strict: false,
+            cli_defaults: Map::new(),
             minion_event_tags: Vec::new(),
             orchestration_minion: String::new(),
             cloud_minions: Vec::new(),
@@ -590,6 +613,13 @@ impl Settings {
                 value: "{…}".into(),
                 cause: error.to_string(),
             });
+        }
+
+        if let ("cli_defaults", Some(defaults)) = (name, value.as_object())
+            && let Err(error) = saltern_wire::cli_defaults::check(defaults)
+        {
+            let cause = error.to_string();
+            return Err(SettingError::Value { name: name.into(), value: value.to_string(), cause });
         }
 
         if name == "minion_event_tags"

@@ -31,11 +31,13 @@ fn all_of(settings: &Settings) -> Map {
         ("pillarenv", json!(settings.pillarenv)),
         ("pillarenv_from_saltenv", json!(settings.pillarenv_from_saltenv)),
         ("renderer", json!(settings.renderer)),
+        ("salt_compatibility", json!(settings.salt_compatibility)),
         ("state_aggregate", json!(settings.state_aggregate)),
         ("state_auto_order", json!(settings.state_auto_order)),
         ("state_events", json!(settings.state_events)),
         ("state_top", json!(settings.state_top)),
         ("state_top_saltenv", json!(settings.state_top_saltenv)),
+        ("strict", json!(settings.strict)),
         ("top_file_merging_strategy", json!(settings.top_file_merging_strategy)),
     ];
     options.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
@@ -56,7 +58,8 @@ mod tests {
                 Value::Bool(default) => json!(!default),
                 Value::Array(_) => json!(["other"]),
                 Value::Object(_) => json!({"trim_blocks": true}),
-                Value::Null | Value::Number(_) | Value::String(_) => json!("other"),
+                Value::Number(_) => json!(3006),
+                Value::Null | Value::String(_) => json!("other"),
             };
             let settings = Settings::default().with(name, &value).expect(name);
             assert_eq!(Value::from(settings.master_options()), json!({ name: value }));
@@ -72,11 +75,7 @@ mod tests {
             ("top_file_merging_strategy", json!("all"), "is not supported; use one of merge,"),
             ("pillar_source_merging_strategy", json!("aggregate"), "'aggregate' is not supported"),
             ("env_order", json!(["base", ""]), "environment"),
-            (
-                "jinja_env",
-                json!({"line_statement_prefix": "%"}),
-                "is not supported; only trim_blocks and lstrip_blocks can be set, to true or false",
-            ),
+            ("jinja_env", json!({"trim_blocks": "%"}), "is not supported; use true or false"),
         ] {
             let error = Settings::check_range(name, &value).expect_err(name).to_string();
             assert!(error.contains(name) && error.contains(expected), "{error}");

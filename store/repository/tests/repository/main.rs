@@ -6,6 +6,7 @@ mod engines;
 mod fuzz;
 mod links;
 mod packs;
+mod roots;
 mod suite;
 
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, layer};

@@ -292,6 +292,10 @@ fn push(
                 automation::delete(&mut tx.overlay, &mut tx.index.automations, &definition.id)?;
                 let mut row = new_row(tx, definition.clone());
                 row.automation.paused = earlier.and_then(|earlier| earlier.automation.paused);
+                if matches!(&definition.kind, DefinitionKind::Schedule(new) if new.start_paused) {
+                    let reason = PauseReason::Operator(by.to_owned());
+                    row.automation.paused = Some(Pause { since: tx.time, reason });
+                }
                 row
             }
         };

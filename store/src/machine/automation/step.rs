@@ -405,6 +405,7 @@ pub(super) fn perform_all(
     let opens_jobs = !has_too_many_jobs(tx, actions);
     let mut records = Vec::with_capacity(actions.len());
     for (source, action) in actions {
+        let cause = &source.extend(cause.clone());
         let performed = match perform(tx, &row.automation.definition, cause, action, opens_jobs) {
             Ok(outcome) => Ok(outcome),
             Err(ApplyError::Refused(refused)) => Err(refused),

@@ -42,6 +42,7 @@ fn protected_scene() -> Scene {
             subject: String::new(),
             forced: false,
             hidden: Vec::new(),
+            warnings: Vec::new(),
             restores: None,
             replaces: None,
         };

@@ -49,20 +49,28 @@ impl Describer {
 
     /// Returns the changes from the states of `current` to those of `branch`.
     ///
-    /// Fails with the error of an input that only the branch cannot read or render.
+    /// A state that would fail only in the branch is not among them. Also returns the error of the
+    /// first such state.
     pub(super) fn state_changes(
         &mut self,
         current: &Highstate,
         branch: &Highstate,
-    ) -> Result<Vec<PreviewChange>, Error> {
+    ) -> (Vec<PreviewChange>, Option<Error>) {
         let moved = moved_positions(current, branch);
         let mut remaining: HashMap<&str, StateWithInputs<'_>> =
             current.iter().map(|old| (old.0.tag.as_str(), old)).collect();
 
         let mut changes = Vec::new();
+        let mut failure = None;
         for (position, (new, inputs)) in branch.iter().enumerate() {
             let old = remaining.remove(new.tag.as_str());
-            let mut details = self.result_details(old, (new, inputs))?;
+            let mut details = match self.result_details(old, (new, inputs)) {
+                Ok(details) => details,
+                Err(error) => {
+                    failure = failure.or(Some(error));
+                    continue;
+                }
+            };
             let old = old.map(|(old, _)| old);
             let kind = match old {
                 None => PreviewChangeKind::Added,
@@ -81,19 +89,31 @@ impl Describer {
         for (old, _) in current.iter().filter(|(old, _)| remaining.contains_key(old.tag.as_str())) {
             changes.push(change_of(PreviewChangeKind::Removed, &old.state, Vec::new()));
         }
-        Ok(changes)
+        (changes, failure)
     }
 
     /// Returns the differences that affect the result of a state. `old` is `None` if it is new.
+    ///
+    /// Fails with the defect of the state, or the error of an input, if only the branch has it.
     fn result_details(
         &mut self,
         old: Option<StateWithInputs<'_>>,
         (new, new_inputs): StateWithInputs<'_>,
     ) -> Result<Vec<PreviewDetail>, Error> {
         let (old, old_inputs) = old.unzip();
+        if let Some(defect) = &new.state.defect
+            && old.is_none_or(|old| old.state.defect.is_none())
+        {
+            return Err(new.state.location.error(defect));
+        }
+
         let mut details = Vec::new();
         if old.is_none_or(|old| old.arguments != new.arguments) {
             details.push(argument_detail("arguments", old, new, affects_result));
+        }
+        if old.is_some_and(|old| old.state.defect.is_some()) && new.state.defect.is_none() {
+            let diff = "@@ the state no longer fails\n".into();
+            details.push(PreviewDetail { subject: "declaration".into(), diff });
         }
 
         let subjects = old_inputs.into_iter().chain([new_inputs]).flat_map(Inputs::keys);
@@ -160,6 +180,7 @@ pub(super) fn verdict_of(
     changes: Vec<PreviewChange>,
     minion: &MinionId,
     doubt: Option<String>,
+    failure: Option<String>,
 ) -> Verdict {
     let mut kept = Vec::new();
     let mut bytes = 0;
@@ -184,7 +205,7 @@ pub(super) fn verdict_of(
             kept.push(found);
         }
     }
-    Verdict::Changed { changes: kept, is_cut, doubt }
+    Verdict::Changed { changes: kept, is_cut, doubt, failure }
 }
 
 /// Returns `text` with `<id>` wherever it has the id of `minion` as a whole word.

@@ -6,6 +6,7 @@
 
 use super::host::{StateHost, Trace};
 use super::inputs::{self, Inputs};
+use crate::error::take_warnings;
 use saltern_sls::compile::{High, State, affects_result, is_requisite};
 use saltern_sls::data::pack;
 use saltern_sls::top::{self, SlsSelection};
@@ -52,6 +53,8 @@ pub(super) struct Highstate {
     pub certain_selection: Option<String>,
     /// Whether the top files select no SLS file. A minion refuses to run such a highstate.
     pub selects_nothing: bool,
+    /// The mistakes that were tolerated.
+    pub warnings: Vec<Error>,
 }
 
 /// The properties of a [`Trace`] for one part of a rendering.
@@ -81,6 +84,7 @@ struct Kept {
     values: blake3::Hash,
     reads_difference: bool,
     doubt: Option<String>,
+    warnings: Vec<Error>,
     states: Arc<[CompiledState]>,
 }
 
@@ -143,6 +147,11 @@ impl HighstateRenderer {
         let (inputs, steps): (Vec<Inputs>, Vec<Step>) =
             states.as_deref().unwrap_or_default().iter().map(inputs_of).unzip();
 
+        let (states, warnings) = match take_warnings(&renderer) {
+            Ok(warnings) => (states, warnings),
+            Err(error) => (states.and(Err(error)), Vec::new()),
+        };
+
         let after_top = steps.iter().copied().fold(sls, Step::join);
         let mut trace = take(&mut *host.trace.lock());
         trace.reads_difference = after_top.reads_difference;
@@ -157,6 +166,7 @@ impl HighstateRenderer {
             top_reads_difference: top.reads_difference,
             certain_selection: selection.filter(|_| is_certain),
             selects_nothing,
+            warnings,
         }
     }
 
@@ -174,11 +184,21 @@ impl HighstateRenderer {
             let mut trace = host.trace.lock();
             trace.reads_difference |= kept.reads_difference;
             trace.doubt = trace.doubt.take().or_else(|| kept.doubt.clone());
+            for warning in &kept.warnings {
+                renderer.warnings().add(warning.clone());
+            }
             return (Ok(Arc::clone(&kept.states)), kept.reads.clone());
         }
 
         let earlier_requests = host.trace.lock().requests;
+        let of_top_files = renderer.warnings().take();
         let (states, reads) = renderer.watch_reads(|| compile(renderer, host, selected));
+
+        // Only the warnings of the SLS files are shared with other minions.
+        let warnings = renderer.warnings().take();
+        for warning in of_top_files.into_iter().chain(warnings.clone()) {
+            renderer.warnings().add(warning);
+        }
 
         // The templates of files must see what an SLS file has modified, so such a file is rendered
         // for each minion.
@@ -194,6 +214,7 @@ impl HighstateRenderer {
                 reads: reads.clone(),
                 reads_difference: trace.reads_difference,
                 doubt: trace.doubt.clone(),
+                warnings,
                 states: Arc::clone(states),
             });
         }

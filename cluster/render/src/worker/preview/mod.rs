@@ -101,11 +101,15 @@ impl StateComparer {
         };
 
         let subject = Subject { task: Arc::new(task), minion };
-        let mut verdict = self.decide(&subject).unwrap_or_else(Verdict::Unknown);
-        if let Verdict::Failed(reason) | Verdict::Unknown(reason) = &mut verdict {
+        let mut warnings = subject.task.data.warnings.clone();
+        let mut verdict = self.decide(&subject, &mut warnings).unwrap_or_else(Verdict::Unknown);
+        if let Verdict::Failed(reason)
+        | Verdict::Unknown(reason)
+        | Verdict::Changed { failure: Some(reason), .. } = &mut verdict
+        {
             *reason = sanitize_message(reason, &Secrets::default());
         }
-        verdict
+        if warnings.is_empty() { verdict } else { Verdict::Warned(Box::new(verdict), warnings) }
     }
 
     /// Returns how many compiled highstates of the branch are kept.
@@ -114,8 +118,8 @@ impl StateComparer {
         self.shown.branch.kept()
     }
 
-    /// Returns the verdict, or the reason why it is unknown.
-    fn decide(&mut self, subject: &Subject) -> Result<Verdict, String> {
+    /// Returns the verdict, or the reason why it is unknown. Adds the branch's new `warnings`.
+    fn decide(&mut self, subject: &Subject, warnings: &mut Vec<String>) -> Result<Verdict, String> {
         let task = &*subject.task;
         let data = &task.data;
         let has_same_pillar = data.branch_pillar.is_none();
@@ -142,6 +146,7 @@ impl StateComparer {
         let restricted = restricted.transpose()?;
         let current = restricted.as_ref().unwrap_or(&real);
         let branch = self.render(subject, View::Shown(Side::Branch))?;
+        warnings.extend(new_warnings(current, &branch));
         let has_placeholders =
             data.may_hide_change || current.trace.has_placeholders || branch.trace.has_placeholders;
         let has_placeholders = has_placeholders
@@ -150,7 +155,7 @@ impl StateComparer {
         // The same SLS files give the same states, whatever the placeholders stand for.
         let selects_the_same = current.certain_selection.is_some()
             && current.certain_selection == branch.certain_selection;
-        if reads_the_same && selects_the_same {
+        if reads_the_same && selects_the_same && current.states.is_ok() == branch.states.is_ok() {
             check_current(&real, view)?;
             return doubt.map_or(Ok(Verdict::Unchanged), Err);
         }
@@ -159,53 +164,54 @@ impl StateComparer {
             && !current.states.as_ref().is_err_and(|old| old.message == error.message)
         {
             let is_misspelt = error.kind == ErrorKind::MissingSls && self.is_literal_name(error);
-            return self.failure(error, branch.compiling.has_placeholders && !is_misspelt);
+            return self
+                .failure(error, branch.compiling.has_placeholders && !is_misspelt)
+                .map(Verdict::Failed);
         }
         if branch.selects_nothing && !current.selects_nothing {
             let error = Error::new(ErrorKind::Other, NO_STATES);
-            return self.failure(&error, branch.compiling.has_placeholders);
+            return self.failure(&error, branch.compiling.has_placeholders).map(Verdict::Failed);
         }
         check_current(current, View::Shown(Side::Current))?;
         check_current(&real, view)?;
 
-        let mut changes = match self.describer.state_changes(current, &branch) {
-            Ok(changes) => changes,
-            Err(error) => {
-                return self.failure(&error, has_placeholders && branch.trace.has_placeholders);
-            }
-        };
+        let (mut changes, broken) = self.describer.state_changes(current, &branch);
+        let may_be_excused = has_placeholders && branch.trace.has_placeholders;
+        let mut failure = broken.map(|error| self.failure(&error, may_be_excused)).transpose()?;
         if has_placeholders && !has_same_states(&real, current, &changes) {
-            return Err(PLACEHOLDERS.into());
+            return failure.map(Verdict::Failed).ok_or_else(|| PLACEHOLDERS.into());
         }
         if let (Ok(current), Some(branch)) = (&data.current_pillar, &data.branch_pillar) {
             changes.extend(changes::pillar_changes(current, branch));
         }
 
-        // Without the bridge, one unknown function makes the minion refuse the whole run.
+        // Without the bridge, a state with an unknown function fails on the minion.
         let unknown_function = functions::first_unknown(current, &branch);
-        if let Some(error) = unknown_function.as_ref().filter(|_| !task.has_bridge) {
+        if let Some(error) =
+            unknown_function.as_ref().filter(|_| !task.has_bridge && failure.is_none())
+        {
             let is_misspelt = self.is_literal_name(error);
-            return self.failure(error, branch.compiling.has_placeholders && !is_misspelt);
+            failure = Some(self.failure(error, branch.compiling.has_placeholders && !is_misspelt)?);
         }
 
         let doubt = doubt.or(has_placeholders.then(|| PLACEHOLDERS.into())).or(branch.trace.doubt);
         let doubt = doubt.or(unknown_function.map(|error| error.to_string()));
-        if changes.is_empty() {
+        if changes.is_empty() && failure.is_none() {
             return doubt.map_or(Ok(Verdict::Unchanged), Err);
         }
-        Ok(changes::verdict_of(changes, &task.minion, doubt))
+        Ok(changes::verdict_of(changes, &task.minion, doubt, failure))
     }
 
-    /// Returns the verdict for an `error` in the branch. Fails if a placeholder may
+    /// Returns the message for an `error` in the branch. Fails if a placeholder may
     /// have caused the error, as it does in `pillar.port + 1`.
-    fn failure(&self, error: &Error, has_placeholders: bool) -> Result<Verdict, String> {
+    fn failure(&self, error: &Error, has_placeholders: bool) -> Result<String, String> {
         let path = &error.location.file;
         let content = self.files.branch.read(&self.differences.environment, path).ok().flatten();
         let has_bad_syntax = content.is_some_and(|content| check_syntax(path, &content).is_err());
         if has_placeholders && !has_bad_syntax {
             return Err(format!("the branch does not render with placeholders: {error}"));
         }
-        Ok(Verdict::Failed(error.to_string()))
+        Ok(error.to_string())
     }
 
     /// Returns whether the unknown name that `error` quotes is written in the branch's file, so
@@ -271,6 +277,16 @@ impl StateComparer {
         let mut highstate = renderer.render(&host, &minion, hidden_keys.as_ref());
         highstate.trace.unanswered.take().map_or(Ok(highstate), Err)
     }
+}
+
+/// Returns the warnings of `branch` that `current` does not have in any line of the same file.
+fn new_warnings(current: &Highstate, branch: &Highstate) -> Vec<String> {
+    let is_new = |new: &&Error| {
+        let mut known = current.warnings.iter();
+        !known.any(|old| old.message == new.message && old.location.file == new.location.file)
+    };
+    let warnings = branch.warnings.iter().filter(is_new);
+    warnings.map(|warning| sanitize_message(&warning.to_string(), &Secrets::default())).collect()
 }
 
 /// Fails if `highstate`, which is the `view` of the current revisions, did not render.

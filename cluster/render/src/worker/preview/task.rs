@@ -71,6 +71,8 @@ pub(crate) struct MinionData {
     pub branch_pillar: Option<Value>,
     /// Whether placeholders may have hidden a difference between the pillars.
     pub may_hide_change: bool,
+    /// The warnings that only the branch's pillar has, as the caller may read them.
+    pub warnings: Vec<String>,
     /// The SLS names from `master_tops`, by environment.
     pub tops: BTreeMap<String, Vec<String>>,
 }
@@ -96,7 +98,11 @@ pub(crate) enum Verdict {
         is_cut: bool,
         /// The reason why the real changes may be different ones.
         doubt: Option<String>,
+        /// The error of a state that would newly fail, while the others run.
+        failure: Option<String>,
     },
+    /// Another verdict, with the warnings that only the branch has.
+    Warned(Box<Self>, Vec<String>),
     /// The branch does not render, for this reason.
     Failed(String),
     /// The effect cannot be determined, for this reason.

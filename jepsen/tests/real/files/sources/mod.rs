@@ -166,11 +166,32 @@ async fn directories_and_remotes_are_followed_and_their_failures_change_nothing(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bad_file_in_a_directory_affects_only_what_uses_it() -> anyhow::Result<()> {
+    let mut runner = TranscriptRunner::with_minions(1).await?;
+    runner.run_transcript("tolerated-configure.txt")?;
+    runner.restart().await?;
+    runner.run_transcript("tolerated.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_remote_that_was_never_published_is_named_by_a_run() -> anyhow::Result<()> {
     let mut runner = TranscriptRunner::with_minions(1).await?;
     runner.run_transcript("unpublished-configure.txt")?;
     runner.restart().await?;
     runner.run_transcript("unpublished.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_run_starts_while_a_pillar_source_has_never_been_published() -> anyhow::Result<()> {
+    let mut runner = TranscriptRunner::with_minions(1).await?;
+    runner.run_transcript("missing-configure.txt")?;
+    for transcript in
+        ["missing-roots.txt", "missing-remote.txt", "missing-others.txt", "missing-removed.txt"]
+    {
+        runner.restart().await?;
+        runner.run_transcript(transcript)?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -230,6 +251,11 @@ async fn branches_are_environments_and_runs_say_when_theirs_is_stale() -> anyhow
     runner.run_transcript("branches.txt")?;
     runner.test_cluster.kill_master(0)?;
     runner.run_transcript("branches-unwatched.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clean_removes_no_link_that_the_source_has() -> anyhow::Result<()> {
+    TranscriptRunner::with_watched_directories().await?.run_transcript("links-kept.txt")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -50,8 +50,10 @@ pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
 
     // Each run must fail (`!`) before its first state creates `$LAB/started`.
     for (sls, _, location, detail) in states {
+        // Without `strict`, a missing source or a broken template fails only its own state.
+        let strict = matches!(sls, "file" | "template");
         lab.check_output(
-            &format!("! salt minion-2 state.apply {sls} && ! test -e $LAB/started"),
+            &format!("! salt minion-2 state.apply {sls} strict={strict} && ! test -e $LAB/started"),
             0,
             &[location, detail],
         )?;

@@ -21,7 +21,7 @@ async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
     lab.shell.check_output("salt minion-1 state.apply web", 1, &["saltern files push"])?;
 
     a_run_names_revision_file_and_line(&lab)?;
-    a_run_with_a_broken_template_does_not_start(&lab)?;
+    a_broken_template_fails_its_state_and_a_failed_master_the_run(&lab)?;
     a_run_reports_its_progress(&lab)?;
     a_batch_keeps_its_revision(&lab).await?;
     files_are_copied(&lab)?;
@@ -101,14 +101,20 @@ fn a_run_names_revision_file_and_line(lab: &StateLab) -> anyhow::Result<()> {
     shell.check_output("salt minion-1 state.apply", 0, &["Succeeded: 3\n"]).map(drop)
 }
 
-/// Checks that no state runs if a later state's template cannot be rendered, and that the error
-/// names the reason.
-fn a_run_with_a_broken_template_does_not_start(lab: &StateLab) -> anyhow::Result<()> {
+/// Checks that a template which cannot be rendered keeps other states from running only with
+/// `strict`, or if the masters have refused its request. The error names the reason.
+fn a_broken_template_fails_its_state_and_a_failed_master_the_run(
+    lab: &StateLab,
+) -> anyhow::Result<()> {
     // Each case has a name, a template, and a text that the error must contain.
     let templates = [
         ("undefined", "\n{{ nothing.at.all }}", "undefined.jinja:2"),
         ("import", "{% import 'gone.jinja' as gone %}", "gone.jinja"),
-        ("mine", "{{ salt['mine.get']('(', 'test.echo', 'pcre') }}", "mine.get: "),
+        ("malformed", "{{ salt['mine.get']('(', 'test.echo', 'pcre') }}", "mine.get: "),
+        ("private", "{{ salt['mine.get']('a:b', 'test.echo', 'pillar') }}", "targeted by pillar"),
+        ("arguments", "{{ salt['mine.get']('*') }}", "missing required argument fun"),
+        // Only the masters know which node groups exist.
+        ("mine", "{{ salt['mine.get']('absent', 'test.echo', 'nodegroup') }}", "mine.get: "),
         ("missing", "", "Source file salt://missing.jinja not found"),
     ];
 
@@ -129,11 +135,16 @@ fn a_run_with_a_broken_template_does_not_start(lab: &StateLab) -> anyhow::Result
 
     for (name, _, reason) in templates {
         lab.shell.check_output(
-            &format!("salt minion-1 state.apply {name}"),
+            &format!("salt minion-1 state.apply {name} strict=True"),
             1,
             &[&format!("{name}.sls:2"), reason],
         )?;
         assert!(!lab.path("first").exists(), "{name}: the first state ran");
+
+        let line = format!("saltern run minion-1 state.apply {name}");
+        lab.shell.check_output(&line, 1, &[&format!("{name}.sls:2"), reason])?;
+        let has_run = std::fs::remove_file(lab.path("first")).is_ok();
+        assert_eq!(has_run, name != "mine", "{name}");
     }
 
     // A template that runs a command on the host is rendered only when its state is reached, so it

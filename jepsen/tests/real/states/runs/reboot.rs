@@ -141,6 +141,7 @@ async fn a_run_continues_after_its_reboot() -> anyhow::Result<()> {
     a_plan_is_enforced_after_its_reboot(&mut host)?;
     a_followed_run_shows_that_it_stops_at_a_freeze(&mut host)?;
     a_requested_run_continues(&mut host)?;
+    a_faulty_state_still_fails_after_the_reboot(&mut host)?;
     a_run_that_cannot_be_opened_reports_an_outline(&mut host)?;
     a_killed_job_does_not_continue(&mut host)
 }
@@ -150,7 +151,7 @@ async fn a_run_ends_at_a_failed_reboot_or_its_time_limit() -> anyhow::Result<()>
     let mut host = RebootLab::up().await?;
     host.set_shutdown("exit 1")?;
 
-    a_run_that_could_not_continue_is_refused(&host)?;
+    a_reboot_after_which_the_run_could_not_continue_fails(&host)?;
     a_reboot_that_does_not_happen_fails_its_state(&host)?;
     a_host_that_is_back_too_late_applies_nothing(&mut host)?;
     a_time_limit_cuts_off_the_running_states(&host)
@@ -185,6 +186,18 @@ async fn a_scheduled_run_continues_after_its_reboot_and_does_not_loop() -> anyho
     let newest = "$(saltern job list --scheduled -o table | grep -o '^[0-9]\\{20\\}' | head -n 1)";
     shell.retry(&format!("saltern job show {newest} | grep 'has already rebooted it'"))?;
     assert_eq!(shell.run("cat $LAB/root/conf")?, "first");
+    Ok(())
+}
+
+fn a_faulty_state_still_fails_after_the_reboot(host: &mut RebootLab) -> anyhow::Result<()> {
+    let sls = "reboot: system.reboot\nfaulty: {test.nop: [provider: other]}\nlast: test.nop";
+    let command = host.start_sls(sls, "")?;
+    host.wait_for_shutdown()?;
+    host.boot()?;
+
+    let states = finish(command)?;
+    assert_eq!(states.results(), [("reboot", true), ("faulty", false), ("last", true)]);
+    states.assert_comment("faulty", "case.sls:2: the global argument 'provider' is not built in");
     Ok(())
 }
 
@@ -309,7 +322,7 @@ fn a_killed_job_does_not_continue(host: &mut RebootLab) -> anyhow::Result<()> {
     host.lab.shell.run("test ! -e $LAB/root/later").map(drop)
 }
 
-fn a_run_that_could_not_continue_is_refused(host: &RebootLab) -> anyhow::Result<()> {
+fn a_reboot_after_which_the_run_could_not_continue_fails(host: &RebootLab) -> anyhow::Result<()> {
     let lab = &host.lab;
     lab.write("salt/plain.sls", "/first: file.managed\nreboot: system.reboot")?;
     lab.write("salt/parallel.sls", "reboot: {system.reboot: [parallel: true]}")?;
@@ -329,7 +342,7 @@ fn a_run_that_could_not_continue_is_refused(host: &RebootLab) -> anyhow::Result<
     ] {
         lab.shell.check_output(&format!("{line} || true"), 0, &[message])?;
     }
-    lab.shell.run("test ! -e $LAB/root/first").map(drop)
+    lab.shell.run("rm $LAB/root/first").map(drop)
 }
 
 fn a_reboot_that_does_not_happen_fails_its_state(host: &RebootLab) -> anyhow::Result<()> {

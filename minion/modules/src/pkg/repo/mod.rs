@@ -17,7 +17,10 @@ use crate::{
 };
 use saltern_wire::{Map, Value};
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+/// The arguments that only apply to a stanza in a `.sources` file.
+const STANZA_LISTS: [&str; 3] = ["types", "uris", "suites"];
 
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
@@ -116,10 +119,25 @@ fn differences(old: &Map, new: &Map) -> Map {
         .collect()
 }
 
+/// Returns whether `pkgrepo.managed` has no use for the undeclared argument `name`. Only apt has a
+/// fixed set of settings.
+pub(crate) fn ignores(args: &Args, name: &str) -> bool {
+    let text = |argument| args.non_empty(argument).and_then(Value::as_str);
+    if STANZA_LISTS.contains(&name) {
+        let extension = text("file").and_then(|file| Path::new(file).extension());
+        return extension.is_some_and(|extension| extension == "list");
+    }
+
+    let kind = text("name").and_then(|line| line.split([' ', ':']).next());
+    text("ppa").is_some() || matches!(kind, Some("deb" | "deb-src" | "ppa"))
+}
+
 /// Checks the `pkgrepo.managed` state. With apt, the change also refreshes the indexes by default.
 fn managed(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["enabled", "disabled"])?;
     args.reject_keyword("repo", "specify the repository as name")?;
+    let ignored = STANZA_LISTS.into_iter().filter(|list| ignores(args, list));
+    let args = &ignored.fold(args.clone(), |args, list| args.with(list, Value::Null));
     let name = args.required_text("name")?;
 
     let enabled = args.flag("enabled", !args.flag("disabled", false)?)?;

@@ -158,3 +158,13 @@ fn list_verifies_the_hash_of_an_archive() {
         "does not match",
     );
 }
+
+#[test]
+fn a_download_that_is_not_possible_yet_fails_only_the_real_run() {
+    let host = Sandbox::new("mkdir -p opt");
+    let source = "http://127.0.0.1:1/a.tgz";
+    let archive = json!({"name": "/opt", "source": source, "skip_verify": true});
+
+    assert_eq!(host.run(EXTRACTED, &archive, true).result, None);
+    assert_eq!(host.run(EXTRACTED, &archive, false).result, Some(false));
+}

@@ -360,9 +360,6 @@ fn the_setting_backup_mode_is_the_default_of_backup() {
 #[test]
 fn arguments_that_do_nothing_cause_a_warning() {
     let host = Sandbox::new("");
-    let managed = host.run(MANAGED, &json!({"name": "/f", "file_mode": 600}), false);
-    assert!(managed.warnings[0].contains("has no argument file_mode"), "{managed:?}");
-
     let arguments = json!({"name": "/g", "dataset": 1, "deserializer_opts": [{"a": 1}]});
     let serialized = host.run("file.serialize", &arguments, false);
     assert!(serialized.warnings[0].contains("is ignored unless merge_if_exists"), "{serialized:?}");

@@ -69,7 +69,6 @@ fn wrong_arguments_are_refused_with_the_usage() {
             json!({"image": "a", "env": "A=1", "environment": "A=2"}),
             "cannot be used together",
         ),
-        ("docker_container.running", json!({"image": "a", "priviliged": true}), "unknown argument"),
         ("docker_image.absent", json!({"name": "../containers/a"}), "invalid image name"),
         (
             "docker_network.present",

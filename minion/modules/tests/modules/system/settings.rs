@@ -111,11 +111,12 @@ fn host_names_and_mail_aliases_are_added_and_removed() {
         json!({"name": "b", "ip": ["192.0.2.1", "192.0.2.2"], "clean": true}),
     );
     host.assert_converges("host.absent", json!({"name": "b", "ip": "192.0.2.1"}));
-    host.assert_fails_unchanged(
-        "host.present",
-        json!({"name": "b", "ip": "c"}),
-        "expected an IPv4 or IPv6 address",
-    );
+    host.assert_converges("host.present", json!({"name": "b", "ip": "10.0.x.y"}));
+    host.assert_converges("host.absent", json!({"name": "b", "ip": "10.0.x.y"}));
+    for (ip, clean) in [("c", true), ("192.0.2.1 c", false)] {
+        let arguments = json!({"name": "b", "ip": ip, "clean": clean});
+        host.assert_fails_unchanged("host.present", arguments, "expected an IPv4 or IPv6 address");
+    }
     host.assert_in_sync("alias.present", json!({"name": "a", "target": ["b", "c"]}));
     host.assert_converges("alias.absent", json!({"name": "a"}));
     host.assert_converges("alias.present", json!({"name": "d", "target": "g"}));

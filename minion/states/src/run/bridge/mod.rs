@@ -54,7 +54,7 @@ impl BridgeState {
 }
 
 impl RunContext {
-    /// Runs a function that a template calls, if the file tree's `_modules` directory defines it.
+    /// Runs a function for a template, a condition or a slot, if the tree's `_modules` defines it.
     /// Such a custom function takes precedence over a built-in function of the same name.
     ///
     /// Returns `None` if there is no such custom function. The inner result is an error if the
@@ -66,6 +66,10 @@ impl RunContext {
         let definition = self.custom_python().ok()?.functions.get(&call.function)?.clone();
         Some(match self.call_salt(call) {
             Some(result) => result.map_err(saltern_sls::Error::other),
+            None if self.settings.salt.bridge => Err(definition.error(
+                "a custom module cannot replace this function, which needs Salt's own daemons; \
+                 rename the module",
+            )),
             None => {
                 Err(definition.needs_bridge("the state tree's custom version of this function"))
             }

@@ -4,6 +4,7 @@
 //! slots and retries.
 
 use crate::run::engine::{Engine, failed};
+use crate::run::faults::state_key;
 use saltern_bridge::{Request, parse_state_result, to_lossless_json};
 use saltern_modules::FunctionError;
 use saltern_sls::compile::{Low, State};
@@ -23,7 +24,7 @@ pub(super) struct Progress {
     /// All states of the run, as Salt's low chunks.
     lowstate: Vec<Value>,
     /// The states that stock Salt runs, identified by [`state_key`].
-    bridged: BTreeSet<[String; 3]>,
+    bridged: BTreeSet<String>,
     /// The tag and result of each finished state, in run order.
     results: Vec<(String, Value)>,
     /// The number of `results` that the Salt process has received. `None` if the process has
@@ -44,12 +45,11 @@ impl Engine {
         low: &Low,
         states: &[&State],
     ) -> Result<(), FunctionError> {
-        if let Some(state) = states.first().filter(|_| self.host.root().parent().is_some()) {
-            return Err(failed(format!(
-                "{}: cannot run this state with stock Salt, which would ignore state_root and \
-                 change the real root directory; unset state_root, or use a built-in state",
-                state.location
-            )));
+        if !states.is_empty() && self.host.root().parent().is_some() {
+            return Err(failed(
+                "cannot run this state with stock Salt, which would ignore state_root and change \
+                 the real root directory; unset state_root, or use a built-in state",
+            ));
         }
 
         let lowstate = low.states().map(encode_chunk).collect();
@@ -66,6 +66,25 @@ impl Engine {
     pub(in crate::run) fn is_bridged(&self, state: &State) -> bool {
         self.run_context.settings.salt.bridge
             && self.run_context.bridged.progress.borrow().bridged.contains(&state_key(state))
+    }
+
+    /// Returns the comment for a bridged `state` whose function Salt lacks too, or `None` for any
+    /// other state. Ask only in the state's turn, because an earlier one may install its module.
+    pub(in crate::run) fn lack_in_salt(&self, state: &State) -> Option<String> {
+        if !self.is_bridged(state) {
+            return None;
+        }
+
+        // If Salt does not answer, the state's own request reports the reason.
+        let function = format!("{}.{}", state.module, python_str(&state.chunk["fun"]));
+        let request = Request::Lacks { function: &function, state: true };
+        let answer = self.run_context.request_salt(&request).ok()?;
+        let error = state.location.error(format!(
+            "the state function '{function}' was not found: it is not built in, and the installed \
+             Salt lacks it too ({})",
+            answer.as_str()?
+        ));
+        Some(error.to_string())
     }
 
     /// Records the results of newly finished states, to be sent to stock Salt with the next state.
@@ -188,12 +207,6 @@ fn was_already_running(function: &str, report: &StateResult) -> bool {
     function == "service.running"
         && report.has_changes()
         && endings.iter().any(|ending| report.comment.ends_with(*ending))
-}
-
-/// Returns the module, ID and name that identify `state`. Unlike the state's tag, this key is the
-/// same for a state and for its reaction to `listen`.
-fn state_key(state: &State) -> [String; 3] {
-    [state.module.clone(), python_str(&state.chunk["__id__"]), state.name.clone()]
 }
 
 /// Returns the low chunk of `state` (its arguments and metadata), encoded for stock Salt.

@@ -37,8 +37,8 @@ use saltern_modules::{FunctionError, FunctionOutput, Invocation};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::plan::{
-    APPLIED_BY_KEY, CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, LEFTOVERS_KEY, PlanId,
-    deployment_scope,
+    CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, FAULTY_KEY, HASH_KEY, LEFTOVERS_KEY, PlanId,
+    already_applied, deployment_scope,
 };
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{JobId, StateResult};
@@ -122,7 +122,7 @@ impl Applying<'_> {
 
     /// Implements `state.plan`: does a dry run, and adds two fields to each state's result. One is
     /// a hash with which `state.apply_plan` detects later differences, and the other is the cause
-    /// of the change, such as drift.
+    /// of the change, such as drift. It also marks the faulty states that are not skipped.
     ///
     /// With the argument `leftovers`, the first result also lists those. Fails if they cannot be
     /// found.
@@ -141,6 +141,11 @@ impl Applying<'_> {
         for finished in run.finished() {
             let entry = &mut returned.value[finished.state.tag()];
             entry[HASH_KEY] = observer.hash(run_digest, finished).to_string().into();
+            if finished.report.result != Some(true)
+                && self.engine.faults.borrow().has(&finished.state)
+            {
+                entry[FAULTY_KEY] = true.into();
+            }
             if let Some(cause) = applied.cause(
                 self.engine.digest_key(),
                 &self.engine.host,
@@ -151,11 +156,12 @@ impl Applying<'_> {
             }
         }
 
-        // The first result carries the leftovers and the warnings about stale environments.
+        // The first result carries the leftovers and the warnings.
         let remote = self.engine.run_context.remote.as_ref();
         let may_be_stale = remote.is_some_and(|remote| remote.has_stale_environments());
+        let has_warnings = !self.engine.run_context.notes.warnings().is_empty();
         if let Some(results) = returned.value.as_object_mut() {
-            if results.is_empty() && (may_be_stale || !leftovers.is_empty()) {
+            if results.is_empty() && (may_be_stale || has_warnings || !leftovers.is_empty()) {
                 results.insert(EMPTY_PLAN_TAG.into(), empty_plan_entry(run_digest));
             }
             if let Some(first) = results.values_mut().next().filter(|_| !leftovers.is_empty()) {
@@ -188,7 +194,7 @@ impl Applying<'_> {
             .map(|step| self.engine.digest_key().digest_bytes(format!("{step} {}", id.jid)));
         let applied = AppliedRecord::load(&self.engine.data_dir);
         if let Some(OrderedJob { jid: earlier, .. }) = applied.job(done_key) {
-            return Ok(already_applied_result(id, earlier));
+            return Ok(already_applied(id, earlier).into());
         }
         if let Some(OrderedJob { jid: earlier, .. }) = applied.job(begun_key) {
             return Err(format!(
@@ -499,23 +505,6 @@ fn empty_plan_entry(run: Digest) -> serde_json::Value {
         "__run_num__": 0,
         HASH_KEY: hash.to_string(),
     })
-}
-
-/// Returns the result for a plan that the job `by` has already applied on this host.
-///
-/// The result is a success, so that a plan can be applied to a few hosts first and then to all.
-fn already_applied_result(plan: PlanId, by: JobId) -> FunctionOutput {
-    let comment = format!("Job {by} has already applied this plan on this minion");
-    let entry = json!({
-        "name": plan,
-        "changes": {},
-        "result": true,
-        "comment": comment,
-        "__id__": "plan",
-        "__run_num__": 0,
-        APPLIED_BY_KEY: by,
-    });
-    json!({ format!("state_|-plan_|-{plan}_|-apply_plan"): entry }).into()
 }
 
 /// Returns whether the result of a dry run shows that the state would change something.

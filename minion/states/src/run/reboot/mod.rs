@@ -20,6 +20,7 @@ pub use pending::PendingReboot;
 
 use super::apply::Applying;
 use super::engine::{Engine, failed};
+use super::faults::{FailsAt, state_error};
 use super::plan::{Observer, SavedObserver};
 use super::rendering::Rendering;
 use super::time_limit::Ending;
@@ -120,11 +121,14 @@ impl Reboots {
     /// Returns the argument that tells a reboot state whether it only reacts to other states, or
     /// `None` for any other state.
     pub(super) fn argument_for(&self, state: &State) -> Option<(String, Value)> {
-        is_reboot_state(state).then(|| {
-            let watches = ["watch", "watch_any"].iter().any(|key| !state.list(key).is_empty());
-            let listens = !state.list("listen").is_empty() || self.listeners.contains(&state.tag());
-            (REACTS_ONLY_ARGUMENT.into(), (watches || listens).into())
-        })
+        is_reboot_state(state)
+            .then(|| (REACTS_ONLY_ARGUMENT.into(), self.only_reacts(state).into()))
+    }
+
+    /// Returns whether the reboot state `state` watches or listens to other states.
+    fn only_reacts(&self, state: &State) -> bool {
+        ["watch", "watch_any", "listen"].iter().any(|key| !state.list(key).is_empty())
+            || self.listeners.contains(&state.tag())
     }
 }
 
@@ -142,12 +146,13 @@ fn is_reboot_state(state: &State) -> bool {
 impl Rendering<'_> {
     /// Checks before the first state that the run could continue after each reboot in `low`.
     ///
-    /// Fails with an error for each reboot state for which it could not.
-    pub(super) fn check_reboots(&self, low: &Low) -> Result<(), Vec<Error>> {
+    /// Records and returns a fault for each reboot state for which it could not.
+    pub(super) fn check_reboots(&self, low: &Low) -> Vec<Error> {
         let is_real = self.mode.is_real();
         let has_job = self.engine.host.context.job.is_some_and(|jid| !jid.is_local());
         let has_masters = has_job && self.engine.run_context.remote.is_some();
 
+        let reboots = Reboots::new(low, self.options.is_startup);
         let mut errors = Vec::new();
         for state in low.states().filter(|state| is_reboot_state(state)) {
             let problem = if state.flag("parallel") == Some(true)
@@ -162,11 +167,14 @@ impl Rendering<'_> {
             } else {
                 continue;
             };
-            let id = &state.id;
-            errors.push(state.location.error(format!("state '{id}': {REBOOT_STATE} {problem}")));
+            let error = state_error(state, format!("{REBOOT_STATE} {problem}"));
+            let point =
+                if reboots.only_reacts(state) { FailsAt::Reaction } else { FailsAt::Function };
+            self.engine.faults.borrow_mut().add(state, point, &error);
+            errors.push(error);
         }
 
-        if errors.is_empty() { Ok(()) } else { Err(errors) }
+        errors
     }
 }
 

@@ -4,6 +4,7 @@
 //! after the reboot, and the commands in it would run twice.
 
 use crate::run::engine::Engine;
+use crate::run::faults::Faults;
 use crate::run::time_limit::{Ending, TimeLimit};
 use saltern_modules::{Accumulators, FunctionError, Invocation};
 use saltern_sls::{Minion, Renderer};
@@ -31,6 +32,8 @@ pub(super) struct SavedEngine {
     accumulators: Accumulators,
     #[serde(default)]
     warnings: BTreeSet<String>,
+    #[serde(default)]
+    faults: Faults,
     time_limit: Option<TimeLimit>,
 }
 
@@ -56,6 +59,7 @@ impl SavedEngine {
             variables: engine.host.run_env(),
             accumulators: Accumulators::of(&engine.host),
             warnings: run_context.notes.warnings(),
+            faults: engine.faults.borrow().clone(),
             time_limit,
         })
     }
@@ -80,6 +84,7 @@ impl SavedEngine {
         }
         self.accumulators.restore(&engine.host);
         run_context.notes.restore_warnings(self.warnings);
+        engine.faults.replace(self.faults);
         if let Some(limit) = self.time_limit {
             ending.enforce_time_limit(limit);
         }

@@ -10,6 +10,8 @@ mod checks;
 mod health;
 mod on_host;
 
+pub use saltern_wire::health_check::sls_of;
+
 use super::engine::{Engine, RunLocation};
 use crate::settings::StateSettings;
 use checks::Check;
@@ -18,19 +20,13 @@ use saltern_sls::Error;
 use saltern_sls::compile::{High, Low};
 use saltern_sls::data::{self, to_json};
 use saltern_sls::top::SlsSelection;
+use saltern_wire::health_check::{MISSPELLED_TEST_SUFFIX, TEST_SUFFIX};
 use saltern_wire::migration::TestCase;
 use saltern_wire::{Map, MinionId, Value};
 use serde::Deserialize;
 use serde_json::json;
 use std::cell::RefCell;
 use std::sync::Arc;
-
-/// The suffix that a test file has instead of `.sls`.
-const TEST_SUFFIX: &str = ".test.yaml";
-
-/// A likely misspelling of the test file suffix. Such files are reported as errors, so that no test
-/// is silently left out.
-const MISSPELLED_TEST_SUFFIX: &str = ".test.yml";
 
 /// A parsed `.test.yaml` file, which tests the SLS file of the same name.
 #[derive(Default, Deserialize)]
@@ -89,16 +85,6 @@ pub fn test_case_from(file: &str, name: impl Into<String>, result: Result<(), St
         result: Some(result.is_ok()),
         comment: result.err().unwrap_or_default(),
     }
-}
-
-/// Returns the name of the SLS that the test file at `path` tests, such as `nginx` for
-/// `nginx/init.test.yaml`.
-pub fn sls_of(path: &str) -> String {
-    let stem = path
-        .strip_suffix(TEST_SUFFIX)
-        .or(path.strip_suffix(MISSPELLED_TEST_SUFFIX))
-        .unwrap_or(path);
-    stem.strip_suffix("/init").unwrap_or(stem).replace('/', ".")
 }
 
 impl StateTest {
@@ -283,7 +269,7 @@ impl Engine {
 
     /// Renders, compiles and validates the SLS `sls`, and returns its states.
     ///
-    /// Fails with one line for each error that would prevent a real run from starting.
+    /// Fails with one line for each error that would stop a real run or one of its states.
     fn compile(&self, sls: &str) -> Result<Low, String> {
         let renderer = self.renderer().map_err(|failure| failure.to_string())?;
         let wanted = SlsSelection {
@@ -291,9 +277,19 @@ impl Engine {
             sls: sls.into(),
             ..SlsSelection::default()
         };
-        let low = High::gather(&renderer, &[wanted])
-            .and_then(High::compile)
-            .and_then(|low| self.validate(&low).map(|()| low));
+        let low = High::gather(&renderer, &[wanted]).and_then(High::compile).and_then(|low| {
+            let mut problems = self.validate(&low)?;
+            let defect = |state: &saltern_sls::compile::State| {
+                Some(super::faults::state_error(state, state.defect.as_ref()?))
+            };
+            problems.errors.extend(low.states().filter_map(defect));
+            if !problems.errors.is_empty() {
+                return Err(problems.errors);
+            }
+
+            self.run_context.collect_mistakes(&renderer);
+            self.run_context.refuse_if_strict(problems.warnings).map(|()| low)
+        });
         low.map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
     }
 }

@@ -372,8 +372,19 @@ async fn set_paused(
         // A master that lags could miss a rule, which would then keep running.
         session.client.set_consistent(true);
         for view in fetch_all(session).await?.0 {
-            if view.is_pushed() && view.automation.paused.is_some() != paused {
-                names.push(view.id().to_string());
+            if !view.is_pushed() || view.automation.paused.is_some() == paused {
+                continue;
+            }
+
+            // Salt's master may still run an imported schedule.
+            let id = view.id().to_string();
+            if !paused && awaits_first_start(&view) {
+                session.screen.note(&sanitize(&format!(
+                    "Schedule {id} has never been started, so it stays paused; start it with \
+                     `saltern schedule resume`."
+                )))?;
+            } else {
+                names.push(id);
             }
         }
     }
@@ -387,12 +398,21 @@ async fn set_paused(
         changed.0.push(session.unwrap_response(response)?);
     }
 
-    let if_empty = if paused { "No automation is active." } else { "No automation is paused." };
+    let if_empty = if paused { "No automation is active." } else { "No automation was resumed." };
     session.screen.show_list(&changed, if_empty)?;
     if all && paused {
         warn_of_open_batches(session).await?;
     }
     Ok(())
+}
+
+/// Returns whether `view` is a schedule with `start_paused` that has never had a due time.
+fn awaits_first_start(view: &AutomationView) -> bool {
+    let status = view.status.schedule.as_ref();
+    view.schedule().is_some_and(|schedule| schedule.start_paused)
+        && status.is_none_or(|status| {
+            status.last.is_none() && status.next_due_ms.is_none() && !status.has_ended
+        })
 }
 
 /// Names the batches that schedules and rules have opened, and that will start further minions.

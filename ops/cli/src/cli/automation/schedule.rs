@@ -68,8 +68,17 @@ pub enum ScheduleCommand {
     ///
     /// The schedule's policy `missed` decides about the occurrences of the pause. By default, the
     /// schedule runs once for them. To skip them all, reset the schedule before you resume it.
-    #[command(after_help = "Example:\n  saltern schedule resume nightly")]
-    Resume(Name),
+    /// A schedule with `start_paused` has no occurrences before it is first resumed.
+    #[command(after_help = "Examples:\n  saltern schedule resume nightly\n  \
+                            saltern schedule resume --all")]
+    Resume {
+        /// The schedule's name, as shown by `saltern schedule list`
+        #[arg(required_unless_present = "all")]
+        name: Option<String>,
+        /// Resume every paused schedule, such as those that were imported from Salt
+        #[arg(long, conflicts_with = "name")]
+        all: bool,
+    },
     /// Make a schedule continue from the current time
     ///
     /// Occurrences that are overdue are recorded as missed. Use this command after the masters'
@@ -91,7 +100,7 @@ impl ScheduleCommand {
         match self {
             Self::List { minions, .. } => minions.is_none(),
             Self::Show(_) | Self::History { .. } => true,
-            Self::Run(_) | Self::Pause(_) | Self::Resume(_) | Self::Reset(_) => false,
+            Self::Run(_) | Self::Pause(_) | Self::Resume { .. } | Self::Reset(_) => false,
         }
     }
 }
@@ -125,7 +134,8 @@ pub async fn run(command: ScheduleCommand, session: &mut Session) -> Result<u8, 
         ScheduleCommand::Pause(Name { name }) => {
             change(&name, PauseAutomation { id: name.clone() }.into(), session).await?
         }
-        ScheduleCommand::Resume(Name { name }) => {
+        ScheduleCommand::Resume { name: None, .. } => resume_all(session).await?,
+        ScheduleCommand::Resume { name: Some(name), .. } => {
             change(&name, ResumeAutomation { id: name.clone() }.into(), session).await?
         }
         ScheduleCommand::Reset(Name { name }) => {
@@ -184,6 +194,20 @@ async fn change(
     let now = response.as_of;
     let view: AutomationView = session.unwrap_response(response)?;
     Ok(session.screen.show(&schedules_page(&[view], now))?)
+}
+
+/// Resumes every paused schedule, and prints those schedules as they are afterwards.
+async fn resume_all(session: &mut Session) -> Result<(), CliError> {
+    // A master that lags could miss a schedule, which would then stay paused.
+    session.client.set_consistent(true);
+    let (mut views, now) = fetch_all(session).await?;
+    views.retain(|view| view.schedule().is_some() && view.automation.paused.is_some());
+
+    for view in &mut views {
+        let response = session.client.send(ResumeAutomation { id: view.id().to_string() }).await?;
+        *view = session.unwrap_response(response)?;
+    }
+    Ok(session.screen.show_list(&schedules_page(&views, now), "No schedule is paused.")?)
 }
 
 fn schedules_page(views: &[AutomationView], now: LogicalTime) -> ListPage {

@@ -14,6 +14,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         rendered,
         skipped,
         errors,
+        warnings,
         exposed,
         old_secrets,
         differing,
@@ -51,6 +52,11 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
             master,
             format!("the pillar renders without errors for {}", plural(*rendered, "minion")),
         ));
+    }
+
+    for warning in warnings {
+        let remedy = "correct the pillar file; check the result with `saltern pillar show MINION`";
+        findings.push(Finding::warning(CHECK, master, warning, remedy));
     }
 
     // Every master must render the same pillar for a minion.

@@ -85,6 +85,9 @@ impl Printable for Environments {
                 let details = sanitize(&format!("since {since}: {source}: {reason}"));
                 text += &format!("    {}   {details}\n", paint(WARN, "stale"));
             }
+            for warning in &view.warnings {
+                text += &format!("    {} {}\n", paint(WARN, "warning"), sanitize(&warning.message));
+            }
             for file in hidden {
                 text += &format!("    hidden  {}\n", sanitize(&file.to_string()));
             }

@@ -62,8 +62,13 @@ impl LocalCommit {
 
         let repository: Arc<dyn Repository> = Arc::new(borrower);
         let fetched = BTreeMap::new();
-        let options =
-            ImportOptions { root, mountpoint, keeps_history: false, submodules: Some(&fetched) };
+        let options = ImportOptions {
+            root,
+            mountpoint,
+            keeps_history: false,
+            submodules: Some(&fetched),
+            is_tolerant: true,
+        };
         let imported = layer::from_commit(&repository, self.id, options)?;
         if let Some(path) = imported.missing.keys().next() {
             return Err(RepositoryError::Refused(format!(

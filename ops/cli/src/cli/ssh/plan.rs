@@ -34,8 +34,8 @@ Exit codes:
 pub struct PlanArguments {
     #[command(flatten)]
     hosts: HostArgs,
-    /// The SLS names, and any of the options saltenv=, pillarenv=, pillar=, exclude= and failhard=
-    /// [default: the states in the top file]
+    /// The SLS names, and any of the options saltenv=, pillarenv=, pillar=, exclude=, failhard=
+    /// and strict= [default: the states in the top file]
     #[arg(value_name = "SLS")]
     words: Vec<String>,
     /// Also list the files, packages and services that an earlier run managed and that the

@@ -270,17 +270,15 @@ impl SaltSettings {
 fn read_master(dir: Option<PathBuf>) -> Result<SaltConfig, CliError> {
     let default = Path::new(DIR_DEFAULT);
     if let Some(dir) = dir.as_deref().or(default.is_dir().then_some(default)) {
-        return Ok(saltern_salt_config::read(dir, Role::Master).map_err(ImportError::from)?);
+        let salt = saltern_salt_config::read(dir, Role::Master).map_err(ImportError::from)?;
+        for (file, line) in &salt.skipped {
+            let warning = format!("{}:{line}: {}", file.display(), saltern_salt_config::SKIPPED);
+            saltern_system::stdio::print_error(format_args!("WARNING: {warning}"));
+        }
+        return Ok(salt);
     }
 
-    Ok(SaltConfig {
-        role: Role::Master,
-        dir: default.into(),
-        options: Map::new(),
-        origins: BTreeMap::new(),
-        static_grains: Map::new(),
-        cached_id: None,
-    })
+    Ok(SaltConfig::empty(Role::Master, default.into()))
 }
 
 /// Returns the Saltfile in the working directory, or else the user's own, if there is one.

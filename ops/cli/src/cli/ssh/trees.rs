@@ -117,7 +117,7 @@ fn rendering_options(settings: &SaltSettings) -> Result<Map, CliError> {
     let conversion = saltern_import::convert_master(&salt, &check_master).config;
     for finding in conversion.unsupported() {
         let key = finding.key.split(':').next().unwrap_or_default();
-        if options.contains_key(key) {
+        if options.contains_key(key) && finding.affects_runs() {
             return Err(settings.invalid_setting(key, finding.to_string()));
         }
     }

@@ -61,6 +61,14 @@ impl AsRef<CommonOptions> for Arguments {
     }
 }
 
+impl Arguments {
+    /// Returns whether the arguments describe a valid call of a runner.
+    pub(super) fn needs_masters(&self) -> bool {
+        let name = self.function.as_deref().unwrap_or_default();
+        !self.doc && runner::parse(name, &self.arguments).is_ok()
+    }
+}
+
 /// Returns the end of the `--help` text: the list of runners and an example.
 fn runners_help() -> String {
     let width = RUNNERS.iter().map(|runner| runner.name.len()).max().unwrap_or_default();

@@ -25,11 +25,90 @@ pub(super) fn salt_python_for_version(version: &str) -> String {
 /// Returns the minion settings that enable the bridge, which runs a state tree's Python code in
 /// stock Salt.
 fn bridge_settings() -> String {
-    format!("salt_bridge: true\nsalt_python: {}\n", salt_python())
+    settings_for(&salt_python())
 }
 
-#[test]
-fn a_bridged_function_has_the_environment_of_its_run() {
+/// Returns the minion settings that enable the bridge to the Salt of the interpreter `python`.
+fn settings_for(python: &str) -> String {
+    format!("salt_bridge: true\nsalt_python: {python}\n")
+}
+
+/// Makes a test of each of these functions for each supported release of Salt.
+macro_rules! test_with_each_release {
+    ($($test:ident,)*) => {
+        test_with_each_release!(salt_3006 "3006" $($test)*);
+        test_with_each_release!(salt_3007 "3007" $($test)*);
+        test_with_each_release!(salt_3008 "3008" $($test)*);
+    };
+    ($module:ident $version:literal $($test:ident)*) => {
+        mod $module {$(
+            #[test]
+            fn $test() {
+                super::$test(&super::salt_python_for_version($version));
+            }
+        )*}
+    };
+}
+
+test_with_each_release! {
+    a_bridged_function_has_the_environment_of_its_run,
+    a_bridged_reaction_to_a_bridged_change_is_owed_until_it_succeeds,
+    a_tree_with_python_makes_the_same_files_as_under_salt,
+    the_sys_functions_include_what_the_bridge_provides,
+    salt_runs_a_call_that_reaches_a_limit_of_a_built_in_function,
+    misbehaving_module_fails_only_its_own_state,
+    a_state_function_gets_no_key_of_the_engine,
+    what_salt_lacks_too_fails_without_advice_to_enable_the_bridge,
+}
+
+fn a_state_function_gets_no_key_of_the_engine(python: &str) {
+    let files = "
+-- salt/_states/shop.py
+def thing(name):
+    return {'name': name, 'result': True, 'changes': {}, 'comment': 'ok'}
+-- salt/_modules/test.py
+def ping():
+    return False
+-- salt/inner.sls
+plain: shop.thing
+changed: test.succeed_with_changes
+hidden: {shop.thing: [no_log: true, umask: '022', failhard: true, fire_event: false]}
+related: {shop.thing: [watch_any: [changed], onchanges: [changed], require_in: [hidden]]}
+before: {shop.thing: [prereq: [named]]}
+named: {shop.thing: [names: [a, b], use: [shop: plain]]}
+overridden: {test.fail_without_changes: [onlyif: [fun: test.ping]]}
+-- salt/outer.sls
+include: [inner]";
+    let sandbox = MinionSandbox::new(&settings_for(python), files);
+
+    let states = sandbox.run_states("salt-call state.apply outer", 0);
+
+    assert_eq!(states.iter().filter(|state| state["result"] == true).count(), 8, "{states:#?}");
+}
+
+fn what_salt_lacks_too_fails_without_advice_to_enable_the_bridge(python: &str) {
+    let files = "
+-- salt/a.sls
+a: {no.such: [creates: /]}
+b: {test.nop: [onlyif: [fun: no.such]]}
+TMP/c: {file.managed: [source: salt://c, template: jinja]}
+-- salt/c
+{{ salt['no.such']() }}";
+    let sandbox = MinionSandbox::new(&settings_for(python), files);
+
+    for (call, count) in [("state.apply a --out=json", 3), ("no.such", 1)] {
+        let output = sandbox.assert_shell(&format!("salt-call {call} 2>&1"), 1, &[]);
+
+        assert_eq!(output.matches("the installed Salt lacks it too").count(), count, "{output}");
+        assert!(!output.contains("salt_bridge"), "{output}");
+    }
+
+    // The bridge does not even ask Salt for a function that needs its daemons.
+    let output = sandbox.assert_shell("salt-call state.pkg 2>&1", 1, &["is not available"]);
+    assert!(!output.contains("salt_bridge"), "{output}");
+}
+
+fn a_bridged_function_has_the_environment_of_its_run(python: &str) {
     let files = "
 -- salt/_modules/own.py
 import os
@@ -38,13 +117,12 @@ def variable(name):
 -- salt/a.sls
 A: {environ.setenv: [value: inherited]}
 read: {module.run: [own.variable: [A]]}";
-    let sandbox = MinionSandbox::new(&bridge_settings(), files);
+    let sandbox = MinionSandbox::new(&settings_for(python), files);
 
     sandbox.assert_shell("salt-call state.apply a", 0, &["own.variable: inherited"]);
 }
 
-#[test]
-fn a_bridged_reaction_to_a_bridged_change_is_owed_until_it_succeeds() {
+fn a_bridged_reaction_to_a_bridged_change_is_owed_until_it_succeeds(python: &str) {
     let files = "
 -- salt/_states/own.py
 import os
@@ -62,7 +140,7 @@ def mod_watch(name, **kwargs):
 TMP/conf: own.present
 TMP/watched: {own.running: [watch: [TMP/conf]]}
 TMP/listened: {own.running: [listen: [TMP/conf]]}";
-    let sandbox = MinionSandbox::new(&bridge_settings(), files);
+    let sandbox = MinionSandbox::new(&settings_for(python), files);
     sandbox.assert_shell("! salt-call --retcode-passthrough state.apply a", 0, &[]);
 
     sandbox.assert_shell("touch fixed; salt-call state.apply a", 0, &["This reaction was owed"]);
@@ -77,12 +155,11 @@ TMP/listened: {own.running: [listen: [TMP/conf]]}";
 ///
 /// `assert_shell` takes a shell line, its expected exit code and parts of its expected output. The
 /// tree writes its files to `out`.
-#[test]
-fn a_tree_with_python_makes_the_same_files_as_under_salt() {
-    let sandbox = MinionSandbox::new(&bridge_settings(), PYTHON_TREE);
+fn a_tree_with_python_makes_the_same_files_as_under_salt(python: &str) {
+    let sandbox = MinionSandbox::new(&settings_for(python), PYTHON_TREE);
 
     // Apply the tree with stock Salt, and move its files aside for comparison.
-    let stock = format!("$(dirname {})/salt-call -c stock", salt_python());
+    let stock = format!("$(dirname {python})/salt-call -c stock");
     sandbox.assert_shell(&format!("{stock} saltutil.sync_all"), 0, &[]);
     let salt_states = sandbox.run_states(&format!("{stock} state.apply"), 0);
 
@@ -142,9 +219,8 @@ fn a_tree_with_python_makes_the_same_files_as_under_salt() {
     sandbox.assert_shell("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
 }
 
-#[test]
-fn the_sys_functions_include_what_the_bridge_provides() {
-    let sandbox = MinionSandbox::new(&bridge_settings(), "\n-- salt/a.sls");
+fn the_sys_functions_include_what_the_bridge_provides(python: &str) {
+    let sandbox = MinionSandbox::new(&settings_for(python), "\n-- salt/a.sls");
 
     sandbox.assert_shell("salt-call sys.doc baredoc.list_states", 0, &["CLI Example"]);
     sandbox.assert_shell("salt-call sys.state_argspec loop.until", 0, &["condition"]);
@@ -157,8 +233,7 @@ fn the_sys_functions_include_what_the_bridge_provides() {
     assert!(!listed.contains("saltutil.regen_keys") && !listed.contains("state.pkg"), "{listed}");
 }
 
-#[test]
-fn salt_runs_a_call_that_reaches_a_limit_of_a_built_in_function() {
+fn salt_runs_a_call_that_reaches_a_limit_of_a_built_in_function(python: &str) {
     let files = "
 -- salt/a.sls
 {% set merged = salt['slsutil.merge']({'a': 1}, {'a': 2}, 'list') %}
@@ -166,7 +241,7 @@ TMP/out:
   file.serialize:
     - dataset: {merged: {{ merged.a|length }} }
     - serializer: yamlex";
-    let sandbox = MinionSandbox::new(&bridge_settings(), files);
+    let sandbox = MinionSandbox::new(&settings_for(python), files);
 
     let states = sandbox.run_states("salt-call state.apply a", 0);
     assert_eq!(states[0]["__engine__"], "salt");
@@ -211,10 +286,9 @@ fn pydsl_makes_the_same_files_as_under_salt() {
 /// run goes on. Such states run through the Salt bridge, a child process with stock Salt.
 ///
 /// The number passed to `run_states` and `assert_shell` is the expected exit code.
-#[test]
-fn misbehaving_module_fails_only_its_own_state() {
+fn misbehaving_module_fails_only_its_own_state(python: &str) {
     let settings =
-        bridge_settings() + "salt_bridge_memory_mib: 256\nsalt_bridge_timeout_seconds: 20";
+        settings_for(python) + "salt_bridge_memory_mib: 256\nsalt_bridge_timeout_seconds: 20";
     let sandbox = MinionSandbox::new(&settings, include_str!("../../trees/unruly.txt"));
 
     // Each entry is a function of the `unruly` module and a part of the comment that its state must
@@ -308,11 +382,11 @@ TMP/b: {file.managed: [contents: new, mode: 600]}
 'true': cmd.run
 -- salt/other.sls
 first: test.nop
-TMP/c: {file.managed: [contents: '{{ range(2) }}']}
+TMP/c: {file.managed: [contents: '{{ grains.saltern_version is defined }}']}
 {% if 'saltern_version' in grains %}ours{% else %}theirs{% endif %}: test.nop
 TMP/d: {file.recurse: [source: salt://d, template: jinja]}
 -- salt/d/other
-{{ range(2) }}
+{{ grains.saltern_version is defined }}
 -- salt/d/theirs
 {{ 'old' if 'saltern_version' in grains else 'new' }}
 -- salt/d/below/new
@@ -320,12 +394,6 @@ TMP/d: {file.recurse: [source: salt://d, template: jinja]}
 old
 -- salt/d/same
 new
--- salt/value.sls
-TMP/c: {file.managed: [contents: '{{ range(2) }}']}
--- salt/unseen.sls
-#!py
-def run():
-    return {'a': 'salt.state'}
 -- d/other
 old
 -- d/same
@@ -339,14 +407,10 @@ old";
         files,
     );
 
-    // Offline, `assess` finds a grain that only Saltern has, a template that Salt renders
-    // differently, and an unsupported state.
+    // Offline, `assess` finds an SLS and a template that Salt renders differently.
     let expected = [
-        "other.sls:3: for minion web-1, the output differs at ours: Salt has the key theirs",
-        "value.sls:1: for minion web-1, the output differs at TMP/c:file.managed:0:contents: Salt \
-         has \"range(0, 2)\"",
-        "Refused\n  unseen.sls:1: state 'a' (salt.state): missing required argument tgt",
-        "same data in 2 renderings",
+        "other.sls:3: the output differs at ours: Salt has the key theirs",
+        "d/theirs:1: line 1 of the rendered file differs from Salt's",
     ];
     sandbox.assert_shell("saltern assess salt --against-salt", 1, &expected);
     sandbox.assert_shell("salt-call state.shadow same --out=json", 0, &["\"same\": 3"]);
@@ -427,6 +491,11 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
     check("run grains.append cursed twice; saltern minion show minion-1 | grep twice", 0, &[]);
     check("run state.apply", 1, &["Pillar failed to render", "ext_pillar 1 (stock)"]);
     check("run grains.delkey cursed force=True; run state.show_top", 0, &["extra"]);
+
+    // A pillar template cannot call a module of the tree, and the advice says where it belongs.
+    sandbox.write("\n-- own/top.sls\nbase: {'*': [a]}\n-- own/a.sls\na: {{ salt['shop.sign']() }}");
+    check("saltern files push own --pillar; run pillar.ls", 1, &["into `extension_modules`"]);
+    check("saltern files push pillar --pillar", 0, &[]);
 
     check_plan_with_bridged_states(&check);
 

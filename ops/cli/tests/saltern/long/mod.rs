@@ -1,5 +1,6 @@
 //! Slow tests that need stock Salt or a throwaway machine. Plain `ops/test` leaves them out.
 
+mod assess;
 mod bridge;
 mod installations;
 mod machine;

@@ -107,3 +107,19 @@ print(json.dumps({key: options[key] for key in ['grains', 'values', 'schedule', 
         assert_eq!(ours.get(key), value, "{key}");
     }
 }
+
+#[test]
+fn every_key_of_the_older_releases_has_a_classification() {
+    for version in ["3006", "3007"] {
+        let python = salt_python_for_version(version);
+        let line = format!("{python} {REPOSITORY}/jepsen/salt/stock_keys.py 2>/dev/null");
+        let printed = MinionSandbox::new("", "").assert_shell(&line, 0, &[]);
+        let keys: Value = printed.parse().expect("JSON");
+
+        for role in [Role::Master, Role::Minion] {
+            for key in keys[role.name()].as_object().expect("a mapping").keys() {
+                assert!(classify(role, key).is_some(), "{version} {role}: {key}");
+            }
+        }
+    }
+}

@@ -9,16 +9,17 @@ const SALT_FILES: &str = "
 -- etc/master
 fileserver_backend: [roots, gitfs]
 file_roots: {base: [TMP/salt]}
+pillar_roots: {base: [TMP/pillars]}
 gitfs_remotes:
   - https://git.test/salt: [user: ada, password: hunter2]
-nodegroups: [web: 'G@role:web']
+nodegroups: [all: 'N@web', web: 'G@role:web', old: 'N@gone']
+batch_safe_limit: 2
 top_file_merging_strategy: same
 keep_jobs: 2
 log_level: warning
 worker_threads: 20
 -- etc/master.d/reactor.conf
 reactor: ['salt/minion/*/start': [TMP/reactor/start.sls]]
-jinja_env: {line_statement_prefix: '%'}
 -- etc/minion
 file_client: local
 file_roots: {base: [TMP/salt]}
@@ -32,6 +33,8 @@ role: web
 primary: yes
 answer: 'no'
 python: '3.10'
+-- pillars/top.sls
+base: {}
 -- reactor/start.sls
 sync: {local.saltutil.sync_all: [tgt: web1]}
 -- salt/a.sls
@@ -43,7 +46,9 @@ fn the_imported_minion_has_salts_id_grains_and_options() {
 
     let expected =
         ["minion_id (file)", "Wrote out/minion.yaml.", "Nothing was lost.", "Next steps"];
-    sandbox.assert_shell("saltern-minion import etc --output-dir out", 0, &expected);
+    let line = "saltern-minion import etc --output-dir out --salt-version 3006.9";
+    sandbox.assert_shell(line, 0, &expected);
+    sandbox.assert_shell("cat out/minion.yaml", 0, &["salt_compatibility: 3006"]);
 
     let call = |function: &str| -> Value {
         let line = format!(
@@ -70,12 +75,12 @@ fn the_imported_minion_has_salts_id_grains_and_options() {
 fn the_imported_master_loads_and_every_loss_is_reported() {
     let sandbox = MinionSandbox::new("", SALT_FILES);
 
-    let line = "cp -a etc before; saltern import etc --output-dir out -o json";
+    let line = "cp -a etc before; saltern import etc --output-dir out --salt-version 3006 -o json";
     let reports: Value = sandbox.assert_shell(line, 1, &[]).parse().expect("JSON");
 
     let keys = reports[0]["keys"].as_array().expect("keys");
     let lost = keys.iter().filter(|key| key["class"] == "unsupported");
-    assert_eq!(lost.map(|key| &key["key"]).collect::<Vec<_>>(), ["jinja_env"]);
+    assert_eq!(lost.map(|key| &key["key"]).collect::<Vec<_>>(), ["nodegroups:old"]);
     assert_eq!(reports[1]["role"], "minion");
     assert!(!reports.to_string().contains("hunter2"));
 
@@ -83,11 +88,15 @@ fn the_imported_master_loads_and_every_loss_is_reported() {
     let config = Config::load(&flags, [], "m1").expect("the master accepts the file");
     assert_eq!(config.seeds.keep_jobs_seconds, 7200);
     assert_eq!(config.seeds.top_file_merging_strategy, "same");
+    assert_eq!(config.seeds.salt_compatibility, 3006);
+    assert_eq!(config.seeds.cli_defaults["batch_safe_limit"], 2);
+    assert_eq!(json!(config.seeds.nodegroups), json!({"all": "N@web", "web": "G@role:web"}));
 
     // The reactor's rules are in a file of their own, because a master refuses them.
     sandbox.assert_shell("cat out/automation.yaml", 0, &["salt/minion/*/start", "start.sls"]);
     assert!(reports[0]["next_steps"].to_string().contains("automation push out/automation.yaml"));
-    assert!(reports[0]["next_steps"].to_string().contains("reference/foreign-values.md"));
+    let step = "Keep `file_roots`, `pillar_roots` and `reactor_roots` on one master only";
+    assert!(reports[0]["next_steps"].to_string().contains(step));
     sandbox.assert_shell("cp out/automation.yaml wrong.yaml", 0, &[]);
     let flags = Flags { config: Some(sandbox.path().join("wrong.yaml")), ..Flags::default() };
     let refusal = Config::load(&flags, [], "m1").map(drop).expect_err("not a master's key");
@@ -129,4 +138,18 @@ fn import_explains_unusable_directories() {
     ] {
         sandbox.assert_shell(&format!("saltern import {arguments}"), 78, &[expected]);
     }
+}
+
+#[test]
+fn the_lost_tokens_for_vault_are_reported() {
+    let sandbox =
+        MinionSandbox::new("", "\n-- etc/master\npeer_run: {'.*': [vault.generate_token]}");
+
+    let line = "saltern import etc --output-dir out --dry-run";
+
+    sandbox.assert_shell(
+        line,
+        1,
+        &["master:1: it was left out: \"vault.generate_token\" matches no"],
+    );
 }

@@ -1,6 +1,7 @@
 //! Tests `saltern assess --salt-config`, which assesses everything that Salt's files describe.
 
 use super::sandbox::MinionSandbox;
+use super::verdict::{BRIDGE, NO, UNKNOWN, YES};
 
 /// A master with a directory, a repository of states, a formula and two repositories of pillar.
 /// The tree renders only with the master's node group, its Jinja option and both pillars.
@@ -48,21 +49,25 @@ fn all_environments_remotes_and_options_of_a_master_are_assessed() {
     let sandbox = MinionSandbox::new("", INSTALLATION);
     sandbox.assert_shell(". ./setup", 0, &[]);
 
-    let expected = [
-        "5 SLS files, rendered for web-1",
-        "dev:extra.sls:2: the state function 'lvm.vg_present'",
-        "You can switch if you set salt_bridge: true, which is needed in 1 place.",
-    ];
+    let expected =
+        ["1 host and 5 SLS files", "dev:extra.sls:2: the state function 'lvm.vg_present'", BRIDGE];
     sandbox.assert_shell(ASSESS, 0, &expected);
-    sandbox.assert_shell(&format!("{ASSESS} --saltenv base"), 0, &["everything is built in"]);
+    sandbox.assert_shell(&format!("{ASSESS} --saltenv base"), 0, &[YES]);
 
-    // An unsupported key decides the verdict, and so does a remote that cannot be read.
+    // A lost key counts against the hosts only if it changes their states or their pillar.
     sandbox.write("\n-- etc/master.d/a.conf\ntimeout: 9\nfips_mode: true");
-    let expected = ["Refused\n  TMP/etc/master.d/a.conf:2: `fips_mode`", "Do not switch yet"];
+    let expected = ["refused  TMP/etc/master.d/a.conf:2: `fips_mode`", "Not yet: every host will"];
     sandbox.assert_shell(ASSESS, 1, &expected);
+    sandbox.write("\n-- etc/master.d/a.conf\ndecrypt_pillar: [one]");
+    sandbox.assert_shell(ASSESS, 1, &["on web-1\n    TMP/etc/master.d/a.conf:1", NO]);
+    sandbox.write("\n-- etc/master.d/a.conf\npillar_roots: {base: [TMP/absent]}");
+    sandbox.assert_shell(ASSESS, 1, &["no directory TMP/absent", "Not yet: every host will"]);
+
+    // The errors that follow from a source that cannot be read prove nothing.
     sandbox.write("\n-- etc/master.d/a.conf\next_pillar: [cmd_json: inventory]");
-    sandbox.assert_shell(ASSESS, 1, &["external sources other than git is not part of the"]);
-    let expected = ["TMP/etc/master:7: `ext_pillar`: the files of file://TMP/two are missing: git"];
+    sandbox.assert_shell(ASSESS, 1, &["the data of 'cmd_json' is missing", UNKNOWN]);
+    let expected =
+        ["TMP/etc/master:7: `ext_pillar`: the files of file://TMP/two are missing: git", UNKNOWN];
     sandbox.assert_shell(&format!("rm -rf two etc/master.d; {ASSESS}"), 1, &expected);
 }
 
@@ -82,7 +87,7 @@ sum: {{ pillar.one + pillar.two }}",
     let line = format!("{ASSESS} --saltenv base");
     sandbox.assert_shell(&format!(". ./setup; {line}"), 1, &["pillar:sum.sls:1"]);
     sandbox.write("\n-- etc/master.d/b.conf\next_pillar_first: true");
-    sandbox.assert_shell(&line, 0, &["everything is built in"]);
+    sandbox.assert_shell(&line, 0, &[YES]);
 }
 
 #[test]
@@ -101,9 +106,76 @@ prod: {'G@role:web': [a]}
     let sandbox = MinionSandbox::new("", files);
 
     let line = "saltern assess --salt-config etc";
-    sandbox.assert_shell(line, 0, &["prod:a.sls:1", "You can switch: everything is built in."]);
+    sandbox.assert_shell(line, 0, &["1 SLS file", YES]);
 
     sandbox.write("\n-- etc/minion.d/a.conf\nbeacons: {lod: []}");
     sandbox.assert_shell(line, 1, &["a.conf:1: `beacons:lod`: it was left out"]);
+    for remote in ["gitfs_remotes: ['file:///a']", "ext_pillar: [git: ['master file:///a']]"] {
+        sandbox.write(&format!("\n-- etc/minion.d/a.conf\n{remote}"));
+        sandbox.assert_shell(line, 1, &["a.conf:1: ", "a minion without masters reads", NO]);
+    }
     sandbox.assert_shell("saltern assess --salt-config prod", 78, &["has no configuration"]);
+}
+
+/// A master whose state tree also holds its pillar, its reactions and a broken file.
+const MIXED_TREE: &str = "
+-- etc/master
+file_roots: {base: [TMP/ops]}
+pillar_roots: {base: [TMP/ops/data]}
+reactor: [deploy: ['salt://reactor/deploy.sls', TMP/ops/reactor/restart.sls]]
+-- ops/reactor/deploy.sls
+a: {local.test.ping: [tgt: {{ data['id'] | json }}]}
+-- ops/reactor/restart.sls
+b: {local.test.ping: [tgt: {{ data['id'] | json }}]}
+-- ops/data/top.sls
+{% set root = opts.get('pillar_roots', {}).base[0] %}
+base: {'*': [{{ 'secrets' if salt['file.file_exists'](root ~ '/secrets.sls') }}]}
+-- ops/data/secrets.sls
+name: a
+-- ops/top.sls
+base: {'*': [a]}
+-- ops/a.sls
+{{ pillar.name }}: test.nop
+-- ops/stray.sls
+{% endif %}
+-- grains.yaml
+web-1: {}";
+
+#[test]
+fn reactions_and_pillar_in_the_state_tree_are_not_taken_for_states() {
+    let sandbox = MinionSandbox::new("", MIXED_TREE);
+
+    let report = sandbox.assert_shell(
+        ASSESS,
+        0,
+        &["2 SLS files", "warning  stray.sls:1: unknown statement endif\n", YES],
+    );
+
+    assert!(!report.contains("reactor/") && !report.contains("secrets.sls"), "{report}");
+}
+
+#[test]
+fn a_host_that_needs_what_masters_do_not_publish_is_refused() {
+    let sandbox = MinionSandbox::new("", MIXED_TREE);
+
+    for sls in [
+        "{% import_yaml 'data/secrets.sls' as data %}",
+        "/x: {file.managed: [source: 'salt://data/secrets.sls']}",
+    ] {
+        sandbox.write(&format!("\n-- ops/a.sls\n{sls}"));
+        sandbox.assert_shell(ASSESS, 1, &["data is not published", NO]);
+    }
+
+    let line =
+        "mkdir -p all/salt; cp ops/*.sls all/salt; saltern assess all/salt --pillar-root all";
+    sandbox.assert_shell(line, 1, &["masters do not publish this tree", NO]);
+}
+
+#[test]
+fn assess_names_the_package_that_it_lacks() {
+    let sandbox = MinionSandbox::new("", MIXED_TREE);
+
+    let line = format!("cp $(which saltern) .; PATH=/absent ./{ASSESS}");
+
+    sandbox.assert_shell(&line, 66, &["this command needs the package saltern-minion"]);
 }

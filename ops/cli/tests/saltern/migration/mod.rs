@@ -9,6 +9,7 @@ mod verdict;
 
 use sandbox::{MinionSandbox, PYTHON_TREE};
 use std::io::{BufRead, BufReader, Write};
+use verdict::{BRIDGE, NO, UNKNOWN, YES};
 
 /// Checks that a tree with custom Python fails before its first state unless the Salt bridge, which
 /// hands such code to an installed Salt, is enabled and works.
@@ -58,7 +59,7 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
         [("/absent", "No such file"), ("/bin/false", "exited without responding")]
     {
         sandbox.assert_shell(
-            &format!("SALTERN_MINION_SALT_PYTHON={python} salt-call state.apply shop"),
+            &format!("SALTERN_MINION_SALT_PYTHON={python} salt-call state.apply shop strict=True"),
             1,
             &[cause, "set salt_python"],
         );
@@ -70,7 +71,7 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
         &["1 is too low for the Salt bridge"],
     );
     sandbox.assert_shell(
-        "SALTERN_MINION_STATE_ROOT=$PWD/tmp salt-call state.apply shop",
+        "SALTERN_MINION_STATE_ROOT=$PWD/tmp salt-call state.apply shop strict=True",
         1,
         &["would ignore state_root"],
     );
@@ -140,8 +141,16 @@ def ping(): pass";
     ];
 
     // All six uses are reported before the first state creates its directory.
-    sandbox.assert_shell("salt-call state.apply a", 1, &expected);
+    sandbox.assert_shell("salt-call state.apply a strict=True", 1, &expected);
     sandbox.assert_shell("test ! -e first", 0, &[]);
+
+    // Without `strict`, only their own states fail, and so they do if Salt cannot be started.
+    let broken_bridge = "SALTERN_MINION_SALT_BRIDGE=true SALTERN_MINION_SALT_PYTHON=/absent";
+    for variables in ["", broken_bridge] {
+        let states = sandbox.run_states(&format!("{variables} salt-call state.apply a"), 1);
+        let results: Vec<bool> = states.iter().map(|state| state["result"] == true).collect();
+        assert_eq!(results, [true, false, false, false, false, false, false], "{states:#?}");
+    }
 }
 
 /// Checks `saltern assess`, which tells whether a Salt tree can move to Saltern. A tree may need
@@ -156,22 +165,16 @@ fn assess_lists_every_finding_and_ends_with_a_verdict() {
     // A tree with Python renderers cannot be fully assessed. Without these files it only needs the
     // bridge.
     let expected = [
-        "file.directory             shop/init.sls:1",
         "(use labels instead)\n  pillar:top.sls:3: 'G@rack:r7' decides who gets rack",
-        "minion uses\n  pillar:rack.sls:1: the renderer 'py'\n  shop/init.sls:19: \
-         the state function 'reg.present'\n  shop/init.sls:20:",
-        "Needs the Python bridge\n  _grains/rack.py:1",
+        "bridge   pillar:rack.sls:1: the renderer 'py'",
+        "bridge   shop/init.sls:19: the state function 'reg.present'",
+        "Needs the Python bridge\n  on web-1\n    _grains/rack.py:1",
         "shop/init.sls:12: the template engine 'py'",
-        "python.sls:1: only stock Salt can render this file, so its states were not checked; \
-         pass --against-salt to check them",
+        "python.sls:1: only stock Salt can render the rest of this file; pass --against-salt",
     ];
 
     sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
-    sandbox.assert_shell(
-        "rm salt/*.sls; saltern assess salt --pillar-root pillar",
-        0,
-        &["You can switch if you set salt_bridge: true"],
-    );
+    sandbox.assert_shell("rm salt/*.sls; saltern assess salt --pillar-root pillar", 0, &[BRIDGE]);
 
     // Add three small trees: one with only built-in features, one whose template runs a command,
     // and one that needs Salt's daemons.
@@ -182,7 +185,7 @@ base: {'*': [a]}
 -- plain/a.sls
 a: {test.nop: [aggregate: true]}
 {% if grains.role is defined %}
-b: {test.nop: [require: [test: absent]]}
+include: [absent]
 {% endif %}
 -- grains.yaml
 db-1: {role: db}
@@ -196,24 +199,17 @@ b: {module.run: [saltutil.regen_keys: []]}
 -- daemons/_matchers/x.py",
     );
 
-    // The broken requisite in `plain` is found only with grains that reach its branch.
-    sandbox.assert_shell(
-        "saltern assess plain",
-        0,
-        &["a.sls:1: aggregate", "You can switch: everything is built in."],
-    );
+    // The broken include in `plain` is found only with grains that reach its branch.
+    sandbox.assert_shell("saltern assess plain", 0, &["a.sls:1: aggregate", YES]);
     sandbox.assert_shell(
         "saltern assess plain --grains grains.yaml",
         1,
-        &["Refused\n  a.sls:3:", "Do not switch yet: 1 place"],
+        &["Refused\n  on db-1\n    a.sls:3:", NO],
     );
     sandbox.assert_shell(
         "saltern assess asks",
         1,
-        &[
-            "b.sls:1: cmd.run: this function is not run during an offline check",
-            "Run shadow mode before you switch",
-        ],
+        &["b.sls:1: cmd.run: this function is not run during an offline check", UNKNOWN],
     );
     let expected = [
         "'salt.state' runs only on the masters; move it into an SLS of its own",
@@ -237,6 +233,9 @@ b: {module.run: [saltutil.regen_keys: []]}
 #[test]
 fn assess_says_that_a_reaction_must_not_check_the_signature_of_a_webhook() {
     let files = "
+-- hooks/top.sls
+base: {'*': [a]}
+-- hooks/a.sls
 -- hooks/push.sls
 {% if salt['hashutil.github_signature'](data['body'], 'secret', data['headers']['Sig']) %}
 deploy: {local.test.ping: [tgt: web-1]}
@@ -244,7 +243,7 @@ deploy: {local.test.ping: [tgt: web-1]}
 
     let sandbox = MinionSandbox::new("", files);
 
-    sandbox.assert_shell("saltern assess hooks", 1, &["has no signature; remove the check"]);
+    sandbox.assert_shell("saltern assess hooks", 0, &["has no signature; remove the check"]);
 }
 
 #[test]
@@ -289,18 +288,17 @@ a:
     let expected = [
         "deploy.sls:8: masters run no states or commands for an orchestration",
         "deploy.sls:11: the runner own.report is not built in; masters run it in Python",
-        "You can switch: everything is built in. First check 2 places",
     ];
-    sandbox.assert_shell("saltern assess good", 0, &expected);
+    sandbox.assert_shell("saltern assess good --strict", 0, &expected);
 
     let expected = [
         "remote.sls:2: state 'a' (salt.state): argument ssh is not supported",
         "remote.sls:6: state 'b' (salt.function): unknown argument \"bacth\"",
         "remote.sls:10: state 'c' (salt.runner): the runner queue.insert is not supported",
         "asks.sls:2: a template can call only the built-in runners that read, and not own.select",
-        "Do not switch yet: 4 places",
     ];
-    sandbox.assert_shell("saltern assess bad", 1, &expected);
+    sandbox.assert_shell("saltern assess bad", 0, &expected);
+    sandbox.assert_shell("saltern assess bad --strict", 1, &expected);
 }
 
 /// Checks that `saltern assess`, which tells whether a Salt tree can move to Saltern, is safe on an
@@ -351,13 +349,13 @@ db-2: {}";
     // Without grains the top file matches no minion. `assess` reports that and still checks each
     // SLS.
     let expected = [
-        "top.sls:1: no highstate was checked",
-        "Refused\n  a.sls:2: state 'a' (salt.state): missing required argument tgt",
+        "refused  a.sls:2: state 'a' (salt.state): missing required argument tgt",
         "pillar:a.sls:1: masters run file.file_exists only with `pillar_host_access: true`",
         "pillar:a.sls:2: the execution function 'user.list_users'",
     ];
 
     sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
+    sandbox.assert_shell("saltern assess salt", 1, &["top.sls: no highstate was checked"]);
 
     // With grains, it also finds other environments and branches for particular minions.
     sandbox.assert_shell(
@@ -390,8 +388,8 @@ schedule: {volumes: {function: lvm.version, days: 1}, typo: {function: test.ping
     let expected = [
         "a.sls:2: the schedule \"bad\" does not run",
         "a.sls:3: the beacon 'wtmp'",
-        "pillar:top.sls:1: the function 'lvm.version' of the schedule 'volumes'",
-        "pillar:top.sls:1: the schedule \"typo\" does not run: the key `dais`",
+        "pillar:top.sls: the function 'lvm.version' of the schedule 'volumes'",
+        "pillar:top.sls: the schedule \"typo\" does not run: the key `dais`",
     ];
     sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
 }

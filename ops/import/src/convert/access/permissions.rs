@@ -102,6 +102,11 @@ impl Permissions {
             ));
         }
 
+        // Check the glob alone, because it will share its grant with those of other entries.
+        let alone =
+            Grant { functions: vec![glob.clone()], targets: vec!["*".into()], ..operator() };
+        alone.check().map_err(|error| error.to_string())?;
+
         let targets = target_globs(&entry.scope)?;
         let name = exact_name(regex);
         let matcher = Glob::new(&glob);

@@ -215,3 +215,12 @@ fn the_pam_service_login_is_replaced_and_any_other_is_kept() {
         assert!(conversion.config.security_warnings.concat().contains(warning), "{option}");
     }
 }
+
+#[test]
+fn an_invalid_function_pattern_is_left_out_alone() {
+    let conversion = convert_list(&format!("test.ping, cmd.{}", "x".repeat(600)));
+
+    assert!(may_run(&conversion, "a", "web test.ping"));
+    assert!(!may_run(&conversion, "a", "web cmd.run id"));
+    assert!(losses(&conversion).contains("it was left out"));
+}

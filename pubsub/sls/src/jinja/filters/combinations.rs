@@ -32,7 +32,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
 }
 
 /// Lists all tuples that take one item from `value` and one from each argument.
-fn product(state: &State<'_, '_>, value: Value, arguments: &Arguments) -> Result {
+fn product(state: &mut State<'_, '_>, value: Value, arguments: &Arguments) -> Result {
     let lists = iterate_all(&value, arguments)?;
     let repeat =
         arguments.get(KEYWORD_ONLY, "repeat").map_or(Ok(1), |count| length("repeat", &count))?;
@@ -52,7 +52,7 @@ fn product(state: &State<'_, '_>, value: Value, arguments: &Arguments) -> Result
 }
 
 /// Lists all orderings of `r` items of `value`. By default, `r` is the number of items.
-fn permutations(state: &State<'_, '_>, value: Value, arguments: &Arguments) -> Result {
+fn permutations(state: &mut State<'_, '_>, value: Value, arguments: &Arguments) -> Result {
     let items = iterate(&value)?;
     let count = items.len();
     let width =
@@ -81,7 +81,7 @@ fn permutations(state: &State<'_, '_>, value: Value, arguments: &Arguments) -> R
 }
 
 /// Lists all choices of `r` different items of `value`.
-fn combinations(state: &State<'_, '_>, value: Value, arguments: &Arguments) -> Result {
+fn combinations(state: &mut State<'_, '_>, value: Value, arguments: &Arguments) -> Result {
     let items = iterate(&value)?;
     let width = length("r", &arguments.required(0, "r")?)?;
     let Some(unchosen) = items.len().checked_sub(width) else { return Ok(List::value(Vec::new())) };
@@ -98,7 +98,7 @@ fn combinations(state: &State<'_, '_>, value: Value, arguments: &Arguments) -> R
 
 /// Lists all choices of `r` items of `value`, in which an item may be repeated.
 fn combinations_with_replacement(
-    state: &State<'_, '_>,
+    state: &mut State<'_, '_>,
     value: Value,
     arguments: &Arguments,
 ) -> Result {

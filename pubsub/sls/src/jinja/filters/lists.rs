@@ -1,31 +1,23 @@
 //! Filters for lists.
 
+use super::items::attribute_of;
 use super::maps::require_pairs;
-use super::{Arguments, Result, add_filter, is_list};
+use super::{Arguments, Result, add_filter, add_wrapped_filter, escape_html, is_list};
 use crate::data::values::sort;
 use crate::data::{
-    List, Value, ValueKind, iterate, list_of, lookup_path, map_of, pairs, python_str,
-    template_error, tuple,
+    List, Value, ValueKind, iterate, list_of, map_of, python_str, template_error, tuple,
 };
 use crate::jinja::arguments::KEYWORD_ONLY;
-use minijinja::value::Rest;
+use crate::jinja::operators::contains;
+use crate::jinja::{formatting, require_defined, tracking};
 use minijinja::{Environment, State};
+use std::sync::Arc;
 
 /// Registers the filters that convert, combine and sort lists. A filter looks up each of its
 /// `arguments` by position or by keyword.
 pub(super) fn register(environment: &mut Environment<'_>) {
     add_set_filters(environment);
     add_selection_filters(environment);
-    environment.add_filter("list", |value: Value| iterate(&value).map(List::value));
-
-    environment.add_filter("items", |value: Value| {
-        if value.is_undefined() {
-            vec![]
-        } else {
-            pairs(&value).into_iter().map(|(key, value)| tuple([key, value])).collect()
-        }
-    });
-
     environment.add_filter("is_list", |value: Value| is_list(&value));
     environment
         .add_filter("is_iter", |value: Value| value.as_str().is_none() && iterate(&value).is_ok());
@@ -73,36 +65,13 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         Ok(List::value(items))
     });
 
-    // `join` can take a nested attribute of each item instead of the item itself.
-    add_filter(environment, &["join"], |value, arguments| {
-        let separator =
-            arguments.get(0, "d").map(|separator| python_str(&separator)).unwrap_or_default();
-        let attribute = arguments.get(1, "attribute");
-        let part = |item: Value| match &attribute {
-            Some(name) => {
-                lookup_path(&item, name, ".").map(|part| python_str(&part)).ok_or_else(|| {
-                    template_error(format!("cannot join the list: an item has no attribute {name}"))
-                })
-            }
-            None if item.is_undefined() => {
-                Err(template_error("cannot join the list: an item is undefined"))
-            }
-            None => Ok(python_str(&item)),
-        };
-
-        Ok(iterate(&value)?
-            .into_iter()
-            .map(part)
-            .collect::<Result<Vec<_>>>()?
-            .join(&separator)
-            .into())
-    });
+    add_wrapped_filter(environment, "join", Arc::new(join));
 
     // `sort` ignores case by default. Its `attribute` may list several keys, separated by commas.
     add_filter(environment, &["sort"], |value, arguments| {
         let reverse = arguments.truthy(0, "reverse").is_some();
         let case_sensitive = arguments.truthy(1, "case_sensitive").is_some();
-        let names = arguments.get(2, "attribute").map(|names| python_str(&names));
+        let names = arguments.given(2, "attribute").map(|names| python_str(&names));
         let names: Vec<Value> =
             names.iter().flat_map(|names| names.split(',')).map(Value::from).collect();
         let mut items = iterate(&value)?;
@@ -111,9 +80,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             [] => sort_key(item, case_sensitive),
             names => names
                 .iter()
-                .map(|name| {
-                    sort_key(&lookup_path(item, name, ".").unwrap_or_default(), case_sensitive)
-                })
+                .map(|name| sort_key(&attribute_of(item, name), case_sensitive))
                 .collect(),
         };
 
@@ -127,8 +94,9 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         let case_sensitive = arguments.truthy(0, "case_sensitive").is_some();
 
         // Sort by the pair's key (index 0) or by its value (index 1).
-        let index =
-            usize::from(arguments.get(1, "by").is_some_and(|by| python_str(&by) == "value"));
+        let by = arguments.text_or(1, "by", "key");
+        let index = ["key", "value"].into_iter().position(|part| part == by);
+        let index = index.ok_or_else(|| template_error("dictsort sorts by 'key' or by 'value'"))?;
         let reverse = arguments.truthy(2, "reverse").is_some();
         let mut items: Vec<Value> =
             entries.into_iter().map(|(key, value)| tuple([key, value])).collect();
@@ -146,17 +114,24 @@ pub(super) fn iterate_all(value: &Value, arguments: &Arguments) -> Result<Vec<Ve
     [value].into_iter().chain(arguments.variadic()).map(iterate).collect()
 }
 
-/// Implements Python's `item in container`, which searches a string for a substring. Fails if the
-/// container is not iterable, or if it is a string and the item is not.
-pub(super) fn contains(container: &Value, item: &Value) -> Result<bool> {
-    match (container.as_str(), item.as_str()) {
-        (Some(text), Some(part)) => Ok(text.contains(part)),
-        (Some(_), None) => Err(template_error(format!(
-            "cannot search a string for a value of type {}",
-            item.kind()
-        ))),
-        (None, _) => Ok(iterate(container)?.contains(item)),
-    }
+/// Implements `join`, which can take a nested attribute of each item instead of the item itself.
+fn join(state: &mut State<'_, '_>, value: Value, arguments: &Arguments) -> Result {
+    let separator = arguments.get(0, "d").unwrap_or_else(|| "".into());
+    let path = Value::from(arguments.get(1, "attribute"));
+    let parts: Vec<Value> = iterate(&value)?.iter().map(|item| attribute_of(item, &path)).collect();
+
+    let is_safe =
+        tracking::is_escaping(state) && parts.iter().chain([&separator]).any(Value::is_safe);
+    let mut text = |part: &Value| -> Result<String> {
+        require_defined(state, part)?;
+        Ok(match part {
+            _ if part.is_undefined() => String::new(),
+            _ if is_safe => python_str(&escape_html(part)),
+            _ => python_str(part),
+        })
+    };
+    let texts = parts.iter().map(&mut text).collect::<Result<Vec<_>>>()?;
+    Ok(formatting::string(texts.join(&text(&separator)?), is_safe))
 }
 
 /// Appends the items of `value` to `out`. Down to a depth of `levels`, a nested list is replaced
@@ -176,7 +151,7 @@ fn flatten(value: &Value, levels: usize, out: &mut Vec<Value>) -> Result<()> {
 
 /// Returns the sort key for `value`. A string is converted to lower case unless `case_sensitive` is
 /// set.
-fn sort_key(value: &Value, case_sensitive: bool) -> Value {
+pub(super) fn sort_key(value: &Value, case_sensitive: bool) -> Value {
     value
         .as_str()
         .filter(|_| !case_sensitive)
@@ -238,8 +213,7 @@ fn unique(items: Vec<Value>) -> Value {
     )
 }
 
-/// Registers the filters that select items from a list: `min`, `max`, `selectattr` and
-/// `rejectattr`.
+/// Registers the filters that select an item from a list: `min` and `max`.
 fn add_selection_filters(environment: &mut Environment<'_>) {
     // Salt replaces Jinja's `min` and `max` with case-sensitive versions.
     for (name, reverse) in [("min", false), ("max", true)] {
@@ -250,43 +224,5 @@ fn add_selection_filters(environment: &mut Environment<'_>) {
                 template_error(format!("cannot apply the filter {name} to an empty list"))
             })
         });
-    }
-
-    // minijinja's versions treat a misspelled attribute as false, whereas Jinja raises an error.
-    for (name, keep_if) in [("selectattr", true), ("rejectattr", false)] {
-        environment.add_filter(
-            name,
-            move |state: &mut State<'_, '_>,
-                  list: Value,
-                  path: Value,
-                  test: Rest<Value>|
-                  -> Result {
-                let mut chosen = Vec::new();
-                for item in if list.is_none() { Vec::new() } else { iterate(&list)? } {
-                    let attribute =
-                        lookup_path(&item, &python_str(&path).into(), ".").unwrap_or_default();
-
-                    // `test` is the name of a Jinja test, followed by its arguments. Without a
-                    // test, the attribute itself must be true.
-                    let passed = match test.split_first() {
-                        Some((test, test_arguments)) => state.perform_test(
-                            &python_str(test),
-                            &[&[attribute], test_arguments].concat(),
-                        )?,
-
-                        // Formatting an undefined value fails unless undefined values are allowed.
-                        None if attribute.is_undefined() => {
-                            state.format(attribute).map(|_| false)?
-                        }
-                        None => attribute.is_true(),
-                    };
-                    if passed == keep_if {
-                        chosen.push(item);
-                    }
-                }
-
-                Ok(list_of(chosen))
-            },
-        );
     }
 }

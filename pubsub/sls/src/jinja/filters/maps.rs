@@ -10,6 +10,7 @@ use crate::data::{
     template_error, to_json,
 };
 use crate::jinja::secrets::track_derived;
+use crate::jinja::tracking::take_items;
 use indexmap::IndexSet;
 use minijinja::Environment;
 
@@ -109,7 +110,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         let mut entries = Vec::new();
         for entry in iterate(&value)? {
             // The names of the fields are case-insensitive. An entry without a key is skipped.
-            let fields = entries_of(&[entry])?;
+            let fields = entries_of(&[entry], take_items)?;
             let field = |name: &str| {
                 let has_name =
                     |key: &Value| key.as_str().is_some_and(|key| key.eq_ignore_ascii_case(name));
@@ -135,7 +136,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         update_nested_key(map, arguments, |old, new| {
             let old_entries = old.map(|old| require_pairs("update_dict_key_value", &old));
             let old_entries = old_entries.transpose()?.unwrap_or_default();
-            Ok(map_of(old_entries.into_iter().chain(entries_of(&[new])?)))
+            Ok(map_of(old_entries.into_iter().chain(entries_of(&[new], take_items)?)))
         })
     });
 }

@@ -4,11 +4,13 @@ mod addresses;
 mod combinations;
 mod hashes;
 mod host;
+mod items;
 mod lists;
 mod maps;
 mod numbers;
 mod patterns;
 mod pprint;
+mod predicates;
 mod random;
 mod strings;
 mod wordwrap;
@@ -17,10 +19,14 @@ mod xml;
 pub(super) use addresses::parse_subnet;
 pub(super) use hashes::{base64_decode, base64_encode, digest, hmac};
 pub(super) use host::{random_string, strftime};
+pub(super) use items::item_of;
+pub(super) use patterns::cached_regex;
+pub(super) use strings::escape_html;
 
 use super::arguments::{Arguments, KEYWORD_ONLY};
 use super::tracking;
 use crate::data::python::{JsonStyle, format_number, json_dumps};
+use crate::data::values::is_list;
 use crate::data::{
     Value, ValueKind, YamlStyle, dump, from_json, iterate, list_of, load, lookup_path, map_of,
     python_str, template_error, to_mutable,
@@ -35,7 +41,11 @@ type Result<T = Value> = std::result::Result<T, Error>;
 
 /// The implementation of a filter, which takes the state of the rendering, the filtered value and
 /// the filter's arguments.
-type FilterFn = dyn Fn(&State<'_, '_>, Value, &Arguments) -> Result + Send + Sync;
+type FilterFn = dyn Fn(&mut State<'_, '_>, Value, &Arguments) -> Result + Send + Sync;
+
+/// The filters whose result is safe for HTML if their input is.
+const KEEP_SAFETY: [&str; 8] =
+    ["capitalize", "center", "indent", "lower", "string", "trim", "truncate", "upper"];
 
 /// Registers all of this crate's filters and tests.
 pub(super) fn register_all(environment: &mut Environment<'_>) {
@@ -43,16 +53,17 @@ pub(super) fn register_all(environment: &mut Environment<'_>) {
     // replaces them.
     super::foreign::add_filters(environment);
     add_data_filters(environment);
-    add_tests(environment);
     addresses::register(environment);
     combinations::register(environment);
     hashes::register(environment);
     host::register(environment);
+    items::register(environment);
     lists::register(environment);
     maps::register(environment);
     numbers::register(environment);
     patterns::register(environment);
     pprint::register(environment);
+    predicates::register(environment);
     random::register(environment);
     strings::register(environment);
     wordwrap::register(environment);
@@ -67,7 +78,7 @@ fn add_filter(
     apply: impl Fn(Value, &Arguments) -> Result + Send + Sync + 'static,
 ) {
     let apply: Arc<FilterFn> =
-        Arc::new(move |_: &State<'_, '_>, value: Value, arguments: &Arguments| {
+        Arc::new(move |_: &mut State<'_, '_>, value: Value, arguments: &Arguments| {
             apply(value, arguments)
         });
     for name in names {
@@ -95,7 +106,10 @@ fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, app
             // `Arguments` expects the keyword arguments as the last value.
             values.push(named.into());
             let arguments = Arguments::from_values(&values);
-            let result = apply(state, value.clone(), &arguments)?;
+            let mut result = apply(state, value.clone(), &arguments)?;
+            if value.is_safe() && KEEP_SAFETY.contains(&name) {
+                result = Value::from_safe_string(python_str(&result));
+            }
 
             // Track secrets, unless the filter only selects values without
             // changing them. `join` does change a string, which it treats as a list of characters.
@@ -116,7 +130,7 @@ fn add_data_filters(environment: &mut Environment<'_>) {
     add_filter(environment, &["json"], |value, arguments| {
         let sort_keys = arguments.get(0, "sort_keys").is_none_or(|value| value.is_true());
         let indent = json_indent(arguments, 1)?;
-        json_dumps(&value, JsonStyle { sort_keys, indent, ascii: false })
+        json_dumps(&value, JsonStyle { sort_keys, indent, ..JsonStyle::default() })
             .map(Value::from_safe_string)
     });
 
@@ -124,7 +138,15 @@ fn add_data_filters(environment: &mut Environment<'_>) {
         let indent = json_indent(arguments, 0)?;
         let sort_keys = arguments.flag(KEYWORD_ONLY, "sort_keys", false);
         let ascii = arguments.flag(KEYWORD_ONLY, "ensure_ascii", true);
-        let mut out = json_dumps(&value, JsonStyle { sort_keys, indent, ascii })?;
+        let given =
+            arguments.given(KEYWORD_ONLY, "separators").as_ref().map(iterate).transpose()?;
+        let given: Option<Vec<String>> = given.map(|pair| pair.iter().map(python_str).collect());
+        let separators = match given.as_deref() {
+            Some([comma, colon]) => Some((comma.as_str(), colon.as_str())),
+            Some(_) => return Err(template_error("the separators of tojson must be two strings")),
+            None => None,
+        };
+        let mut out = json_dumps(&value, JsonStyle { sort_keys, indent, ascii, separators })?;
 
         // Jinja's `tojson` escapes the characters that are special in HTML.
         for character in ['<', '>', '&', '\''] {
@@ -162,7 +184,7 @@ fn add_data_filters(environment: &mut Environment<'_>) {
             let result = value.call_method(state, &name, &values);
             let is_unknown =
                 result.as_ref().is_err_and(|error| error.kind() == ErrorKind::UnknownMethod);
-            if is_unknown && super::methods::python_lacks_method(&value, &name) {
+            if is_unknown && super::members::has_method(&value, &name) == Some(false) {
                 return Ok(Value::from(()));
             }
             result
@@ -349,28 +371,4 @@ pub(super) fn parse_guarded(
         ParseError::Syntax(message) => template_error(message),
         ParseError::Refused(_, refusal) => refusal.into(),
     })
-}
-
-/// Registers the Jinja tests that have to follow Python's types: `iterable`, `sequence`, `list` and
-/// `callable`.
-fn add_tests(environment: &mut Environment<'_>) {
-    environment.add_test("iterable", |value: Value| iterate(&value).is_ok());
-    environment.add_test("sequence", |value: Value| {
-        matches!(
-            value.kind(),
-            ValueKind::Seq | ValueKind::Iterable | ValueKind::String | ValueKind::Map
-        )
-    });
-
-    environment.add_test("list", |value: Value| is_list(&value));
-    environment.add_test("callable", |value: Value| {
-        value.kind() == ValueKind::Plain
-            || value.as_object().is_some_and(|object| object.type_name().ends_with("::Macro"))
-    });
-}
-
-/// Returns whether `value` would be a `list` in Python. This includes the sums and slices of lists,
-/// which are iterables in minijinja.
-fn is_list(value: &Value) -> bool {
-    matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable) && !value.is_tuple()
 }

@@ -1,7 +1,8 @@
 //! Filters that parse, convert and round numbers.
 
 use super::{Result, add_filter};
-use crate::data::{Value, ValueKind, iterate, python_str, template_error};
+use crate::data::values::{self, as_float, as_integer};
+use crate::data::{Value, iterate, python_str, template_error};
 use minijinja::Environment;
 use saltern_wire::args::validate::human_to_bytes;
 
@@ -35,17 +36,34 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             .get(1, "method")
             .map_or_else(|| "common".into(), |method| python_str(&method));
 
-        let precision = arguments.get(0, "precision").map_or(Ok(0), u8::try_from)?;
+        let precision = arguments.get(0, "precision").map_or(Ok(0), i8::try_from)?;
         let number = f64::try_from(value.clone())?;
         let scale = 10f64.powi(precision.into());
         Ok(match method.as_str() {
             "ceil" => ((number * scale).ceil() / scale).into(),
             "floor" => ((number * scale).floor() / scale).into(),
+            other if other != "common" => {
+                return Err(template_error("the method of round must be common, ceil or floor"));
+            }
+            _ if precision < 0 => {
+                let unit = 10f64.powi(-i32::from(precision));
+                let rounded = (number / unit).round_ties_even() * unit;
+                if value.is_integer() { truncate(rounded)? } else { rounded.into() }
+            }
             _ if value.is_integer() => value,
             // Round the exact decimal digits, as Python does. Multiplying by the scale would add a
             // rounding error first.
-            _ => format!("{number:.0$}", precision.into()).parse().unwrap_or(number).into(),
+            _ => format!("{number:.0$}", precision as usize).parse().unwrap_or(number).into(),
         })
+    });
+
+    add_filter(environment, &["abs"], |value, _| {
+        minijinja::filters::abs(as_integer(&value).map_or(value, values::integer))
+    });
+    add_filter(environment, &["filesizeformat"], |value, arguments| {
+        let bytes =
+            to_float(&value).ok_or_else(|| template_error("filesizeformat needs a number"))?;
+        Ok(file_size(bytes, arguments.flag(0, "binary", false)).into())
     });
 
     add_filter(environment, &["to_num", "str_to_num"], |value, _| to_number(value));
@@ -72,6 +90,18 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 }
 
+/// Writes a number of `bytes` with the largest unit that fits, such as `kB` or `KiB`.
+fn file_size(bytes: f64, is_binary: bool) -> String {
+    let (base, prefixes, suffix) =
+        if is_binary { (1024_f64, "KMGTPEZY", "iB") } else { (1000_f64, "kMGTPEZY", "B") };
+    let units = prefixes.chars().zip((1..).map(|power| base.powi(power)));
+    match units.take_while(|(_, size)| *size <= bytes).last() {
+        Some((prefix, size)) => format!("{:.1} {prefix}{suffix}", bytes / size),
+        None if bytes == 1.0 => "1 Byte".into(),
+        None => format!("{} Bytes", bytes as i64),
+    }
+}
+
 /// Implements `to_num`, which converts a string to an integer or else to a float, and truncates a
 /// float. Any other string is returned unchanged. Fails for none, lists and maps.
 pub(super) fn to_number(value: Value) -> Result {
@@ -95,8 +125,7 @@ pub(super) fn to_number(value: Value) -> Result {
 fn to_float(value: &Value) -> Option<f64> {
     match value.as_str() {
         Some(text) => without_underscores(text.trim(), 10)?.parse().ok(),
-        None if value.kind() == ValueKind::Bool => Some(u8::from(value.is_true()).into()),
-        None => f64::try_from(value.clone()).ok(),
+        None => as_float(value),
     }
 }
 

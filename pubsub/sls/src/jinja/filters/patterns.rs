@@ -2,9 +2,11 @@
 
 use super::{Arguments, Result, add_filter};
 use crate::data::{Value, fnmatch, iterate, python_str, template_error, tuple};
+use crate::jinja::current_renderer;
 use fancy_regex::{Expander, Regex};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
+use saltern_wire::master_options::SaltVersion;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -141,7 +143,7 @@ fn compile_regex(arguments: &Arguments, flags_position: usize, anchor: &str) -> 
 }
 
 /// Compiles `pattern`, or takes it from this thread's cache. Fails if it is invalid.
-fn cached_regex(pattern: String) -> Result<Rc<Regex>> {
+pub(in crate::jinja) fn cached_regex(pattern: String) -> Result<Rc<Regex>> {
     COMPILED.with_borrow_mut(|cache| {
         if let Some(regex) = cache.get(&pattern) {
             return Ok(regex.clone());
@@ -208,10 +210,14 @@ fn first_match_groups(value: &Value, arguments: &Arguments, anchor: &str) -> Res
         .captures(subject.as_str())
         .map_err(|cause| template_error(cause.to_string()))?;
     let Some(captures) = captures else { return Ok(().into()) };
+
+    // For a pattern without groups, Salt 3006 returns an empty tuple, which counts as false.
+    let is_3006 =
+        || current_renderer().is_some_and(|renderer| renderer.salt_version() == SaltVersion::V3006);
     Ok(tuple(
         captures
             .iter()
-            .skip(usize::from(captures.len() > 1))
+            .skip(usize::from(captures.len() > 1 || is_3006()))
             .map(|group| group.map(|group| group.as_str()).into()),
     ))
 }

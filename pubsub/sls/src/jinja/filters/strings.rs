@@ -1,11 +1,13 @@
 //! Filters for strings.
 
-use super::add_filter;
-use super::lists::contains;
-use crate::data::{Value, iterate, python_str, template_error};
+use super::{Arguments, Result, add_filter, add_wrapped_filter};
+use crate::data::{Value, iterate, map_of, python_str, template_error, tuple};
 use crate::jinja::arguments::KEYWORD_ONLY;
-use crate::jinja::methods::{capitalize, center, split_lines};
-use minijinja::Environment;
+use crate::jinja::formatting;
+use crate::jinja::methods::{capitalize, center, split_lines, strip};
+use crate::jinja::operators::contains;
+use minijinja::{Environment, State};
+use std::sync::Arc;
 
 /// Registers the string filters. Most of them convert other values to strings first, as Python's
 /// `str()` does. A filter looks up each of its `arguments` by position or by keyword.
@@ -15,12 +17,27 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     add_filter(environment, &["upper"], |value, _| Ok(python_str(&value).to_uppercase().into()));
     add_filter(environment, &["capitalize"], |value, _| Ok(capitalize(&python_str(&value)).into()));
 
+    add_filter(environment, &["safe"], |value, _| Ok(Value::from_safe_string(python_str(&value))));
+    add_filter(environment, &["striptags"], |value, _| strip_tags(&python_str(&value)));
+    add_wrapped_filter(environment, "format", Arc::new(format));
+
     add_filter(environment, &["trim"], |value, arguments| {
-        let text = python_str(&value);
-        Ok(match arguments.get(0, "chars").filter(|chars| !chars.is_none()) {
-            Some(chars) => text.trim_matches(|c| python_str(&chars).contains(c)).into(),
-            None => text.trim().into(),
-        })
+        Ok(strip(&python_str(&value), "strip", arguments).into())
+    });
+
+    // Unlike for the method `title`, only some characters begin a new word.
+    add_filter(environment, &["title"], |value, _| {
+        let is_boundary = |c: char| c.is_whitespace() || "-({[<".contains(c);
+        Ok(python_str(&value)
+            .split_inclusive(is_boundary)
+            .map(capitalize)
+            .collect::<String>()
+            .into())
+    });
+
+    add_filter(environment, &["wordcount"], |value, _| {
+        let is_boundary = |c: char| !c.is_alphanumeric() && c != '_';
+        Ok(python_str(&value).split(is_boundary).filter(|word| !word.is_empty()).count().into())
     });
 
     add_filter(environment, &["replace"], |value, arguments| {
@@ -50,7 +67,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         let first = arguments.truthy(1, "first").is_some();
         let blank = arguments.truthy(2, "blank").is_some();
         let prefix =
-            width.as_str().map_or_else(|| " ".repeat(width.as_usize().unwrap_or(4)), str::to_owned);
+            width.as_str().map_or_else(|| " ".repeat(width.as_usize().unwrap_or(0)), str::to_owned);
         let lines = split_lines(&content, /* keep_ends */ false).into_iter().enumerate().map(
             |(index, line)| {
                 let skip_indent = if index == 0 { !first } else { line.is_empty() && !blank };
@@ -110,6 +127,31 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 
     add_formatting_filters(environment);
+}
+
+/// Implements `format`, which applies `%` to its positional or to its keyword arguments.
+fn format(state: &mut State<'_, '_>, value: Value, arguments: &Arguments) -> Result {
+    let operand = match &arguments.forward(0)[..] {
+        values if arguments.keywords.is_empty() => tuple(values.to_vec()),
+        [_] => map_of(arguments.keywords.clone()),
+        _ => return Err(template_error("format takes either positional or keyword arguments")),
+    };
+    formatting::percent(state, &value, &operand)
+}
+
+/// Implements `striptags`. Fails for an entity that only the full table of HTML has.
+fn strip_tags(html: &str) -> Result {
+    // A `<` that is never closed is text.
+    let (tagged, rest) = html.split_at(html.rfind('>').map_or(0, |end| end + 1));
+    let text =
+        minijinja_contrib::filters::striptags(tagged.to_owned() + &rest.replace('<', "&lt;"));
+
+    for (name, _) in text.split('&').skip(1).filter_map(|entity| entity.split_once(';')) {
+        if name.chars().all(|c| c.is_ascii_alphanumeric()) && html.contains(&format!("&{name};")) {
+            return Err(template_error(format!("striptags does not know the entity &{name};")));
+        }
+    }
+    Ok(text.into())
 }
 
 /// Resolves `.` and `..` in `path` and removes redundant slashes, like Python's `os.path.normpath`.
@@ -189,7 +231,7 @@ fn add_formatting_filters(environment: &mut Environment<'_>) {
 
 /// Escapes the characters that are special in HTML, unless `value` is marked as safe. The result is
 /// marked as safe, so that it is not escaped twice.
-pub(super) fn escape_html(value: &Value) -> Value {
+pub(in crate::jinja) fn escape_html(value: &Value) -> Value {
     if value.is_safe() {
         return value.clone();
     }

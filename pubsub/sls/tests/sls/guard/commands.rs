@@ -124,7 +124,22 @@ fn every_argument_that_is_run_is_checked() {
         ("a: {cmd.run: [env: {{ x }}]}", "{A: b}", "chooses a program"),
         ("a: {cron.present: [name: \"echo '{{ x }}'\"]}", "a%b", "adds a command"),
         ("a: {module.run: [cmd.run: ['ls {{ x }}']]}", "a;id", "adds a command"),
+        (
+            "a: {module.run: [name: cmd.run, cmd: 'ls {{ x }}', kwarg: {cmd: a}]}",
+            "a;id",
+            "adds a command",
+        ),
+        (
+            "a: {test.nop: [unless: [{fun: cmd.run, arg: [a], args: ['ls {{ x }}']}]]}",
+            "a;id",
+            "adds a command",
+        ),
         ("a: {module.run: [name: cmd.run, cmd: 'ls {{ x }}']}", "a;id", "adds a command"),
+        (
+            "a: {schedule.present: [function: cmd.run, args: [a], job_args: ['ls {{ x }}']]}",
+            "a;id",
+            "adds a command",
+        ),
         (
             "a: {schedule.present: [function: cmd.run, job_args: ['ls {{ x }}']]}",
             "a;id",

@@ -7,7 +7,7 @@ use saltern_sls::data::{Value, from_json};
 use serde_json::json;
 
 /// Ways to assemble the command `echo …` from the author's text and `x`.
-const COMMANDS: [&str; 27] = [
+const COMMANDS: [&str; 50] = [
     "echo {{ x }}",
     "{{ 'echo ' ~ x }}",
     "{{ 'echo ' + x + ' -n' }}",
@@ -25,6 +25,8 @@ const COMMANDS: [&str; 27] = [
     "echo {{ x[:4] }}{{ x.split('.')[0] }}",
     "echo {% for c in x %}{{ c }}{% endfor %}",
     "echo {{ x[1] }}",
+    "echo {{ x[1].join(['a', 'id']) }}",
+    "echo {{ x[1]['join'](['a', 'id']) }}",
     "echo {{ x | list | reverse | join }}",
     "echo {{ x | base64_encode | base64_decode }}",
     "echo {{ (x | json | load_json) }}",
@@ -35,6 +37,27 @@ const COMMANDS: [&str; 27] = [
     "{% set a %}echo {{ x }}{% endset %}{{ a.strip() }}",
     "{% filter trim %} echo {{ x }} {% endfilter %}",
     "{% set n = namespace(a='echo') %}{% set n.a = n.a ~ ' ' ~ x %}{{ n.a }}",
+    "{% for a in [[x]] recursive %}{{ a if a is string else 'echo ' ~ loop(a) | trim }}{% endfor %}",
+    "echo {% for c in x if c %}{{ loop.nextitem | default }}{% endfor %}",
+    "{% set a, b = x[:2] %}echo {{ b }}",
+    "{% set f = x.lower %}echo {{ f() }}",
+    "echo {{ (x | attr('strip'))() }}",
+    "{{ 'echo {a}'.format_map({'a': x}) }}",
+    "echo {{ '{0[1]}'.format(x) }}",
+    "echo {{ 'a'.translate({97: x}) }}",
+    "echo {{ (x.encode() + 'a'.encode()).decode('ascii') }}",
+    "echo {{ [x] | map(attribute='1') | first }}",
+    "echo {{ ([{'a': x}] | groupby('a'))[0].grouper }}",
+    "echo {{ [[x]] | sum(start=[]) | select | join }}",
+    "{% autoescape true %}echo {{ x }}{% endautoescape %}",
+    "{{ 'echo ' | safe + x }}",
+    "{% set j = joiner(x) %}echo {{ j() }}{{ j() }}",
+    "echo {{ cycler(x).current }}",
+    "{% set l = [] %}{% do l.extend(x) %}echo {{ l | join }}",
+    "echo {{ {}.fromkeys(x) | join }}",
+    "echo {{ dict([x[:2]]).values() | first }}",
+    "{{ 'echo {}{}{}'.format(*x) }}",
+    "{% macro run() %}echo {{ kwargs.a }}{% endmacro %}{% print run(a=x) %}",
 ];
 
 fn running(command: &str) -> String {
@@ -55,6 +78,27 @@ fn the_authors_text_stays_the_authors_however_a_command_is_assembled() {
         for command in COMMANDS {
             assert_as_in_salt(&running(command), &x.into());
         }
+    }
+}
+
+#[test]
+fn foreign_text_cannot_leave_the_guard_as_codes_or_choose_pythons_brackets() {
+    let translated =
+        compile(&running("{{ 'abcd'.translate(''.maketrans('abcd', x)) }}"), &json!("a;id"));
+    assert!(translated.is_err(), "{translated:?}");
+
+    let states = compile(&running("echo {{ x.title }}"), &json!("not a map")).unwrap();
+    assert_eq!(states[0]["name"], "echo built-in-method-title");
+}
+
+#[test]
+fn a_format_field_cannot_take_a_foreign_value_out_of_an_object() {
+    for command in [
+        "{{ 'echo {0.current}'.format(cycler(x)) }}",
+        "echo {% for a in [x, 1] %}{{ '{0.previtem}'.format(loop) if loop.last }}{% endfor %}",
+    ] {
+        let error = compile(&running(command), &json!("a;id")).unwrap_err();
+        assert!(error.contains("pass the value itself"), "{error}");
     }
 }
 

@@ -202,7 +202,8 @@ pub(super) const ROWS: &[Entry] = &[
              queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
              failhard: any=None @flag, concurrent=False @flag, mock=False @flag, \
              terse=False @flag, whitelist: any=None @path, sync_mods: any=None @word, \
-             timeout: any=None @word, time_limit: any=None @word, state_events: any=None @flag"
+             timeout: any=None @word, time_limit: any=None @word, state_events: any=None @flag, \
+             strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -226,7 +227,8 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "plan @text, mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text"
+             time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text, \
+             strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -248,7 +250,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             time_limit: any=None @word"
+             time_limit: any=None @word, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -293,7 +295,7 @@ pub(super) const ROWS: &[Entry] = &[
              saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
              concurrent=False @flag, mock=False @flag, terse=False @flag, \
              whitelist: any=None @path, timeout: any=None @word, time_limit: any=None @word, \
-             state_events: any=None @flag"
+             state_events: any=None @flag, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -320,7 +322,8 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "mods: any=None @path, exclude: any=None @data, saltenv=None @path, \
              pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text"
+             time_limit: any=None @word, leftovers=False @flag, at=None @text, staged=None @text, \
+             strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -335,7 +338,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "mods: any=None @path, name='default' @word, exclude: any=None @data, \
              queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
-             failhard: any=None @flag"
+             failhard: any=None @flag, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -345,7 +348,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "name='default' @word, test: any=None @flag, exclude: any=None @data, \
              queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
-             failhard: any=None @flag"
+             failhard: any=None @flag, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -420,7 +423,7 @@ pub(super) const ROWS: &[Entry] = &[
              saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
              concurrent=False @flag, mock=False @flag, terse=False @flag, \
              sync_mods: any=None @word, timeout: any=None @word, time_limit: any=None @word, \
-             state_events: any=None @flag"
+             state_events: any=None @flag, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -436,7 +439,7 @@ pub(super) const ROWS: &[Entry] = &[
             "id_ @text, mods: any @path, test: any=None @flag, exclude: any=None @data, \
              queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
              failhard: any=None @flag, concurrent=False @flag, time_limit: any=None @word, \
-             state_events: any=None @flag"
+             state_events: any=None @flag, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -471,7 +474,7 @@ pub(super) const ROWS: &[Entry] = &[
              queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
              failhard: any=None @flag, concurrent=False @flag, mock=False @flag, \
              terse=False @flag, whitelist: any=None @path, sync_mods: any=None @word, \
-             timeout: any=None @word, time_limit: any=None @word"
+             timeout: any=None @word, time_limit: any=None @word, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -486,7 +489,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "topfn @path, test: any=None @flag, exclude: any=None @data, queue=False @number, \
              saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             concurrent=False @flag, time_limit: any=None @word"
+             concurrent=False @flag, time_limit: any=None @word, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[

@@ -201,17 +201,16 @@ fn apt_installs_holds_and_purges() {
             "The following packages failed to install/update: gamma",
         );
 
-        // A held package is upgraded only with `update_holds`.
+        // A held package moves to the requested version, and stays on hold.
         machine.assert_converges("pkg.installed", json!({"name": "alpha", "hold": true}));
-        machine.assert_fails(
-            "pkg.installed",
+        for pinned in [
+            json!({"name": "alpha", "version": "2.0-1", "hold": true}),
+            json!({"name": "any", "pkgs": [{"alpha": "1.0-1"}], "hold": true}),
             json!({"name": "alpha", "version": "latest"}),
-            "Held packages",
-        );
-        machine.assert_converges(
-            "pkg.installed",
-            json!({"name": "alpha", "version": "latest", "update_holds": true}),
-        );
+        ] {
+            machine.assert_converges("pkg.installed", pinned);
+            assert_eq!(machine.sh("apt-mark showhold"), "alpha");
+        }
         assert_eq!(machine.call("pkg.unhold alpha")["alpha"]["changes"]["old"], "hold");
 
         // `only_upgrade` skips missing packages. The state rejects the virtual package `letter`.

@@ -128,11 +128,15 @@ fn import(input: &AdoptInput) -> Result<Conversion, InstallError> {
     keys.shift_remove("id");
     keys.shift_remove("publish_port");
 
+    // The comparison runs with the cluster's setting, so the host must not get one of its own.
+    keys.shift_remove("salt_compatibility");
+
     // Templates may read the grain `master`, which would otherwise change with the key.
+    // In Salt, it is a single name even if the key is a list.
     if let Some(master) = keys.shift_remove("master")
         && let Some(grains) = keys.entry("grains").or_insert(json!({})).as_object_mut()
     {
-        grains.entry("master").or_insert(master);
+        grains.entry("master").or_insert(master.get(0).unwrap_or(&master).clone());
     }
 
     keys.insert("salt_config_dir".into(), json!(input.salt_dir));
@@ -177,7 +181,8 @@ mod tests {
     #[test]
     fn the_import_keeps_the_grains_but_not_the_addresses_of_the_gateway() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("minion"), "master: old\npublish_port: 4507").unwrap();
+        std::fs::write(dir.path().join("minion"), "master: [old, b, c]\npublish_port: 4507")
+            .unwrap();
         std::fs::write(dir.path().join("grains"), "role: web").unwrap();
         let input = AdoptInput {
             id: MinionId::new("web-1").unwrap(),

@@ -126,10 +126,12 @@ impl Adoption<'_> {
             Err(cause) => return Err(self.go_back(Stock, cause).await),
         };
 
-        let comparison = compare(&installed, &stock, &native);
-        host.set_comparison(&comparison);
-        let is_same = comparison.differences.is_empty();
-        if self.args.compare_only || !(is_same || self.args.accept_differences) {
+        // A host that stays shows only the differences that hold it back.
+        let unaccepted = compare(&installed, &stock, &native, &self.args.accept_difference);
+        let is_same = unaccepted.differences.is_empty();
+        let shown = if is_same { compare(&installed, &stock, &native, &[]) } else { unaccepted };
+        host.set_comparison(&shown);
+        if self.args.compare_only || !is_same {
             self.keep(Stock).await?;
             return Ok(if is_same { AdoptResult::Same } else { AdoptResult::Different });
         }

@@ -41,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 Examples:
   saltern minion adopt 'web-*' --compare-only
   saltern minion adopt 'web-*'
+  saltern minion adopt web-1 --accept-difference grain:rack
   saltern minion adopt web-1 --undo
 
 Exit codes:
@@ -56,11 +57,12 @@ pub struct AdoptArgs {
     #[arg(long)]
     dry_run: bool,
     /// Install and compare, but leave every host on its stock minion
-    #[arg(long, conflicts_with = "accept_differences")]
+    #[arg(long, conflicts_with = "accept_difference")]
     compare_only: bool,
-    /// Also switch the hosts on which the two minions differ
-    #[arg(long)]
-    accept_differences: bool,
+    /// Switch a host in spite of this difference: state:ID, grain:NAME, key:NAME, or dry-run for a
+    /// dry run that fails as a whole. Can be repeated
+    #[arg(long, value_name = "NAME", value_parser = compare::parse_difference)]
+    accept_difference: Vec<String>,
     /// Let the new minions pass functions that are not built in to the host's Salt
     #[arg(long)]
     bridge: bool,
@@ -69,7 +71,7 @@ pub struct AdoptArgs {
     #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',', value_parser = parse_master)]
     master: Vec<Address>,
     /// Give adopted hosts back to their stock minions
-    #[arg(long, conflicts_with_all = ["compare_only", "accept_differences", "bridge", "master"])]
+    #[arg(long, conflicts_with_all = ["compare_only", "accept_difference", "bridge", "master"])]
     undo: bool,
     /// With --undo, do not ask the native minion. Use it if that minion does not answer, and
     /// salt-minion is running already

@@ -120,7 +120,7 @@ impl AdoptReport {
     fn summary(&self) -> String {
         let mut text = summarize(self.0.iter().map(|host| host.result), AdoptResult::as_str);
         if self.0.iter().any(|host| host.result == AdoptResult::Different) {
-            text += " To switch hosts that differ, pass --accept-differences.";
+            text += " To accept a difference, name it, as in --accept-difference state:ID.";
         }
         text
     }

@@ -6,10 +6,13 @@
 
 use crate::context::{Context, Minion, unreadable};
 use crate::pinning::{self, RunningJob};
+use saltern_wire::fetch::Revisions;
 use saltern_wire::files::Environment;
+use saltern_wire::function::Invocation;
+use saltern_wire::health_check::HEALTH_KEYWORD;
 use saltern_wire::job::Outcome;
 use saltern_wire::last_good::{GoodRun, LastGood, LastGoodReport};
-use saltern_wire::plan::DEPLOY;
+use saltern_wire::plan::{APPLY_PLAN, DEPLOY};
 use saltern_wire::session::{Call, CallError};
 use saltern_wire::state_call::{RunMode, Selection, StateCall};
 use saltern_wire::{JobId, Value};
@@ -19,14 +22,14 @@ use std::time::Duration;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The functions that apply whole SLS files.
-const FUNCTIONS: [&str; 4] = ["state.apply", "state.sls", "state.highstate", DEPLOY];
+const FUNCTIONS: [&str; 5] = ["state.apply", "state.sls", "state.highstate", DEPLOY, APPLY_PLAN];
 
 /// The arguments with which a run or its return leaves states out.
 const PARTIAL_KEYWORDS: [&str; 3] = ["exclude", "terse", "localconfig"];
 
 /// Updates the record of `minion` with its `outcome` of the job `jid`, which must not be recorded
 /// yet. A failure is only logged, because it must not keep the return from the log.
-pub(super) async fn note_return(context: &Context, minion: &Minion, jid: JobId, outcome: &Outcome) {
+pub(crate) async fn note_return(context: &Context, minion: &Minion, jid: JobId, outcome: &Outcome) {
     let result = tokio::time::timeout(REPORT_TIMEOUT, update(context, minion, jid, outcome)).await;
     if let Err(error) = result.unwrap_or(Err(CallError::Unknown)) {
         tracing::debug!(minion = %minion.id, %error, "cannot record the last good revisions");
@@ -46,8 +49,12 @@ async fn update(
     let (stored, version) =
         context.tables().last_good_with_version(minion.ordinal).map_err(unreadable)?;
     let mut record = stored.clone();
-    let is_alone = jobs.len() == 1;
-    add_return(&mut record, job, outcome, is_alone);
+    let good_run = note_run(&mut record, &job.call, &job.revisions, outcome);
+
+    // With another state job, the minion might have got the files of that one.
+    if let Some(run) = good_run.filter(|_| jobs.len() == 1) {
+        record.merge(GoodRun { job: Some(jid), ..run });
+    }
     if record == stored {
         return Ok(());
     }
@@ -56,17 +63,34 @@ async fn update(
     context.call(minion, Call::LastGood(Box::new(report))).await.map(drop)
 }
 
-/// Updates `record` with the `outcome` of `job`. `is_alone` is whether the minion has no other
-/// state job, whose files it might have got.
-fn add_return(record: &mut LastGood, job: &RunningJob, outcome: &Outcome, is_alone: bool) {
-    let RunningJob { call, revisions, .. } = job;
-    let Some(StateCall { mode: RunMode::Apply, selection, .. }) = StateCall::of(call) else {
-        return;
-    };
-    if selection == Selection::AdHoc {
-        return;
+/// Returns whether `call` would take an SLS of its `dry_run` back from a good run in `record`,
+/// although no operator has chosen its older `revisions` on purpose.
+pub(crate) fn goes_backwards(
+    record: &LastGood,
+    call: &Invocation,
+    revisions: &Revisions,
+    dry_run: &Outcome,
+) -> bool {
+    let mut after = record.clone();
+    note_run(&mut after, call, revisions, dry_run);
+
+    let mut good = record.runs.iter().flat_map(GoodRun::all_sls);
+    !is_rollback(revisions)
+        && good.any(|(environment, name)| !after.has_good_run(environment, name))
+}
+
+/// Notes in `record` that `call` has run at `revisions`. Returns the run if its `outcome` is good.
+fn note_run(
+    record: &mut LastGood,
+    call: &Invocation,
+    revisions: &Revisions,
+    outcome: &Outcome,
+) -> Option<GoodRun> {
+    let StateCall { mode, selection, .. } = StateCall::of(call)?;
+    if mode != RunMode::Apply || selection == Selection::AdHoc {
+        return None;
     }
-    let Some(results) = outcome.value.as_object() else { return };
+    let results = outcome.value.as_object()?;
 
     // Each SLS may have come from any of these environments.
     let keyword = |name: &str| call.keywords.get(name).and_then(Value::as_str).map(str::to_owned);
@@ -79,7 +103,7 @@ fn add_return(record: &mut LastGood, job: &RunningJob, outcome: &Outcome, is_alo
         environments.iter().map(move |environment| (environment.clone(), name.to_owned()))
     });
     let used_pillar = Vec::from_iter(keyword("pillarenv"));
-    let Some(mut run) = GoodRun::at(revisions, sls, &used_pillar) else { return };
+    let mut run = GoodRun::at(revisions, sls, &used_pillar)?;
     if selection == Selection::Highstate {
         run = run.into_highstate(keyword("saltenv").as_deref());
     }
@@ -95,15 +119,18 @@ fn add_return(record: &mut LastGood, job: &RunningJob, outcome: &Outcome, is_alo
     // Without `pillarenv`, the pillar may have come from any environment.
     let all_pillar: Vec<String> = run.pillar.keys().map(ToString::to_string).collect();
     let possible_pillar = if used_pillar.is_empty() { all_pillar } else { used_pillar };
-    let is_rollback = revisions.ages.as_ref().is_some_and(|ages| ages.undoes.is_some());
-    record.begin(&run, &possible_pillar, is_rollback);
+    record.begin(&run, &possible_pillar, is_rollback(revisions));
 
     // Further positional arguments could be any of the partial ones.
+    let is_plan = call.function == APPLY_PLAN;
     let is_whole = FUNCTIONS.contains(&call.function.as_str())
-        && call.arguments.len() <= 1
+        && call.arguments.len() <= 1 + usize::from(is_plan)
         && !PARTIAL_KEYWORDS.iter().any(|name| call.keywords.contains_key(*name));
     let has_succeeded = outcome.success && results.values().all(|result| result["result"] == true);
-    if is_alone && environments.len() == 1 && is_whole && has_succeeded {
-        record.merge(GoodRun { job: Some(job.jid), ..run });
-    }
+    run.is_by_rollout = is_plan && call.keywords.contains_key(HEALTH_KEYWORD);
+    (environments.len() == 1 && is_whole && has_succeeded).then_some(run)
+}
+
+fn is_rollback(revisions: &Revisions) -> bool {
+    revisions.ages.as_ref().is_some_and(|ages| ages.undoes.is_some())
 }

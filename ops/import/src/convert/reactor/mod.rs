@@ -1,22 +1,30 @@
 //! Converts a master's `reactor` and `presence_events` into definitions of automations.
 //!
 //! Salt's reactor may do everything, but a rule needs a permission for minion keys and for URLs.
-//! The conversion therefore reads the reaction files. It does not render them, so it finds only the
-//! functions whose names are written out.
+//! The conversion therefore tries the reaction files on sample events, which also shows where they
+//! behave differently than in Salt (ADR 138).
 //!
 //! Salt's reactor also trusts every minion. A rule that minions can trigger gets `from: '*'`, even
 //! if its files seem to act only on the sender, because a template can compute any target.
 
+mod files;
+mod offline;
+mod samples;
+#[cfg(test)]
+mod tests;
+mod trial;
+
 use super::MasterConverter;
+use files::Rule;
 use saltern_config_loader::salt::is_true;
 use saltern_model::automation;
 use saltern_model::automation::senders::minions_can_trigger;
 use saltern_salt_config::convert::{Class, to_text};
-use saltern_salt_config::{expand_glob, has_wildcard, items, read_text, read_yaml};
-use saltern_wire::reaction::{REMOVE_SIGNATURE_CHECK, SIGNATURE_FUNCTION};
-use saltern_wire::runner::catalog::{self, CallError, Callee};
+use saltern_salt_config::{expand_glob, has_wildcard, items, read_yaml};
+use saltern_wire::files::SaltUrl;
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::{Map, Value};
+use samples::Sample;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -57,14 +65,26 @@ impl MasterConverter<'_> {
         let has_presence = is_true(self.salt.get("presence_events"));
 
         let mut rules = Vec::new();
+        let mut known_calls = Vec::new();
         for (tag, files) in self.reactor_map() {
-            let mut needs = Needs::default();
+            let mut rule =
+                Rule { tag: &tag, samples: Sample::matching(&tag), needs: Needs::default() };
             let mut names = Vec::new();
             for file in items(&files).iter().map(to_text) {
-                self.scan_reaction_files(&file, &mut needs);
-                names.push(self.name_in_tree(file, &mut converted));
+                if self.examine_files(&file, &mut rule, &mut known_calls) {
+                    // Salt merges the calls of a file that is listed twice.
+                    let name = self.name_in_tree(file, &mut converted);
+                    if !names.contains(&name) {
+                        names.push(name);
+                    }
+                }
             }
+            if names.is_empty() {
+                continue;
+            }
+            self.examine_tag(&rule);
 
+            let needs = rule.needs;
             let trusts_minions = minions_can_trigger(&tag, &[]);
             let rule = json!({ &tag: needs.to_rule(&names, trusts_minions) });
             let alone = json!({ "reactor": [&rule], "presence_events": has_presence });
@@ -87,6 +107,9 @@ impl MasterConverter<'_> {
 
         if !rules.is_empty() {
             converted.config.insert("reactor".into(), rules.into());
+            let reason = "Salt starts the jobs of a rule at once; remove `ordered: false` from a \
+                          rule to run them one at a time on each minion";
+            self.converter.report("reactor:ordered", Class::Added, reason);
         }
         if has_presence {
             converted.config.insert("presence_events".into(), true.into());
@@ -112,13 +135,23 @@ impl MasterConverter<'_> {
         }
 
         let has_one_tag = |entry: &Value| entry.as_object().is_some_and(|entry| entry.len() == 1);
-        if !entries.as_array().is_some_and(|entries| entries.iter().all(has_one_tag)) {
+        if !entries.is_array() {
             let consequence = "it is neither a list with one tag in each entry, nor a readable \
                                file with such a list; write the rules into automation.yaml";
             self.converter.report("reactor", Class::Unsupported, consequence);
         }
+        for (index, entry) in entries.as_array().into_iter().flatten().enumerate() {
+            if !has_one_tag(entry) {
+                let consequence = "Salt skips an entry that does not have exactly one tag";
+                self.converter.report(
+                    &format!("reactor:{}", index + 1),
+                    Class::Ignored,
+                    consequence,
+                );
+            }
+        }
 
-        // As in Salt, an entry of another shape does nothing, and a tag may be repeated.
+        // As in Salt, a tag may be repeated.
         let mut map = Map::new();
         let usable = entries.as_array().into_iter().flatten().filter(|entry| has_one_tag(entry));
         for (tag, files) in usable.filter_map(Value::as_object).flatten() {
@@ -128,22 +161,23 @@ impl MasterConverter<'_> {
         map
     }
 
-    /// Returns the directories of the environment `base` in the converted `file_roots`.
-    fn base_roots(&self) -> Vec<PathBuf> {
+    /// Returns the directories of an `environment`, or else of `base`, in the new `file_roots`.
+    fn file_roots(&self, environment: Option<&str>) -> Vec<PathBuf> {
+        let environment = environment.unwrap_or("base");
         let roots = self.converter.values_of("file_roots");
-        roots.flat_map(|roots| items(&roots["base"])).map(|dir| to_text(dir).into()).collect()
+        roots.flat_map(|roots| items(&roots[environment])).map(|dir| to_text(dir).into()).collect()
     }
 
     /// Returns the files on this host that `file`, a `salt://` URL or a path, stands for. Both may
     /// contain wildcards.
     fn local_paths(&self, file: &str) -> Vec<PathBuf> {
-        let Some(name) = file.strip_prefix("salt://") else {
+        let Some(url) = SaltUrl::parse(file) else {
             return expand_glob(Path::new("/"), file).unwrap_or_default();
         };
         let mut found = self
-            .base_roots()
+            .file_roots(url.saltenv)
             .into_iter()
-            .filter_map(|root| expand_glob(&root, name).ok().filter(|paths| !paths.is_empty()));
+            .filter_map(|root| expand_glob(&root, url.path).ok().filter(|paths| !paths.is_empty()));
         found.next().unwrap_or_default()
     }
 
@@ -155,16 +189,15 @@ impl MasterConverter<'_> {
         if !path.is_absolute() {
             return file;
         }
-        if let Some(name) = self.base_roots().iter().find_map(|root| path.strip_prefix(root).ok()) {
+        if let Some(name) =
+            self.file_roots(None).iter().find_map(|root| path.strip_prefix(root).ok())
+        {
             return format!("salt://{}", name.display());
         }
 
-        // Paths below the usual directory keep working. Any other file is named relative to the
-        // deepest directory that has no wildcard.
+        // Paths below the usual directory keep working.
         let is_usual = path.starts_with(REACTOR_DIR);
-        let mut dirs = path.ancestors().skip(1);
-        let dir = dirs.find(|dir| !has_wildcard(&dir.to_string_lossy()));
-        let dir = dir.filter(|_| !is_usual).unwrap_or(Path::new(REACTOR_DIR));
+        let dir = reactor_root(path);
         let name = path.strip_prefix(dir).unwrap_or(path).to_string_lossy().into_owned();
 
         // The directories are merged, so each name must find files only in its own directory. The
@@ -190,92 +223,10 @@ impl MasterConverter<'_> {
         if is_usual { file } else { name }
     }
 
-    /// Reads the reaction files that `file` stands for, adds the permissions that they need to
-    /// `needs`, and reports the calls that will be refused.
-    fn scan_reaction_files(&mut self, file: &str, needs: &mut Needs) {
-        let key = format!("reactor:{file}");
-        let paths = self.local_paths(file);
-        let texts: Vec<String> = paths.iter().filter_map(|path| read_text(path).ok()).collect();
-        if texts.is_empty() {
-            let is_remote =
-                file.starts_with("salt://") && (self.has_backend("gitfs") || file.contains('?'));
-            let (class, consequence) = if is_remote {
-                let consequence = "the import has not read it; if it changes keys or requests \
-                                   URLs, add that to the rule's `allow`";
-                (Class::Converted, consequence)
-            } else {
-                let consequence = "this host has no such file; run the import on the Salt master, \
-                                   or remove the file from its rule";
-                (Class::Unsupported, consequence)
-            };
-            return self.converter.report(&key, class, consequence);
-        }
-
-        let mut refusals = BTreeSet::new();
-        for text in &texts {
-            if text.lines().next().is_some_and(|line| line.trim_end() == "#!py") {
-                self.enable_python(&format!("{file} is written in Python"));
-            }
-
-            if uncommented_lines(text).any(|line| line.contains(SIGNATURE_FUNCTION)) {
-                refusals.insert(REMOVE_SIGNATURE_CHECK.to_owned());
-            }
-
-            for (client, function) in written_calls(text) {
-                needs.add_call(function, text);
-                refusals.extend(self.check_call(file, client, function));
-            }
-        }
-
-        if !refusals.is_empty() {
-            self.converter.report(&key, Class::Unsupported, Vec::from_iter(refusals).join(". "));
-        }
-    }
-
     /// Sets the keys without which a master runs no Python.
     pub(super) fn enable_python(&mut self, reason: &str) {
         self.converter.add("salt_bridge", true.into(), reason);
         self.converter.add("pillar_host_access", true.into(), reason);
-    }
-
-    /// Returns why a call in the reaction file `file` will be refused, if it will. Enables the
-    /// bridge for a runner that only Python has.
-    pub(super) fn check_call(
-        &mut self,
-        file: &str,
-        client: &str,
-        function: &str,
-    ) -> Option<String> {
-        let client = match client {
-            "runner" => Client::Runner,
-            "wheel" => Client::Wheel,
-            _ => {
-                return Some(format!(
-                    "caller.{function} is not supported; use local.{function} with a target"
-                ));
-            }
-        };
-
-        if function.starts_with("state.orch") || function == "state.sls" {
-            let consequence = format!(
-                "{file} starts an orchestration, which the import has not read; if that changes \
-                 keys or requests URLs, add this to `allow` in automation.yaml"
-            );
-            self.converter.report(&format!("runner:{function}"), Class::Converted, consequence);
-        }
-
-        let call = RunnerCall { client, function: function.into(), ..RunnerCall::default() };
-        match catalog::classify(&call) {
-            Ok(Callee::Python) => {
-                self.enable_python(&format!("{file} calls the Python runner {function}"));
-                None
-            }
-            Err(refused @ (CallError::Refused(..) | CallError::Unknown(_))) => {
-                Some(refused.to_string())
-            }
-            // Any other error is about the arguments, which the call here does not have.
-            Ok(Callee::Builtin(..)) | Err(_) => None,
-        }
     }
 }
 
@@ -295,11 +246,7 @@ impl Needs {
     /// `trusts_minions`, the event of any minion may make it act on other hosts.
     fn to_rule(&self, names: &[String], trusts_minions: bool) -> Value {
         let allow = self.to_allow();
-        if allow.is_empty() && !trusts_minions {
-            return json!(names);
-        }
-
-        let mut rule = json!({ "files": names });
+        let mut rule = json!({ "files": names, "ordered": false });
         if trusts_minions {
             rule["from"] = "*".into();
         }
@@ -359,23 +306,42 @@ pub(super) fn permissions_for(
     (allow.map(Value::from), needs.warnings(&format!("schedule {name:?}")))
 }
 
-/// Returns the lines of `text` that are not comments of YAML or Python.
-fn uncommented_lines(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().filter(|line| !line.trim_start().starts_with('#'))
+/// Returns the directory of the reactor tree that holds the file or glob `path`. That is the usual
+/// directory, or else the deepest one without a wildcard.
+fn reactor_root(path: &Path) -> &Path {
+    let dir = path.ancestors().skip(1).find(|dir| !has_wildcard(&dir.to_string_lossy()));
+    dir.filter(|_| !path.starts_with(REACTOR_DIR)).unwrap_or(Path::new(REACTOR_DIR))
 }
 
-/// Returns the client and the function of each `runner`, `wheel` and `caller` call in `text`.
-fn written_calls(text: &str) -> Vec<(&str, &str)> {
+/// Returns the line and the name of each function that `text` writes out, such as `local.cmd.run`.
+/// Comments do not count, and neither do comparisons with a function in an event.
+fn written_functions(text: &str) -> Vec<(usize, &str)> {
     let is_name = |character: char| character.is_ascii_alphanumeric() || "._".contains(character);
-    let lines = uncommented_lines(text);
-    let words = lines.flat_map(|line| line.split(move |character| !is_name(character)));
-    words
-        .filter_map(|word| word.split_once('.'))
-        .filter(|(client, function)| {
-            ["runner", "wheel", "caller"].contains(client)
-                && function.split_once('.').is_some_and(|(_, name)| !name.is_empty())
-        })
-        .collect()
+    let is_function = |word: &&str| {
+        let parts: Vec<&str> = word.split('.').collect();
+        matches!(parts[..], ["local" | "runner" | "wheel", _, name] if !name.is_empty())
+    };
+
+    let mut functions = Vec::new();
+    for (number, line) in (1..).zip(text.lines().map(str::trim_start)) {
+        if !line.starts_with('#') && !line.starts_with("{#") && !line.contains("==") {
+            let words = line.split(|character| !is_name(character));
+            functions.extend(words.filter(is_function).map(|name| (number, name)));
+        }
+    }
+    functions
+}
+
+/// Returns each of the [`written_functions`] that runs on the masters, as a call without arguments.
+fn written_calls(text: &str) -> impl Iterator<Item = (usize, RunnerCall)> {
+    written_functions(text).into_iter().filter_map(|(line, name)| {
+        let (client, function) = match name.split_once('.')? {
+            ("runner", function) => (Client::Runner, function),
+            ("wheel", function) => (Client::Wheel, function),
+            _ => return None,
+        };
+        Some((line, RunnerCall { client, function: function.into(), ..RunnerCall::default() }))
+    })
 }
 
 /// Returns the start of each HTTP URL in `text`, up to the slash after its host. Returns `*` if a

@@ -1,0 +1,137 @@
+//! Decides whether a stock minion is sent the run that applies a plan.
+//!
+//! Salt cannot be limited to the planned changes, so the whole run is either sent or not.
+
+use super::results::{add_health, unrun_checks};
+use super::{StockPlan, applied_plan, is_rollout_check, results_mut};
+use crate::context::{Context, Minion, unreadable};
+use crate::last_good::goes_backwards;
+use crate::outcomes::{outcome, refusal};
+use saltern_wire::JobId;
+use saltern_wire::fetch::Revisions;
+use saltern_wire::files::TreeKind;
+use saltern_wire::health_check::HEALTH_KEYWORD;
+use saltern_wire::job::{Job, Outcome};
+use saltern_wire::plan::{APPLY_PLAN, NOT_IN_PLAN, PlanId, already_applied};
+use saltern_wire::session::CallError;
+use saltern_wire::state_run::{StateStatus, outline};
+
+/// The events since a plan was made that matter for one of its minions.
+#[derive(Default)]
+pub(super) struct SincePlan {
+    /// The job that has applied the plan there, and whether it has succeeded.
+    pub applied_by: Option<(JobId, bool)>,
+    /// An environment whose planned revision the cluster no longer has, as `TREE/NAME`.
+    pub lost_environment: Option<String>,
+    /// Whether the host has got a newer revision of a planned SLS.
+    pub is_overtaken: bool,
+}
+
+/// Returns the outcome that takes the place of `job` on `minion`, or `None` if the job is sent.
+///
+/// Fails if the tables cannot be read.
+pub(crate) fn answer(
+    context: &Context,
+    minion: &Minion,
+    job: &Job,
+) -> Result<Option<Outcome>, CallError> {
+    let tables = context.tables();
+    let id = if job.function == APPLY_PLAN {
+        applied_plan(job)
+    } else if is_rollout_check(&job.function, &job.keywords) {
+        // The host may have applied the plan with its native minion, and so have checks.
+        let workflow = job.cause.as_ref().and_then(|cause| cause.workflow());
+        let rollout = workflow.and_then(|(_, id)| tables.rollout_record(id));
+        rollout.map(|rollout| rollout.spec.request.plan)
+    } else {
+        return Ok(None);
+    };
+
+    let plan = id.map(|id| StockPlan::read(context, minion, id)).transpose()?.flatten();
+    let Some((id, plan)) = id.zip(plan) else { return Ok(Some(refusal(NOT_IN_PLAN))) };
+    let is_of_rollout = job.keywords.contains_key(HEALTH_KEYWORD);
+    if is_of_rollout && !plan.checks.is_empty() {
+        return Ok(Some(refusal(&unrun_checks(&plan.checks))));
+    }
+    if job.function != APPLY_PLAN {
+        return Ok(None);
+    }
+
+    let planned = tables.decoded_job(&id.jid).map_err(unreadable)?.and_then(|plan| plan.revisions);
+    let Some((planned, revisions)) = planned.zip(job.revisions.as_ref()) else {
+        return Ok(Some(refusal(NOT_IN_PLAN)));
+    };
+    let record = tables.last_good(minion.ordinal).map_err(unreadable)?;
+    let since = SincePlan {
+        applied_by: earlier_application(context, minion, id)?,
+        lost_environment: lost_environment(job, &planned, revisions),
+        is_overtaken: goes_backwards(&record, &job.invocation(), revisions, &plan.outcome),
+    };
+
+    let mut answer = decide(id, plan.outcome, since);
+    if let Some(answer) = answer.as_mut().filter(|_| is_of_rollout) {
+        add_health(answer, &[]);
+    }
+    Ok(answer)
+}
+
+/// Returns the outcome that takes the place of a run of the plan `id`, or `None` if the run may
+/// start. `planned` is the minion's dry run.
+pub(super) fn decide(id: PlanId, mut planned: Outcome, since: SincePlan) -> Option<Outcome> {
+    let refuse = |reason: String| Some(refusal(&format!("{reason}; make a new plan")));
+    match since.applied_by {
+        Some((jid, true)) => return Some(outcome(already_applied(id, jid), true)),
+        Some((jid, false)) => {
+            return refuse(format!(
+                "job {jid} has already applied part of this plan on this minion"
+            ));
+        }
+        None => {}
+    }
+    if let Some(name) = since.lost_environment {
+        return refuse(format!("the plan's revision of {name} is gone"));
+    }
+    if since.is_overtaken {
+        return refuse("this run would take the host back to an older revision".into());
+    }
+
+    let states = outline(&planned.value).unwrap_or_default();
+    if states.iter().any(|state| state.status == StateStatus::WouldChange) {
+        return None;
+    }
+
+    // Any change that a run made now would be one that no operator has reviewed.
+    for (_, entry) in results_mut(&mut planned.value).filter(|(_, entry)| entry["result"] == true) {
+        entry["comment"] = "Not run, because the plan has no changes for this stock minion".into();
+    }
+    Some(planned)
+}
+
+/// Returns the newest job that has applied the plan `id` on `minion`, and whether it has succeeded.
+fn earlier_application(
+    context: &Context,
+    minion: &Minion,
+    id: PlanId,
+) -> Result<Option<(JobId, bool)>, CallError> {
+    let tables = context.tables();
+    let runs = tables.state_runs(minion.ordinal).map_err(unreadable)?;
+    for run in runs.iter().rev().filter(|run| run.function == APPLY_PLAN) {
+        let job = tables.decoded_job(&run.jid).map_err(unreadable)?;
+        if job.as_ref().and_then(applied_plan).is_some_and(|applied| applied.jid == id.jid) {
+            return Ok(Some((run.jid, run.success)));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns an environment of the `planned` revisions that the `revisions` of `job` lack. Unless the
+/// job names its environment, Salt would go on without the top file of the missing one.
+fn lost_environment(job: &Job, planned: &Revisions, revisions: &Revisions) -> Option<String> {
+    let trees = [(TreeKind::Files, "saltenv"), (TreeKind::Pillar, "pillarenv")];
+    let mut unnamed = trees.into_iter().filter(|(_, key)| !job.keywords.contains_key(*key));
+    unnamed.find_map(|(tree, _)| {
+        let kept = revisions.for_tree(tree);
+        let lost = planned.for_tree(tree).keys().find(|name| !kept.contains_key(*name))?;
+        Some(format!("{tree}/{lost}"))
+    })
+}

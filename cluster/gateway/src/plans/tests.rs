@@ -1,0 +1,115 @@
+//! Tests of the decisions about the plans of stock minions. Those of the calls are in `translate`.
+
+use super::StockPlan;
+use super::admission::{SincePlan, decide};
+use super::results::*;
+use crate::outcomes::outcome;
+use saltern_wire::health_check::{HEALTH_TAG, UNCHECKED_KEY};
+use saltern_wire::job::Outcome;
+use saltern_wire::plan::{FAULTY_KEY, PlanId, RUN_WARNINGS_KEY};
+use saltern_wire::state_run::{StateStatus, outline, was_not_attempted};
+use serde_json::json;
+
+const MOTD: &str = "file_|-motd_|-/etc/motd_|-managed";
+
+/// Returns a run of one state.
+fn run(result: Option<bool>, has_changes: bool) -> Outcome {
+    let changes = if has_changes { json!({"mode": "0600"}) } else { json!({}) };
+    outcome(json!({MOTD: {"result": result, "changes": changes}}), result != Some(false))
+}
+
+fn plan_id() -> PlanId {
+    "20260102030405060700".parse().unwrap()
+}
+
+#[test]
+fn every_change_but_a_command_counts_as_drift() {
+    let mut value = json!({
+        "file_|-a_|-a_|-managed": {"result": null, "changes": {}},
+        "file_|-b_|-b_|-directory": {"result": true, "changes": {"b": "new"}},
+        "cmd_|-c_|-c_|-run": {"result": null, "changes": {}},
+        "pkg_|-d_|-d_|-installed": {"result": true, "changes": {}},
+        MOTD: {"result": false, "changes": {}},
+    });
+
+    classify(&mut value);
+
+    let states = outline(&value).unwrap();
+    let drifted: Vec<bool> = states.iter().map(|state| state.is_drift).collect();
+    assert_eq!(drifted, [true, true, false, false, false]);
+    assert!(states[..3].iter().all(|state| state.status == StateStatus::WouldChange));
+    assert_eq!(value[MOTD][FAULTY_KEY], true);
+}
+
+#[test]
+fn only_a_plan_that_a_stock_minion_has_made_is_found() {
+    let mut planned = run(None, true);
+    assert!(StockPlan::of(planned.clone()).is_none());
+
+    mark_as_stock(&mut planned.value, &["a.test.yaml".into()]);
+
+    assert_eq!(StockPlan::of(planned).unwrap().checks, ["a.test.yaml"]);
+}
+
+#[test]
+fn a_run_is_sent_only_if_its_plan_has_changes() {
+    let success = |planned| Some(decide(plan_id(), planned, SincePlan::default())?.success);
+
+    assert_eq!(success(run(None, true)), None);
+    assert_eq!(success(run(Some(true), false)), Some(true));
+    assert_eq!(success(run(Some(false), false)), Some(false));
+}
+
+#[test]
+fn a_plan_is_applied_once_and_only_at_its_revisions() {
+    let jid = plan_id().jid;
+    for (since, success) in [
+        (SincePlan { applied_by: Some((jid, true)), ..SincePlan::default() }, true),
+        (SincePlan { applied_by: Some((jid, false)), ..SincePlan::default() }, false),
+        (SincePlan { lost_environment: Some("files/dev".into()), ..SincePlan::default() }, false),
+        (SincePlan { is_overtaken: true, ..SincePlan::default() }, false),
+    ] {
+        let answer = decide(plan_id(), run(None, true), since).unwrap();
+        assert!(was_not_attempted(&answer) && answer.success == success, "{answer:?}");
+    }
+}
+
+#[test]
+fn a_predicted_change_does_not_count_as_applied() {
+    for result in [None, Some(true)] {
+        let mut applied = run(result, true);
+        fail_predictions(&mut applied);
+        assert_eq!(applied.success, result.is_some());
+    }
+}
+
+#[test]
+fn a_change_that_the_plan_did_not_show_is_named() {
+    let warnings = |planned: Outcome| {
+        let mut value = run(Some(true), true).value;
+        warn_of_unplanned(&mut value, &planned.value);
+        value[MOTD][RUN_WARNINGS_KEY].take()
+    };
+
+    assert!(warnings(run(None, true)).is_null());
+    assert!(warnings(run(Some(true), false)).to_string().contains("not in the plan: motd"));
+}
+
+#[test]
+fn a_check_that_was_not_run_has_not_passed() {
+    for checks in [Vec::new(), vec!["a.test.yaml".to_owned()]] {
+        let mut applied = run(Some(true), true);
+        add_health(&mut applied, &checks);
+        assert_eq!(applied.success, checks.is_empty());
+        assert_eq!(applied.value[HEALTH_TAG][UNCHECKED_KEY], true);
+    }
+}
+
+#[test]
+fn the_checks_of_a_formula_belong_to_the_states_of_its_parts() {
+    let used = ["nginx.service".to_owned()].into();
+    let reached =
+        ["nginx", "nginx.service", "ngin", "nginx.clean"].map(|sls| is_reached(sls, &used));
+
+    assert_eq!(reached, [true, true, false, false]);
+}

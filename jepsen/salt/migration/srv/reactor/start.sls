@@ -1,0 +1,4 @@
+log:
+  local.cmd.run:
+    - tgt: {{ data['id'] }}
+    - arg: ['printf start, >> /var/log/reactions']

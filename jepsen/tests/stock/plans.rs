@@ -1,0 +1,240 @@
+//! Plans, drift and rollouts in a fleet of the native minion `minion-1` and the stock minion `web`.
+
+use crate::fleet::StockFleet;
+use crate::reports::wait_for_masters;
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::RealClusterOptions;
+use saltern_lab::stock::{Daemon, Release};
+use saltern_wire::Value;
+use serde_json::json;
+
+/// The states. They write the versions of the tree and of the pillar into `version` in the minion's
+/// directory, and log each change. There, the file `gate` holds them up, and `sick-VERSION` fails
+/// them.
+const STATES: &str = "\
+version:
+  file.managed:
+    - name: LAB/{{ grains.id }}/version
+    - contents: VERSION {{ pillar.version }}
+restart:
+  cmd.run:
+    - name: echo VERSION >> runs; while [ -e gate ]; do sleep 0.2; done; test ! -e sick-VERSION
+    - cwd: LAB/{{ grains.id }}
+    - onchanges: [file: version]
+";
+
+/// A state that is the same on both minions, and whose diff has a secret.
+const SHARED: &str = "LAB/shared: {file.managed: [contents: 'is {{ pillar.password }}']}";
+
+/// The drift schedule of the documentation, at a shorter interval.
+const DRIFT_SCHEDULE: &str = "\
+schedule:
+  drift:
+    function: state.plan
+    kwargs: {leftovers: true}
+    tgt: '*'
+    batch: 20%
+    seconds: 10
+    allow:
+      functions: [state.plan]
+";
+
+struct MixedFleet {
+    stock: Daemon,
+    fleet: StockFleet,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mixed_fleet_is_planned_applied_and_checked_for_drift() -> anyhow::Result<()> {
+    check_plans(Release::V3008).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mixed_fleet_is_rolled_out_and_back() -> anyhow::Result<()> {
+    check_rollouts(Release::V3008).await
+}
+
+/// Checks plans and drift with a minion of `release`.
+pub async fn check_plans(release: Release) -> anyhow::Result<()> {
+    let mut mixed = MixedFleet::start(1, release).await?;
+    mixed.equal_changes_are_grouped_and_masked()?;
+    mixed.a_plan_is_applied_once_at_its_revisions()?;
+    mixed.a_host_without_planned_changes_is_left_alone()?;
+    mixed.the_minions_own_run_does_not_get_the_files_of_a_plan()?;
+    mixed.a_minion_in_test_mode_has_not_applied_the_plan()?;
+    mixed.a_schedule_finds_drift()
+}
+
+/// Checks rollouts with a minion of `release`.
+pub async fn check_rollouts(release: Release) -> anyhow::Result<()> {
+    let mut mixed = MixedFleet::start(3, release).await?;
+    mixed.what_cannot_be_rolled_out_is_refused()?;
+
+    // The leader dies while the stock minion applies the plan.
+    mixed.push("one")?;
+    let plan = mixed.plan("", 0)?;
+    mixed.check(
+        &format!("! saltern rollout start {plan} --yes --healthy-for 5s"),
+        0,
+        &["--soak"],
+    )?;
+    let start = format!("touch web/gate; saltern rollout start {plan} --yes --async -o json");
+    let view: Value = serde_json::from_str(&mixed.run(&start)?)?;
+    let id = view["id"].as_str().context("the rollout has no id")?;
+    mixed.fleet.shell.retry("grep one $LAB/web/runs")?;
+    let leader = mixed.fleet.real.leader(0).await?;
+    mixed.fleet.real.kill_master(leader)?;
+    mixed.run(&format!("rm web/gate; timeout 400 saltern rollout follow {id}"))?;
+    mixed.expect_version("one")?;
+
+    // A failure on the stock minion takes both minions back to the states and the pillar of `one`.
+    mixed.push("two")?;
+    let plan = mixed.plan("", 0)?;
+    let start = format!("touch web/sick-two; timeout 400 saltern rollout start {plan} --yes");
+    mixed.check(&start, 1, &["weaker guarantees: web;"])?;
+    mixed.check("saltern rollout list -o json", 0, &["\"rolled_back\""])?;
+    assert_eq!(mixed.run("xargs < web/runs")?, "one two one");
+    mixed.expect_version("one")
+}
+
+impl MixedFleet {
+    async fn start(masters: usize, release: Release) -> anyhow::Result<Self> {
+        let options = RealClusterOptions { masters, minions: 1, ..RealClusterOptions::default() };
+        let mut fleet = StockFleet::start_with(options).await?;
+        let stock = fleet.add_minion("web", release, json!({})).await?;
+        wait_for_masters(&fleet, "web", masters).await?;
+
+        let mixed = Self { stock, fleet };
+        mixed.run("mkdir tree pillar; echo was > shared")?;
+        mixed.run("echo correct-horse | saltern secret set db --minion web --minion minion-1")?;
+        mixed.write("tree/top.sls", "base: {'*': [app]}")?;
+        mixed.write("pillar/top.sls", "base: {'*': [app]}")?;
+        mixed.write("tree/app.test.yaml", "render: {has: [version]}")?;
+        mixed.write("tree/shared.sls", SHARED)?;
+        mixed.write("tree/shared.test.yaml", "check: [cmd.run: 'true']")?;
+        mixed.write("tree/broken.sls", "LAB/shared: {file.managed: [source: 'salt://missing']}")?;
+        mixed.push("zero")?;
+        Ok(mixed)
+    }
+
+    /// Also shows that the permission for `state.apply` is enough for a plan.
+    fn equal_changes_are_grouped_and_masked(&self) -> anyhow::Result<()> {
+        let token = self
+            .run("saltern token create ci --role operator --function state.apply --target '*'")?;
+        let parts = ["on minion-1, web\n", "+is (secret)", "weaker guarantees: web;"];
+        self.check(&format!("SALTERN_TOKEN={token} saltern plan '*' shared -t 120"), 0, &parts)?;
+
+        self.check("salt web state.plan shared test=False", 1, &["has no argument test"])?;
+        assert_eq!(self.run("cat shared")?, "was");
+        Ok(())
+    }
+
+    fn a_plan_is_applied_once_at_its_revisions(&self) -> anyhow::Result<()> {
+        let older = self.plan("", 0)?;
+        self.push("one")?;
+        self.run("saltern freeze web --reason disk")?;
+        let apply = format!("saltern apply {} -t 120", self.plan("", 0)?);
+        self.check(&format!("{apply} web"), 1, &["this minion is frozen"])?;
+
+        self.push("two")?;
+        self.check(&format!("saltern unfreeze web; {apply}"), 0, &["2 with changes"])?;
+        self.check(&apply, 0, &["2 applied before"])?;
+        self.check(&format!("saltern apply {older} web -t 120"), 1, &["an older revision"])?;
+        self.expect_version("one")?;
+
+        let failed = self.plan("missing", 1)?;
+        self.check(&format!("saltern apply {failed} web -t 120"), 1, &["the plan has no states"])
+    }
+
+    fn a_host_without_planned_changes_is_left_alone(&self) -> anyhow::Result<()> {
+        self.push("one")?;
+        let plan = self.plan("", 0)?;
+        self.run("echo edited > web/version")?;
+
+        self.check(&format!("saltern apply {plan} -t 120"), 0, &["2 unchanged"])?;
+        self.check("saltern drift '*' -t 120", 1, &["intended or drift: file.managed", "-edited"])
+    }
+
+    fn the_minions_own_run_does_not_get_the_files_of_a_plan(&self) -> anyhow::Result<()> {
+        self.push("own")?;
+        self.run("touch web/gate")?;
+        let mut own_run = self.stock.command("salt-call").arg("state.apply").spawn()?;
+        self.fleet.shell.retry("grep own $LAB/web/runs")?;
+
+        let earlier = "$(saltern files log | awk '$1 ~ /^[0-9]/ { print $1 }' | tail -1)";
+        let plan = format!("saltern plan web -t 120 --at {earlier}");
+        self.check(&plan, 1, &["is running states of its own"])?;
+        self.run("rm web/gate")?;
+        ensure!(own_run.wait()?.success(), "the minion's own run has failed");
+        Ok(())
+    }
+
+    fn a_minion_in_test_mode_has_not_applied_the_plan(&mut self) -> anyhow::Result<()> {
+        self.stock.configure(json!({"test": true}))?;
+        self.stock.start()?;
+        self.fleet.shell.retry("salt web test.ping")?;
+
+        self.push("one")?;
+        self.check(&format!("saltern apply {} -t 120", self.plan("", 0)?), 1, &["only a dry run"])?;
+        assert_eq!(self.run("cat web/version")?, "own own");
+        Ok(())
+    }
+
+    fn a_schedule_finds_drift(&self) -> anyhow::Result<()> {
+        self.write("automation.yaml", DRIFT_SCHEDULE)?;
+        self.run("saltern automation push automation.yaml --yes")?;
+
+        let jid = self.fleet.shell.retry(
+            "saltern job list --function state.plan --outcome succeeded -o ndjson | grep drift \
+             | grep -oE '[0-9]{20}' | grep -m1 .",
+        )?;
+        self.check(&format!("saltern apply {jid} --show"), 0, &["intended or drift", "1 unchanged"])
+    }
+
+    fn what_cannot_be_rolled_out_is_refused(&self) -> anyhow::Result<()> {
+        for (sls, code, reason) in [
+            ("shared", 0, "cannot run the health checks in shared.test.yaml: web"),
+            ("broken", 1, "cannot succeed on minion-1, web"),
+        ] {
+            let start = format!("! saltern rollout start {} --dry-run", self.plan(sls, code)?);
+            self.check(&start, 0, &[reason])?;
+        }
+        Ok(())
+    }
+
+    /// Publishes the states and the pillar of `version`.
+    fn push(&self, version: &str) -> anyhow::Result<()> {
+        self.write("tree/app.sls", &STATES.replace("VERSION", version))?;
+        let pillar = "version: VERSION\npassword: {{ secret('db') }}";
+        self.write("pillar/app.sls", &pillar.replace("VERSION", version))?;
+        let push = "saltern files push $LAB/tree && saltern files push --pillar $LAB/pillar";
+        self.fleet.shell.retry(push).map(drop)
+    }
+
+    /// Plans `sls` on both minions, checks the exit `code`, and returns the plan's id.
+    fn plan(&self, sls: &str, code: i32) -> anyhow::Result<String> {
+        let line = format!("saltern plan '*' {sls} -t 120 -o json");
+        let report: Value =
+            serde_json::from_str(&self.fleet.shell.check_output(&line, code, &[])?)?;
+        ensure!(code != 0 || report["stock"] == json!(["web"]), "{report}");
+        report["plan"].as_str().map(str::to_owned).context("the report has no plan")
+    }
+
+    fn expect_version(&self, version: &str) -> anyhow::Result<()> {
+        assert_eq!(self.run("cat minion-1/version web/version | xargs")?, [version; 4].join(" "));
+        Ok(())
+    }
+
+    fn write(&self, path: &str, text: &str) -> anyhow::Result<()> {
+        let lab = self.fleet.dir();
+        Ok(std::fs::write(lab.join(path), text.replace("LAB", &lab.display().to_string()))?)
+    }
+
+    fn run(&self, line: &str) -> anyhow::Result<String> {
+        self.fleet.shell.run(&format!("cd $LAB; {line}"))
+    }
+
+    fn check(&self, line: &str, code: i32, parts: &[&str]) -> anyhow::Result<()> {
+        self.fleet.shell.check_output(&format!("cd $LAB; {line}"), code, parts).map(drop)
+    }
+}

@@ -1,0 +1,53 @@
+//! Knows which arguments of `module.run` reach an execution function, here and in Salt.
+
+use crate::Args;
+use crate::argument_names::has_word;
+use saltern_wire::Value;
+use saltern_wire::catalog::{self, Entry};
+
+/// The parameters that some of Salt's functions have and the built-in ones lack, by module.
+const PARAMETERS_ONLY_IN_SALT: &[(&str, &str)] = &[
+    ("cmd", "encoded_cmd log_callback"),
+    ("cp", "compressed"),
+    ("file", "preserve_inode"),
+    ("file grains pillar pkg state status sys", "args"),
+    ("git", "identity redact_auth versioninfo"),
+    ("group service shadow user", "local root"),
+    ("mine", "mine_functions"),
+    ("pillar", "pillar pillar_enc"),
+    (
+        "pip",
+        "allow_all_external allow_external allow_unverified build cwd disable_version_check \
+         download download_cache env_vars extra_args mirrors no_download no_install \
+         process_dependency_links use_vt",
+    ),
+    (
+        "pkg",
+        "basedir diff_attr dryrun force gpgautoimport includes m_name minimal normalize obsoletes \
+         pkgs purge_desired root skip_verify sources ver1 ver2",
+    ),
+    ("saltutil", "clean_pillar_cache extmod_blacklist extmod_whitelist"),
+    ("state", "concurrent queue test"),
+    ("sysctl", "config_file"),
+];
+
+/// Returns whether the old syntax drops the argument `key` of a state, both here and in Salt.
+pub(crate) fn drops(args: &Args, key: &str) -> bool {
+    let entry = args.get("name").and_then(Value::as_str).and_then(catalog::find);
+    !key.contains('.')
+        && entry.is_some_and(|entry| !is_used(entry, key) && !is_used_by_salt(entry, key))
+}
+
+/// Returns whether the old syntax passes the argument `key` to the built-in function `entry`.
+pub(crate) fn is_used(entry: &Entry, key: &str) -> bool {
+    key == "kwargs"
+        || entry.has_parameter(key)
+        || key.strip_prefix("m_").is_some_and(|name| entry.has_parameter(name))
+}
+
+/// Returns whether Salt's version of the function `entry` may have the further parameter `key`.
+pub(crate) fn is_used_by_salt(entry: &Entry, key: &str) -> bool {
+    let module = entry.name.split('.').next().unwrap_or_default();
+    let mut rows = PARAMETERS_ONLY_IN_SALT.iter();
+    rows.any(|(modules, names)| has_word(modules, module) && has_word(names, key))
+}

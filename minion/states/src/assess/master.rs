@@ -1,0 +1,168 @@
+//! Stands in for a master while it renders a pillar: templates get the functions of a master, with
+//! their limits.
+//!
+//! The mine is empty, runners are not called, and encrypted values become a placeholder.
+
+use super::offline::{OfflineHost, refuse_pillar_target};
+use parking_lot::Mutex;
+use saltern_bridge::{Bridge, NoFiles, Peer, PeerCallError, Request, needs_daemons};
+use saltern_sls::data::{map_of, pairs, to_json};
+use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
+use saltern_sls::{
+    Decrypt, DecryptError, Error, ErrorKind, Host, Minion, Renderer, RendererFailure, SlsSource,
+    Tree, master_calls,
+};
+use saltern_wire::function::Invocation;
+use saltern_wire::{Map, Value};
+use std::path::Path;
+use std::sync::Arc;
+
+/// The functions that a master gives to the pillar templates of one minion.
+pub(super) struct MasterHost {
+    /// The functions of this machine, which takes the place of the master's.
+    pub machine: Arc<OfflineHost>,
+    /// Whether the master has `pillar_host_access`.
+    pub host_access: bool,
+    /// Whether templates may use stock Salt.
+    pub has_bridge: bool,
+    /// The master's stock Salt, if the assessment may run it.
+    pub salt: Option<Arc<Mutex<Bridge>>>,
+    /// The minion as Python sees it, with the master's `salt_options` and without a pillar.
+    pub minion: Minion,
+}
+
+impl MasterHost {
+    /// Sends `request` to stock Salt. Fails with `Offline`, because a real master may succeed.
+    pub(super) fn ask_salt(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, Error> {
+        let offline = |reason: String| Error::new(ErrorKind::Offline, reason);
+        let salt = self.salt.as_ref();
+        let salt = salt.ok_or_else(|| offline("it is not read during an offline check".into()))?;
+
+        let options = map_of(pairs(&self.minion.options).into_iter().chain(pairs(&minion.options)));
+        let response = salt.lock().request(&Minion { options, ..minion.clone() }, request, self);
+        response.map_err(|error| offline(error.to_string()))
+    }
+
+    fn is_bridged(&self, function: &str) -> bool {
+        self.has_bridge && !HOST_FUNCTIONS.contains(&function) && !needs_daemons(function)
+    }
+
+    /// Returns `value`, and records that a real master would return something else.
+    fn placeholder<T>(&self, value: T) -> T {
+        self.machine.observations.lock().placeholders += 1;
+        value
+    }
+}
+
+impl Host for MasterHost {
+    fn has_function(&self, function: &str) -> bool {
+        let salt_has = || {
+            let lacks = self.ask_salt(&self.minion, &Request::Lacks { function, state: false });
+            !lacks.is_ok_and(|reason| reason.is_string())
+        };
+        let is_available = Renderer::has_function(function)
+            || MINE_FUNCTIONS.contains(&function)
+            || RUNNER_FUNCTIONS.contains(&function)
+            || HOST_FUNCTIONS.contains(&function)
+            || (self.is_bridged(function) && salt_has());
+
+        if !is_available && !function.starts_with("__filter__.") {
+            self.machine.observations.lock().missing_functions.insert(function.into());
+        }
+        is_available
+    }
+
+    fn call(&self, call: Invocation) -> Result<Value, Error> {
+        let runner = call.arguments.first().or(call.keywords.get("name")).and_then(Value::as_str);
+        let empty_mine = |first: usize| -> Result<Value, Error> {
+            refuse_pillar_target(&call, first)?;
+            master_calls::check_mine_get(&call, first)?;
+            Ok(self.placeholder(Value::from(Map::new())))
+        };
+        match call.function.as_str() {
+            "mine.get" => empty_mine(0),
+            "saltutil.runner" if runner == Some("mine.get") => empty_mine(1),
+            _ if master_calls::is_runner_for_pillar(&call) => {
+                Err(Error::new(ErrorKind::Offline, "only a running master can answer this call"))
+            }
+            function if self.is_bridged(function) => {
+                Ok(self.ask_salt(&self.minion, &Request::Call(&call))?["value"].clone())
+            }
+            function if !HOST_FUNCTIONS.contains(&function) => {
+                Err(Error::other(master_calls::NOT_BUILT_IN))
+            }
+            _ if !self.host_access => Err(Error::other(master_calls::NO_HOST_ACCESS)),
+            function => {
+                if function.starts_with("cmd.") {
+                    // Masters have a user of their own, which no tree for Salt names.
+                    master_calls::check_command(&call, |_| false)?;
+                }
+                self.machine.call(call)
+            }
+        }
+    }
+
+    fn render(
+        &self,
+        minion: &Minion,
+        sls: &SlsSource<'_>,
+    ) -> Option<Result<Value, RendererFailure>> {
+        let response = self.has_bridge.then(|| self.ask_salt(minion, &sls.into()))?;
+        Some(response.map_err(|error| RendererFailure(error.message)))
+    }
+
+    /// Refuses the entries of `salt_options`. With host access, the renderer has them already.
+    fn master_option(&self, name: &str) -> Option<Result<Value, Error>> {
+        to_json(&self.minion.options).get(name).map(|_| Err(master_calls::hidden_option(name)))
+    }
+
+    fn pillar_root_has(&self, _: &str, root: &str, path: &str) -> Result<bool, Error> {
+        Ok(Path::new(root).join(path).exists())
+    }
+
+    fn now(&self) -> jiff::ZonedDateTime {
+        self.machine.now()
+    }
+
+    fn random(&self) -> u64 {
+        self.machine.random()
+    }
+
+    fn log(&self, _: &str, _: &str) {}
+
+    fn secrets(&self) -> Option<&saltern_sls::secrets::Secrets> {
+        self.machine.secrets()
+    }
+
+    fn decrypter(&self) -> Option<&dyn Decrypt> {
+        Some(self)
+    }
+}
+
+impl Decrypt for MasterHost {
+    fn gpg(&self, _: &str) -> Result<Vec<u8>, DecryptError> {
+        // Secrets are often decoded further, so this is "encrypted" in Base64.
+        Ok(self.placeholder("ZW5jcnlwdGVk".into()))
+    }
+
+    fn sops(&self, file: &str) -> Result<Vec<u8>, DecryptError> {
+        Ok(self.placeholder(file.into()))
+    }
+}
+
+impl Peer for MasterHost {
+    fn tree(&self) -> &dyn Tree {
+        &NoFiles
+    }
+
+    fn log(&self, _: &str, _: &str) {}
+
+    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
+        let result = if self.is_bridged(&call.function) {
+            Err(Error::other(master_calls::NOT_BUILT_IN))
+        } else {
+            Host::call(self, call.clone())
+        };
+        result.map_err(|error| PeerCallError::Failed(error.to_string()))
+    }
+}

@@ -1,0 +1,363 @@
+//! The host that is being assessed: its data, its renderers, and what an error means for it.
+
+use super::findings::{Findings, PILLAR_TREE};
+use super::layout::TrackedTree;
+use super::master::MasterHost;
+use super::offline::is_pillar_target_refusal;
+use super::salt_functions::{self, FunctionKind, RELEASES};
+use super::{HostEngine, OfflineHost, Site, compare, grains};
+use saltern_bridge::{Request, needs_daemons};
+use saltern_sls::data::{self, from_json, map_of, pairs};
+use saltern_sls::{BASE, Error, ErrorKind, Host, Minion, Renderer, SourceLocation, pillar};
+use saltern_wire::catalog::{self, Flag};
+use saltern_wire::migration::ExternalSource;
+use saltern_wire::migration::FindingKind::{self, Bridge, Refused, Unknown, Warning};
+use saltern_wire::{Map, MinionId, Value};
+use serde_json::json;
+use std::io;
+use std::sync::Arc;
+
+/// One host, either with or without the bridge. A thread can use only its newest subject.
+pub(super) struct Subject<'a> {
+    pub site: &'a Site<'a>,
+    pub engine: Box<dyn HostEngine>,
+    /// The host's grains and options in Saltern, with an empty pillar.
+    pub minion: Minion,
+    /// The grains that the host has in Salt, as far as they are known.
+    pub salt_grains: Map,
+    /// Whether the operator has given any of them, and thus also the custom ones.
+    pub has_given_grains: bool,
+    /// Whether the host and its masters may use stock Salt.
+    pub has_bridge: bool,
+    pub files: Arc<TrackedTree>,
+    /// The tree of each pass over the pillar.
+    pub pillar_trees: Vec<Arc<TrackedTree>>,
+    /// The functions of this machine, for the templates of the state tree.
+    pub host: Arc<OfflineHost>,
+    /// The functions of this machine, for the pillar.
+    pub pillar_host: Arc<OfflineHost>,
+    pub master: Arc<MasterHost>,
+}
+
+impl<'a> Subject<'a> {
+    /// Creates the host `id`, which has the `given` grains in Salt.
+    ///
+    /// Fails if the tree's custom modules cannot be read.
+    pub(super) fn new(
+        site: &'a Site<'a>,
+        id: &MinionId,
+        given: &Map,
+        has_bridge: bool,
+    ) -> io::Result<Self> {
+        let mut salt_grains = site.configured_grains.clone();
+        salt_grains.extend(given.clone());
+        salt_grains.insert("id".into(), id.as_str().into());
+
+        let grains = grains::in_saltern(site.machine_grains, id, &salt_grains);
+        let engine = (site.new_engine)(id, grains, has_bridge);
+        engine.load_python(site.environment.unwrap_or(BASE))?;
+        let minion = engine.minion();
+
+        let is_harmless = |function: &str| catalog::has(function, Flag::StrictlyReadOnly);
+        let new_host = || {
+            let host = match site.salt {
+                Some(_) => OfflineHost::unrestricted(engine.functions()),
+                None => OfflineHost::new(engine.functions(), is_harmless),
+            };
+            Arc::new(host.with_mine_check(site.has_masters))
+        };
+        let host = new_host();
+        let pillar_host = new_host();
+        let options = master_options(site, id.as_str(), /* has_salt_options */ true);
+        let master = Arc::new(MasterHost {
+            machine: pillar_host.clone(),
+            host_access: site.served.host_access,
+            has_bridge,
+            salt: site.salt.as_ref().map(|salt| salt.for_master.clone()),
+            minion: Minion { options, ..minion.clone() },
+        });
+
+        let mut subject = Self {
+            site,
+            engine,
+            minion,
+            salt_grains,
+            has_given_grains: !given.is_empty(),
+            has_bridge,
+            files: TrackedTree::new(&site.files),
+            pillar_trees: site
+                .pillar_passes
+                .iter()
+                .map(|pass| TrackedTree::new(&pass.tree))
+                .collect(),
+            host,
+            pillar_host,
+            master,
+        };
+
+        // Without a renderer, the engine would render the pillar itself, and run its commands. The
+        // renderer also decides the grains about Salt's version.
+        subject.minion.grains = subject.renderer(&subject.minion).minion_for_copy().grains;
+        Ok(subject)
+    }
+
+    /// Returns a new renderer of the state tree for `minion`, whose data functions now see too.
+    pub(super) fn renderer(&self, minion: &Minion) -> Renderer {
+        let renderer = Renderer::new(self.files.clone(), self.host.clone(), minion);
+        self.engine.use_renderer(&renderer);
+        renderer
+    }
+
+    /// Returns the functions that pillar templates can call.
+    pub(super) fn pillar_functions(&self) -> Arc<dyn Host> {
+        if self.site.has_masters { self.master.clone() } else { self.pillar_host.clone() }
+    }
+
+    /// Returns the `opts` of pillar templates.
+    pub(super) fn pillar_options(&self) -> data::Value {
+        if !self.site.has_masters {
+            return self.minion.options.clone();
+        }
+        let id = self.minion.options.get_attr("id").unwrap_or_default().to_string();
+        master_options(self.site, &id, self.site.served.host_access)
+    }
+
+    /// Renders the pillar that the host gets with `grains`, and returns it with its warnings. An
+    /// external source that cannot be read here is a warning of the kind `Offline`.
+    ///
+    /// Fails with the first error.
+    pub(super) fn render_pillar(
+        &self,
+        grains: &data::Value,
+    ) -> Result<(data::Value, Vec<Error>), Error> {
+        let site = self.site;
+        let empty = || map_of::<&str>([]);
+        let mut minion =
+            Minion { grains: grains.clone(), pillar: empty(), options: self.pillar_options() };
+        let mut warnings = Vec::new();
+
+        for (pass, tree) in site.pillar_passes.iter().zip(&self.pillar_trees) {
+            if pass.is_local && site.served.repositories_first {
+                self.add_external_pillar(&mut minion, &mut warnings)?;
+            }
+
+            let pillar = if pass.is_local { minion.pillar.clone() } else { empty() };
+            let seen = Minion { pillar, ..minion.clone() };
+            let renderer = Renderer::new(tree.clone(), self.pillar_functions(), &seen);
+            let part = pillar::gather(&renderer, site.pillar_environment)?.data;
+            warnings.extend(renderer.warnings().take());
+            add_to_pillar(&mut minion, part)?;
+        }
+
+        if !site.served.repositories_first {
+            self.add_external_pillar(&mut minion, &mut warnings)?;
+        }
+        let is_sent = site.has_masters;
+        let pillar =
+            if is_sent { data::unpack(&data::pack(&minion.pillar)) } else { minion.pillar };
+        Ok((pillar, warnings))
+    }
+
+    /// Sends the `request` that reads `source` for `minion` to the master's stock Salt.
+    pub(super) fn read_source(
+        &self,
+        source: &ExternalSource,
+        minion: &Minion,
+        request: &Request<'_>,
+    ) -> Result<Value, Error> {
+        let pillar = data::without_marks(&minion.pillar);
+        let minion =
+            Minion { grains: minion.grains.clone(), pillar, options: self.pillar_options() };
+        self.master.ask_salt(&minion, request).map_err(|error| Error {
+            location: SourceLocation::new(source.file.clone(), source.line),
+            message: format!("the data of '{}' is missing: {}", source.name, error.message),
+            ..error
+        })
+    }
+
+    /// Returns the advice for something that this assessment cannot decide.
+    pub(super) fn next_step(&self) -> &'static str {
+        match self.site.salt {
+            Some(_) => "compare on the host with shadow mode",
+            None => "pass --against-salt to check it",
+        }
+    }
+
+    /// Returns the releases of Salt through which the bridge can run `function`, or `None` if the
+    /// host's Salt does not have it either.
+    pub(super) fn releases_with(&self, kind: FunctionKind, function: &str) -> Option<Vec<u64>> {
+        if self.is_custom(kind, function) {
+            return Some(RELEASES.into());
+        }
+
+        // A function that a later release has dropped lives on in an extension.
+        let releases = salt_functions::releases_with(kind, function);
+        let own = grains::salt_release(&self.salt_grains).unwrap_or(u64::MAX).max(RELEASES[0]);
+        if releases.first().is_some_and(|first| *first <= own) {
+            return Some(releases);
+        }
+
+        let request = Request::Lacks { function, state: kind == FunctionKind::State };
+        compare::ask_salt(self, &request)?.ok()?.is_null().then(|| RELEASES.into())
+    }
+
+    /// Records `error` as a finding, and returns the kind that it got.
+    ///
+    /// `failure` is the kind for something that fails in Salt too. `named` are functions that the
+    /// error may be about, besides those that templates have missed.
+    pub(super) fn report(
+        &self,
+        findings: &mut Findings,
+        tree: &str,
+        error: &Error,
+        failure: FindingKind,
+        named: &[(FunctionKind, String)],
+    ) -> FindingKind {
+        let (kind, mut message) = if error.needs_bridge() {
+            self.judge_missing_feature(tree, error, failure, named)
+        } else if is_pillar_target_refusal(error) {
+            (Refused, error.summary().into())
+        } else if matches!(error.kind, ErrorKind::Offline | ErrorKind::MissingSecret) {
+            (Unknown, error.summary().into())
+        } else {
+            (failure, error.summary().into())
+        };
+
+        if kind == Unknown {
+            message = format!("{message}; {}", self.next_step());
+        }
+        let is_configuration = error.location.file.starts_with('/');
+        findings.add(kind, if is_configuration { "" } else { tree }, &error.location, message);
+        kind
+    }
+
+    /// Decides whether the bridge really provides the feature that `error` misses.
+    fn judge_missing_feature(
+        &self,
+        tree: &str,
+        error: &Error,
+        failure: FindingKind,
+        named: &[(FunctionKind, String)],
+    ) -> (FindingKind, String) {
+        let feature = error.summary();
+        let is_on_masters = tree == PILLAR_TREE && self.site.has_masters;
+        let place =
+            if is_on_masters { ", on masters with salt_bridge and pillar_host_access" } else { "" };
+
+        let host = if tree == PILLAR_TREE { &self.pillar_host } else { &self.host };
+        let missed = host.observed().missing_functions.into_iter();
+        let mut functions =
+            named.iter().cloned().chain(missed.map(|name| (FunctionKind::Execution, name)));
+        let Some((kind, name)) = functions.find(|(_, name)| feature.contains(&format!("'{name}'")))
+        else {
+            return (Bridge, format!("{feature}{place}"));
+        };
+
+        let has_extensions = self.site.served.salt_options.contains_key("extension_modules");
+        if is_on_masters && has_extensions && !self.has_bridge {
+            return (Bridge, format!("{feature}{place}"));
+        }
+        if is_on_masters && self.is_custom(kind, &name) {
+            let advice = "masters do not load the tree's _modules; copy the module into their \
+                          extension_modules directory";
+            return (Refused, format!("{feature}: {advice}"));
+        }
+
+        let Some(releases) = self.releases_with(kind, &name) else {
+            if let Some(first) = salt_functions::releases_with(kind, &name).first() {
+                return (failure, format!("{feature} does not exist before Salt {first}"));
+            }
+
+            // The functions of older releases are not known.
+            let is_older =
+                grains::salt_release(&self.salt_grains).is_some_and(|own| own < RELEASES[0]);
+            let kind = if is_older && failure == Warning { Unknown } else { failure };
+            return (kind, format!("{feature} exists in no supported release of Salt"));
+        };
+
+        // A minion without its own settings for Vault gets its token from Salt's master.
+        let has_vault = self.minion.options.get_attr("vault").is_ok_and(|vault| vault.is_true());
+        let needs_token =
+            name.starts_with("vault.") && self.site.has_masters && !is_on_masters && !has_vault;
+        if kind == FunctionKind::Execution && (needs_daemons(&name) || needs_token) {
+            return (
+                Refused,
+                format!("{feature} is not supported, because it needs Salt's own daemons"),
+            );
+        }
+
+        let names = Vec::from_iter(releases.iter().map(u64::to_string)).join(" and ");
+        let limit =
+            if releases == RELEASES { String::new() } else { format!(" (only in Salt {names})") };
+        (Bridge, format!("{feature}{limit}{place}"))
+    }
+
+    /// Returns whether the tree has a custom module that may define `function`.
+    fn is_custom(&self, kind: FunctionKind, function: &str) -> bool {
+        let custom = self.engine.custom_python();
+        let (dir, defined) = match kind {
+            FunctionKind::Execution => ("_modules", &custom.functions),
+            FunctionKind::State => ("_states", &custom.states),
+        };
+
+        // The lists of functions may be incomplete, so the name of the module is enough.
+        let module = format!("{}.", function.split('.').next().unwrap_or_default());
+        defined.keys().any(|name| name.starts_with(&module))
+            || custom.files.iter().any(|(_, path)| *path == format!("{dir}/{module}py"))
+    }
+
+    fn add_external_pillar(
+        &self,
+        minion: &mut Minion,
+        warnings: &mut Vec<Error>,
+    ) -> Result<(), Error> {
+        for source in &self.site.served.external_pillar {
+            let request = Request::ExtPillar { name: &source.name, arguments: &source.arguments };
+            match self.read_source(source, minion, &request) {
+                Ok(Value::Null) => {}
+                Ok(part) => add_to_pillar(minion, from_json(&part, /* ordered */ false))?,
+                Err(error) => {
+                    self.pillar_host.observations.lock().placeholders += 1;
+                    warnings.push(error);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns a copy of `map` in which `entries` are set.
+pub(super) fn with_entries<'a>(
+    map: &data::Value,
+    entries: impl IntoIterator<Item = (&'a str, Value)>,
+) -> data::Value {
+    let entries = entries
+        .into_iter()
+        .map(|(name, value)| (data::Value::from(name), from_json(&value, false)));
+    map_of(pairs(map).into_iter().chain(entries))
+}
+
+/// Merges `part` over the pillar of `minion`.
+fn add_to_pillar(minion: &mut Minion, part: data::Value) -> Result<(), Error> {
+    if minion.pillar.is_true() {
+        return pillar::merge(&minion.options, &minion.pillar, &part);
+    }
+    minion.pillar = part;
+    Ok(())
+}
+
+/// Returns the `opts` with which a master renders the pillar of the minion `id`.
+fn master_options(site: &Site<'_>, id: &str, has_salt_options: bool) -> data::Value {
+    let served = site.served;
+    let mut options = if has_salt_options { served.salt_options.clone() } else { Map::new() };
+    options.insert("nodegroups".into(), json!({}));
+    options.extend(served.options.clone());
+    options.insert("id".into(), id.into());
+    options.insert("pillarenv".into(), site.pillar_environment.into());
+    options.insert("__role".into(), "master".into());
+    options.insert("file_roots".into(), json!(served.file_roots));
+    options.insert("pillar_roots".into(), json!(served.pillar_roots));
+    options.insert("ext_pillar_first".into(), served.repositories_first.into());
+    options.insert("saltenv".into(), site.environment.into());
+    from_json(&options.into(), /* ordered */ false)
+}

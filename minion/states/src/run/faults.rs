@@ -1,0 +1,141 @@
+//! Fails the states that cannot succeed as they are written, and lets the others run (ADR 136).
+//!
+//! A fault is found before the first state, but takes effect only where Salt would come upon it.
+//! Requisites therefore still skip a faulty state, and most faults wait for its conditions too.
+//!
+//! **Invariants.** The main loop asks [`Engine::obstacle_to_call`] before every call. A faulty
+//! state is neither aggregated nor run in parallel, so it has no other way to its function. `clean`
+//! keeps its file, which the state could not write again.
+
+use super::engine::Engine;
+use saltern_sls::Error;
+use saltern_sls::compile::{Low, State};
+use saltern_sls::data::python_str;
+use saltern_sls::run::{Call, FinishedState};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+/// The point in a state's turn at which a fault fails the state.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) enum FailsAt {
+    /// Before its conditions, where Salt checks the arguments.
+    Start,
+    /// When a condition or a slot calls this execution function.
+    CallOf(String),
+    /// When its function or its reaction is due.
+    Function,
+    /// When its reaction is due. The function of a state such as `cmd.wait` does nothing.
+    Reaction,
+    /// Where it fails by itself, for example when it reads a missing source.
+    Itself,
+}
+
+/// The known faults of a run's states.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Faults {
+    /// The messages of each state's faults, by [`state_key`].
+    by_state: BTreeMap<String, Vec<(FailsAt, String)>>,
+    /// The paths that the faulty states manage.
+    paths: BTreeSet<String>,
+    /// The paths of the states that will probably not do their work, even without a fault.
+    doubtful_paths: BTreeSet<String>,
+}
+
+impl Faults {
+    /// Records that `error` fails `state` at `point`.
+    pub(super) fn add(&mut self, state: &State, point: FailsAt, error: &Error) {
+        let fault = (point, error.to_string());
+        let faults = self.by_state.entry(state_key(state)).or_default();
+        if !faults.contains(&fault) {
+            faults.push(fault);
+        }
+        self.paths.extend(managed_path(state));
+    }
+
+    /// Lets `clean` also keep the files of the states with the tags `doubtful`, and of all states
+    /// of `low` that depend on one of those or on a faulty state. Salt would write them again.
+    pub(super) fn add_doubtful(&mut self, low: &Low, doubtful: &BTreeSet<String>) {
+        let stopped =
+            low.stopped_by(|state| self.prevents(state) || doubtful.contains(&state.tag()));
+        self.doubtful_paths.extend(stopped.into_iter().filter_map(managed_path));
+    }
+
+    /// Returns whether `state` has a fault.
+    pub(super) fn has(&self, state: &State) -> bool {
+        self.describe(state, |_| true).is_some()
+    }
+
+    /// Returns whether a fault is certain to keep `state` from doing its work.
+    pub(super) fn prevents(&self, state: &State) -> bool {
+        let prevents = |point: &FailsAt| !matches!(point, FailsAt::CallOf(_) | FailsAt::Itself);
+        self.describe(state, prevents).is_some()
+    }
+
+    /// Returns the paths of other states that `clean` in `state` must keep.
+    pub(super) fn kept_by(&self, state: &State) -> Vec<String> {
+        if state.module != "file" || state.flag("clean") != Some(true) {
+            return Vec::new();
+        }
+
+        let is_own = |path: &str| path == state.name && self.has(state);
+        let dir = Path::new(&state.name);
+        let faulty = self.paths.iter().filter(|path| !is_own(path));
+        let doubtful = self.doubtful_paths.iter().filter(|path| Path::new(path) != dir);
+        faulty.chain(doubtful).filter(|path| Path::new(path).starts_with(dir)).cloned().collect()
+    }
+
+    /// Returns the faults that the result of a `finished` state does not show, because the state
+    /// was skipped or has only predicted a change. An input that it has not needed is no fault.
+    pub(super) fn warning_for(&self, finished: &FinishedState) -> Option<String> {
+        let FinishedState { state, report, .. } = finished;
+        if report.is_failure() || state.flag("no_log") == Some(true) {
+            return None;
+        }
+        self.describe(state, |point| *point != FailsAt::Itself || report.result.is_none())
+    }
+
+    /// Returns a line for each fault of `state` whose point `is_wanted`, or `None` if it has none.
+    fn describe(&self, state: &State, is_wanted: impl Fn(&FailsAt) -> bool) -> Option<String> {
+        let faults = self.by_state.get(&state_key(state))?.iter();
+        let lines: Vec<&str> =
+            faults.filter(|(point, _)| is_wanted(point)).map(|(_, line)| line.as_str()).collect();
+        (!lines.is_empty()).then(|| lines.join("\n"))
+    }
+}
+
+impl Engine {
+    /// Returns the comment with which `state` fails instead of making `call`, or `None` if it may
+    /// make the call.
+    pub(super) fn obstacle_to_call(&self, state: &State, call: &Call) -> Option<String> {
+        let is_reached = |point: &FailsAt| match point {
+            FailsAt::Start => true,
+            FailsAt::CallOf(name) => matches!(
+                call,
+                Call::Function(call) | Call::Condition(call) if call.function == *name
+            ),
+            FailsAt::Function => matches!(call, Call::State(_)),
+            FailsAt::Reaction => matches!(call, Call::State(call) if call.changed.is_some()),
+            FailsAt::Itself => false,
+        };
+        let fault = self.faults.borrow().describe(state, is_reached);
+        fault.or_else(|| self.lack_in_salt(state))
+    }
+}
+
+/// Returns the path that `state` creates or changes, if its name is one.
+fn managed_path(state: &State) -> Option<String> {
+    (state.name.starts_with('/') && state.function != "absent").then(|| state.name.clone())
+}
+
+/// Returns the text that identifies `state`. Unlike the state's tag, it is the same for a state and
+/// for its reaction to `listen`.
+pub(super) fn state_key(state: &State) -> String {
+    let [id, function] = ["__id__", "fun"].map(|key| python_str(&state.chunk[key]));
+    [&state.module, &id, &state.name, &function].map(String::as_str).join("_|-")
+}
+
+/// Returns an error that gives `reason` with the ID and the location of `state`.
+pub(super) fn state_error(state: &State, reason: impl std::fmt::Display) -> Error {
+    state.location.error(format!("state '{}': {reason}", state.id))
+}

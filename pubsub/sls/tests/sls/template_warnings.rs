@@ -1,0 +1,99 @@
+//! Checks the warnings about what Salt tolerates in a template, and the limits of that tolerance.
+//! The recorded cases check the results.
+
+use crate::{compile, renderer};
+use saltern_sls::data::Value;
+use saltern_sls::{BASE, pillar};
+
+/// Renders `source` as an SLS, and returns its warnings.
+fn warnings_of(source: &str) -> Vec<String> {
+    let renderer = renderer(&[
+        ("a.sls", source),
+        ("lib", "\n\n{% set directory = opts.sock_dir %}"),
+        ("part", ""),
+        ("other/part", ""),
+    ]);
+    renderer.render_sls(BASE, "a", &Value::UNDEFINED).expect(source);
+    renderer.warnings().take().iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_tolerated_mistake_has_one_warning_with_its_file_and_line() {
+    for (source, expected) in [
+        ("\n{% if []|select %}{% endif %}", "a.sls:2: the result of the filter select is empty"),
+        (
+            "{% set g = [pillar.password]|map('upper') %}\n{% do g|list, g|list %}",
+            "a.sls:1: the result of the filter map is read twice",
+        ),
+        ("\na: {{ [1]|reverse }}", "a.sls:2: the result of the filter reverse is printed"),
+        (
+            "{% if 0 %}\n{% elif {'update': 0}.update %}{% endif %}",
+            "a.sls:2: as in Salt, `.update`",
+        ),
+        ("\na: {{ pillar.password.lower }}", "a.sls:2: the method lower is printed"),
+        ("\na: {{ salt['config.get']('pki_dir') }}", "a.sls:2: Salt's option 'pki_dir'"),
+        ("{% import 'lib' as lib %}", "lib:3: Salt's option 'sock_dir'"),
+        ("\na: {{ tplpath }}", "a.sls:2: tplpath is a path in Salt's cache"),
+        (
+            "{% include 'other/part' %}\n{% include './part' %}",
+            "a.sls:2: as in Salt, this relative",
+        ),
+        (r#"#jinja2: {"autoescape": true}"#, "a.sls:1: the Jinja option 'autoescape' is ignored"),
+        ("#jinja2: trim_blocks: True", "a.sls:1: the line `#jinja2:` is ignored"),
+        ("#!jinja|yaml -o", "a.sls:1: the renderer yaml ignores its arguments"),
+        ("#!jinja|yml\na: 1", "a.sls:1: the renderer 'jinja|yml' is unknown"),
+    ] {
+        let warnings = warnings_of(source);
+        assert!(
+            matches!(&warnings[..], [one] if one.starts_with(expected)),
+            "{source}: {warnings:?}"
+        );
+        assert!(!warnings[0].to_lowercase().contains("hunter2"), "{warnings:?}");
+    }
+}
+
+#[test]
+fn a_correct_template_has_no_warning() {
+    let source = "{% include './part' %}{% if []|select|map('int')|list %}{% endif %}\
+                  a: {{ [{'update': 0}['update'], {}.items is defined, opts.hash_type] }}";
+    assert_eq!(warnings_of(source), [""; 0]);
+}
+
+#[test]
+fn an_unknown_renderer_is_an_error_where_it_may_exist_or_would_hide_data() {
+    let sls = ("a.sls", "#!vault\na: test.nop");
+    let errors = [
+        compile(&[sls, ("_renderers/custom.py", "")]).err(),
+        compile(&[("top.sls", "#!vault\n")]).err(),
+        pillar::render(&renderer(&[sls]), None).err().map(|error| error.to_string()),
+    ];
+    for error in errors {
+        assert!(error.expect("an error").contains("the renderer 'vault' is not built in"));
+    }
+}
+
+#[test]
+fn an_option_of_a_connected_minion_has_a_value_or_is_reported_by_name() {
+    let outcome = |master: &str, name: &str| {
+        let source = format!(
+            "{{% do opts.update(file_client='remote', master={master}) %}}\
+             {{{{ raise('value ' ~ opts.get('{name}')) }}}}"
+        );
+        let renderer = renderer(&[("a.sls", source.as_str())]);
+        let error = renderer.render_sls(BASE, "a", &Value::UNDEFINED).err();
+        let messages = error.into_iter().chain(renderer.warnings().take());
+        messages.map(|message| message.to_string()).collect::<String>()
+    };
+    for (master, name, expected) in [
+        ("'192.0.2.1:7'", "master_ip", "value 192.0.2.1"),
+        ("['192.0.2.1']", "master_uri", "value tcp://192.0.2.1:4506"),
+        ("['a', 'b']", "master_list", "value ['a', 'b']"),
+        ("'salt'", "master_ip", "'master_ip' is known only if"),
+        ("'salt'", "publish_port", "value 4505"),
+        ("'salt'", "publish_port", "'publish_port' has no meaning"),
+        ("'salt'", "multimaster", "'multimaster' is undefined"),
+    ] {
+        let text = outcome(master, name);
+        assert!(text.contains(expected), "{name}: {text}");
+    }
+}
