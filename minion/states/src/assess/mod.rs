@@ -22,6 +22,7 @@ mod master;
 mod offline;
 mod orchestration;
 mod render;
+mod salt_failures;
 mod salt_functions;
 mod scan;
 mod subject;
@@ -32,6 +33,7 @@ mod unused;
 pub use grains::salt_release;
 pub use layout::Layout;
 pub use offline::OfflineHost;
+pub use salt_failures::failure_only_in_salt;
 pub use template::FileTemplate;
 
 use crate::definitions::obstacles;

@@ -8,7 +8,7 @@ use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::offline::is_pillar_target_refusal;
 use super::salt_functions::FunctionKind;
 use super::subject::Subject;
-use super::{FileTemplate, unused};
+use super::{FileTemplate, failure_only_in_salt, unused};
 use crate::definitions::obstacles;
 use saltern_bridge::Request;
 use saltern_sls::compile::{High, State};
@@ -152,6 +152,9 @@ impl<'a> RenderPass<'a> {
             }
         }
 
+        if let Some(error) = failure_only_in_salt(state, renderer.salt_version()) {
+            self.findings.add(FindingKind::Mismatch, STATE_TREE, &error.location, error.summary());
+        }
         if state.flag("aggregate") == Some(true) {
             let message = "aggregate combines only consecutive pkg.installed states";
             self.findings.add(Differs, STATE_TREE, &state.location, message);

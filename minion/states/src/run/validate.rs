@@ -6,7 +6,7 @@
 use super::engine::Engine;
 use super::faults::{FailsAt, state_error};
 use super::limits;
-use crate::assess::{FileTemplate, OfflineHost, StateCheck};
+use crate::assess::{FileTemplate, OfflineHost, StateCheck, failure_only_in_salt};
 use crate::definitions::obstacles;
 use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::{self as modules, FunctionError, find_state};
@@ -94,6 +94,11 @@ impl Engine {
                 for warning in self.keyword_warnings(&custom_python, state) {
                     self.run_context.notes.warn(warning.to_string());
                 }
+            }
+
+            if let Some(warning) = failure_only_in_salt(state, renderer.salt_version()) {
+                self.run_context.notes.warn(warning.to_string());
+                found.warnings.push(warning);
             }
 
             found.warnings.append(&mut problems.warnings);

@@ -32,6 +32,28 @@ fn a_package_that_is_listed_twice_fails_its_state_as_in_salt() {
 }
 
 #[test]
+fn a_repository_of_another_package_manager_counts_as_absent() {
+    let sandbox = StateSandbox::new(&[("salt/a.sls", "no-such-repo: pkgrepo.absent")]);
+
+    assert_eq!(column(&sandbox.call("state.apply a test=True"), "result"), json!([true]));
+}
+
+#[test]
+fn a_source_that_only_salt_3008_finds_gives_a_warning_under_3006() {
+    for version in [3006, 3008] {
+        let state = "TMP/copy: {file.managed: [source: 'salt:///file']}";
+        let sandbox = StateSandbox::new(&[("salt/a.sls", state), ("salt/file", "a")]);
+        let configuration = sandbox.read("minion.yaml");
+        sandbox.write("minion.yaml", &format!("{configuration}salt_compatibility: {version}"));
+
+        let run = sandbox.call("state.apply a").to_string();
+
+        assert_eq!(run.contains("write two slashes"), version == 3006, "{run}");
+        assert_eq!(sandbox.read("copy"), "a");
+    }
+}
+
+#[test]
 fn empty_options_of_a_command_count_as_unset() {
     let state = "sleep 0.1: {cmd.run: [cwd: '', shell: '', timeout: 0]}";
     StateSandbox::new(&[("salt/a.sls", state)]).call("state.apply a");

@@ -164,7 +164,7 @@ fn answer(verdict: Verdict) -> &'static str {
 fn heading(kind: FindingKind) -> &'static str {
     match kind {
         FindingKind::Refused => "Refused",
-        FindingKind::Mismatch => "Renders differently in stock Salt",
+        FindingKind::Mismatch => "Has another result in stock Salt",
         FindingKind::Unknown => "Could not be assessed on this machine",
         FindingKind::Bridge => "Needs the Python bridge",
         FindingKind::Warning => "Warnings: Salt ignores these too, or fails the same state",

@@ -378,6 +378,11 @@ fn ppa(args: &Args) -> Result<Option<String>, ArgumentError> {
     ppa.map(|ppa| checked_word("ppa", ppa.trim_start_matches("ppa:"), "/.+-_")).transpose()
 }
 
+/// Returns whether `args` names a repository by one word, as other package managers do.
+pub(super) fn is_foreign_name(args: &Args) -> Result<bool, ArgumentError> {
+    Ok(ppa(args)?.is_none() && !args.required_text("name")?.contains(char::is_whitespace))
+}
+
 /// Returns whether `entry` belongs to the PPA `ppa`.
 fn is_ppa_entry(ppa: &str, entry: &SourceEntry) -> bool {
     entry.uri.contains("://ppa.") && entry.uri.contains(&format!("/{ppa}/"))

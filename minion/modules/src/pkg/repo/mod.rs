@@ -186,6 +186,12 @@ fn managed(host: &Host, args: &Args) -> CheckResult {
 fn absent(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
     let repo_change = match RepoFormat::of(host)? {
+        // A tree may remove a repository of dnf from all hosts, which Salt lets pass.
+        RepoFormat::Apt if apt::is_foreign_name(args)? => {
+            return CheckOutcome::in_sync(format!(
+                "Package repo {name} is absent. With apt, a repository has no name of one word"
+            ));
+        }
         RepoFormat::Apt => apt::remove(host, args)?,
         RepoFormat::Dnf => dnf::remove(host, args)?,
         RepoFormat::Zypper => zypper::remove(host, args)?,

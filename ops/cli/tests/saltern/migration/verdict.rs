@@ -107,6 +107,12 @@ fn a_state_that_fails_only_in_saltern_or_a_highstate_that_does_not_compile_is_a_
 }
 
 #[test]
+fn a_state_that_fails_only_in_salt_is_a_no() {
+    let states = "a: {service.enabled: [watch: [b]]}\nb: test.nop";
+    assess(states, "{}", NO, &["a.sls:1: ", "Salt fails this state when a watched state changes"]);
+}
+
+#[test]
 fn a_mine_target_by_pillar_is_a_no() {
     let reason = "only jobs can be targeted by pillar";
     for arguments in [
