@@ -273,7 +273,8 @@ class Files:
         return paths
 
     def dir_list(self, saltenv, prefix="", **_):
-        return [path[:-1] for path in self._list(saltenv, prefix) if path.endswith("/")]
+        # A path that was left out is listed too, or `file.recurse` would take its next source.
+        return [os.path.dirname(path) for path in self._list(saltenv, prefix) if path.endswith(("/", "/*.sls"))]
 
     def file_list_emptydirs(self, saltenv, prefix="", **_):
         parents = {os.path.dirname(path.rstrip("/")) for path in self._list(saltenv, prefix)}

@@ -85,8 +85,14 @@ impl Index {
         published.chain(left_out)
     }
 
-    /// Returns the directories whose paths begin with `prefix`.
+    /// Returns the directories whose paths begin with `prefix`. The paths that were left out follow
+    /// here too, because `file.recurse` of Salt 3008 chooses its source by this list alone.
     pub(super) fn directories<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        let left_out = beginning_with(&self.left_out().0, prefix).map(|(path, _)| path);
+        self.published_directories(prefix).chain(left_out)
+    }
+
+    fn published_directories<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         let entries = beginning_with(&self.entries, prefix);
         entries.filter(|(_, entry)| entry.kind == EntryKind::Directory).map(|(path, _)| path)
     }
@@ -96,7 +102,8 @@ impl Index {
         &'a self,
         prefix: &'a str,
     ) -> impl Iterator<Item = &'a str> {
-        self.directories(prefix).filter(|dir| entries_below(&self.entries, dir).next().is_none())
+        self.published_directories(prefix)
+            .filter(|dir| entries_below(&self.entries, dir).next().is_none())
     }
 
     /// Returns the symbolic links whose paths begin with `prefix`, each with its target.
