@@ -4,7 +4,7 @@
 //! Each key either has its value, or reading it is an error. A template's own default would be
 //! another result than Salt's.
 
-use super::{current_renderer, warn};
+use super::{Renderer, current_renderer, warn};
 use crate::data::{Value, from_json, map_of, template_error};
 use crate::options;
 use saltern_wire::id::MASTER_ID;
@@ -67,7 +67,7 @@ const ONLY_OF_MINIONS: &str = "\
 /// Returns the value of the option `name`, which the options of the current rendering lack. Returns
 /// `None` if Salt has no such key either. Fails if the value is not known.
 pub(super) fn default_of(name: &str) -> Option<Result<Value, minijinja::Error>> {
-    let Some(renderer) = current_renderer().filter(super::Renderer::is_on_master) else {
+    let Some(renderer) = current_renderer().filter(Renderer::is_on_master) else {
         return default_on_minion(name)
             .map(Ok)
             .or_else(|| super::connection_options::value_of(name));
@@ -76,29 +76,33 @@ pub(super) fn default_of(name: &str) -> Option<Result<Value, minijinja::Error>> 
         let provided = provided.map(|value| from_json(&value, /* ordered */ false));
         return Some(provided.map_err(crate::Error::into_jinja));
     }
+    default_on_master(&renderer, name)
+}
 
+/// Does the work of [`default_of`] on a master whose host does not provide the option.
+fn default_on_master(renderer: &Renderer, name: &str) -> Option<Result<Value, minijinja::Error>> {
     let is_in = |names: &str| names.split_whitespace().any(|listed| listed == name);
     let is_runner = renderer.option("id").as_str() == Some(MASTER_ID) && !renderer.0.is_reaction;
-    Some(Ok(match name {
-        "__cli" if is_runner => "salt-run".into(),
-        "__cli" => "salt-master".into(),
-        "file_client" => "local".into(),
-        "jinja_env" | "jinja_sls_env" | "nodegroups" => map_of::<&str>([]),
-        "pillarenv" | "saltenv" => Value::from(()),
+    match name {
+        "__cli" if is_runner => Some(Ok("salt-run".into())),
+        "__cli" => Some(Ok("salt-master".into())),
+        "file_client" => Some(Ok("local".into())),
+        "jinja_env" | "jinja_sls_env" | "nodegroups" => Some(Ok(map_of::<&str>([]))),
+        "pillarenv" | "saltenv" => Some(Ok(Value::from(()))),
         "jinja_lstrip_blocks"
         | "jinja_trim_blocks"
         | "enable_gpu_grains"
         | "order_masters"
-        | "test" => false.into(),
-        _ if is_in(WITHOUT_VALUE) => return Some(Err(without_value(name))),
-        _ if renderer.is_pillar_on_master() && is_in(ONLY_OF_MINIONS) => return None,
+        | "test" => Some(Ok(false.into())),
+        _ if is_in(WITHOUT_VALUE) => Some(Err(without_value(name))),
+        _ if renderer.is_pillar_on_master() && is_in(ONLY_OF_MINIONS) => None,
         _ if is_in("grains pillar")
             || options::unused_default_of(name, renderer.salt_version()).is_some() =>
         {
-            return Some(Err(without_value(name)));
+            Some(Err(without_value(name)))
         }
-        _ => options::default_of(name)?,
-    }))
+        _ => options::default_of(name).map(Ok),
+    }
 }
 
 /// Returns the value of the option `name` on a minion that does not set it.
