@@ -1,6 +1,6 @@
 //! Python's sequences other than lists and tuples: ranges and generators.
 
-use super::values::{List, integer, template_error};
+use super::values::{Checkpoint, List, integer, pairs, template_error};
 use crate::error::SourceLocation;
 use crate::warnings::Warnings;
 use minijinja::Error;
@@ -11,6 +11,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The maximum length of a range, as in Jinja2's sandbox.
 const RANGE_ITEMS_MAX: usize = 100_000;
+
+/// The maximum number of inputs that a generator watches. Each is checked for each item, and a real
+/// chain of filters has only a few.
+const SOURCES_MAX: usize = 32;
 
 /// The result of `range()`.
 #[derive(Debug)]
@@ -24,9 +28,14 @@ pub(crate) struct Range {
 /// Authors rarely intend either, so both cause a warning.
 ///
 /// Only [`Generator::read`] uses items up. Other code, such as the guard, sees a list of the rest.
+///
+/// Python computes each item when it is read, whereas these are computed at once. A change of the
+/// filter's inputs in between therefore causes a warning too.
 #[derive(Debug)]
 pub(crate) struct Generator {
     items: Vec<Value>,
+    /// The lists and maps from which the items were computed.
+    sources: Vec<Checkpoint>,
     /// The number of items that have been asked for.
     position: AtomicUsize,
     filter: &'static str,
@@ -84,16 +93,34 @@ impl Generator {
     /// Creates the result of `filter`, which was called at `location`.
     pub(crate) fn value(
         items: Vec<Value>,
+        sources: Vec<Checkpoint>,
         filter: &'static str,
         (warnings, location): (Warnings, SourceLocation),
     ) -> Value {
         Value::from_object(Self {
             items,
+            sources,
             position: AtomicUsize::new(0),
             filter,
             warnings,
             location,
         })
+    }
+
+    /// Returns the lists and maps on which the result of a filter with `inputs` depends.
+    pub(crate) fn sources_in<'a>(inputs: impl Iterator<Item = &'a Value>) -> Vec<Checkpoint> {
+        let mut sources = Vec::new();
+        for input in inputs {
+            if let Some(generator) = input.downcast_object_ref::<Self>() {
+                sources.extend(generator.sources.iter().cloned());
+            } else if input.is_kwargs() {
+                sources.extend(pairs(input).iter().filter_map(|(_, value)| Checkpoint::of(value)));
+            } else {
+                sources.extend(Checkpoint::of(input));
+            }
+        }
+        sources.truncate(SOURCES_MAX);
+        sources
     }
 
     /// Uses `value` up and returns its items as a list, if it is a generator. Any other value is
@@ -118,6 +145,9 @@ impl Generator {
             self.warn("is read twice and, as in Salt, yields each item only once");
         }
         std::iter::from_fn(move || {
+            if self.sources.iter().any(Checkpoint::has_changed) {
+                self.warn("ignores a later change of its list or argument, whereas Salt sees it");
+            }
             self.items.get(self.position.fetch_add(1, Ordering::Relaxed)).cloned()
         })
     }

@@ -13,7 +13,8 @@ use minijinja::{Error, ErrorKind, State};
 use parking_lot::{Mutex, RwLock};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{self, AtomicUsize};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// The helper filter that lists the items of a value which a method is about to store. The renderer
 /// provides it, because only the renderer knows which values are foreign.
@@ -43,6 +44,7 @@ pub struct Map {
     fallback: Option<(Fallback, ReadHook)>,
     /// The keys that have been used, if the map is being watched.
     used: OnceLock<Box<Mutex<KeysUsed>>>,
+    version: Version,
 }
 
 /// The keys of a [`Map`] that have been used since it began to be watched.
@@ -61,6 +63,56 @@ pub struct List {
     /// The name of the Python view type, such as `dict_keys`, if the list came from a map's
     /// `keys()`, `values()` or `items()`. Python prints this name around the items.
     pub(super) view: Option<&'static str>,
+    /// The map of a view, whose changes the items follow. It is weak because a map may hold a view
+    /// of its own keys.
+    viewed: Weak<Map>,
+    /// For a view, this is the version of the map from which the items were taken.
+    version: Version,
+}
+
+/// The number of times that a list or map has been changed.
+#[derive(Debug, Default)]
+struct Version(AtomicUsize);
+
+/// A list or map, and its version at some moment.
+#[derive(Debug, Clone)]
+pub(crate) enum Checkpoint {
+    List(Weak<List>, usize),
+    Map(Weak<Map>, usize),
+}
+
+impl Version {
+    fn get(&self) -> usize {
+        self.0.load(atomic::Ordering::Relaxed)
+    }
+
+    fn set(&self, version: usize) {
+        self.0.store(version, atomic::Ordering::Relaxed);
+    }
+
+    fn advance(&self) {
+        self.0.fetch_add(1, atomic::Ordering::Relaxed);
+    }
+}
+
+impl Checkpoint {
+    /// Records the version of `value`. Returns `None` if it is not a mutable list or map.
+    pub(super) fn of(value: &Value) -> Option<Self> {
+        let of_map = |map: Arc<Map>| Self::Map(Arc::downgrade(&map), map.version.get());
+        match value.downcast_object::<List>() {
+            Some(list) if list.is_view() => list.viewed.upgrade().map(of_map),
+            Some(list) => Some(Self::List(Arc::downgrade(&list), list.version.get())),
+            None => value.downcast_object().map(of_map),
+        }
+    }
+
+    /// Returns whether the list or map has changed since. Changes within its items do not count.
+    pub(super) fn has_changed(&self) -> bool {
+        match self {
+            Self::List(list, then) => list.upgrade().is_some_and(|now| now.version.get() != *then),
+            Self::Map(map, then) => map.upgrade().is_some_and(|now| now.version.get() != *then),
+        }
+    }
 }
 
 impl Map {
@@ -77,8 +129,19 @@ impl Map {
         Value::from_object(Self { entries, fallback: Some((fallback, on_read)), ..Self::default() })
     }
 
+    /// Creates a map of `entries` that were copied from `original`, and gives it the same fallback.
+    pub(crate) fn copy_of(
+        original: &Value,
+        entries: IndexMap<Value, Value>,
+        ordered: bool,
+    ) -> Value {
+        let fallback = original.downcast_object_ref::<Self>().and_then(|map| map.fallback);
+        let entries = RwLock::new(entries);
+        Value::from_object(Self { entries, ordered, fallback, ..Self::default() })
+    }
+
     /// Returns the value that a template reads for `key`. Fails if the fallback does.
-    fn read(&self, key: &Value) -> Option<Result<Value, Error>> {
+    pub(crate) fn read(&self, key: &Value) -> Option<Result<Value, Error>> {
         self.report_read(Some(key));
         self.get(key).map(Ok).or_else(|| self.fallback?.0(key.as_str()?))
     }
@@ -152,11 +215,13 @@ impl Map {
     /// Calls `operation` on the entries while holding the write lock.
     fn with_entries<T>(&self, operation: impl FnOnce(&mut IndexMap<Value, Value>) -> T) -> T {
         self.note_use(None);
+        self.version.advance();
         operation(&mut self.entries.write())
     }
 
     /// Replaces all entries, including their keys.
     pub(crate) fn set_entries(&self, entries: IndexMap<Value, Value>) {
+        self.version.advance();
         *self.entries.write() = entries;
     }
 
@@ -169,12 +234,54 @@ impl Map {
 impl List {
     /// Creates a list and wraps it in a template value.
     pub fn value(items: Vec<Value>) -> Value {
-        Value::from_object(Self { items: RwLock::new(items), view: None })
+        Value::from_object(Self { items: RwLock::new(items), ..Self::default() })
     }
 
-    /// Creates a list that prints like the Python view type `name`, such as `dict_keys`.
-    fn view(name: &'static str, items: impl Iterator<Item = Value>) -> Value {
-        Value::from_object(Self { items: RwLock::new(items.collect()), view: Some(name) })
+    /// Creates a view of `map` that has the Python type `name`, such as `dict_keys`.
+    fn view(name: &'static str, map: &Arc<Map>) -> Value {
+        let view = Self { view: Some(name), viewed: Arc::downgrade(map), ..Self::default() };
+        view.fill_from(map);
+        Value::from_object(view)
+    }
+
+    /// Replaces the items of a view with those for the current entries of `map`.
+    fn fill_from(&self, map: &Map) {
+        self.version.set(map.version.get());
+        let items = map.entries().into_iter().map(|(key, value)| self.view_item(key, value));
+        *self.items.write() = items.collect();
+    }
+
+    /// Returns the item that a view has for an entry of its map.
+    fn view_item(&self, key: Value, value: Value) -> Value {
+        match self.view {
+            Some("dict_keys") => key,
+            Some("dict_values") => value,
+            _ => tuple([key, value]),
+        }
+    }
+
+    /// Returns the lock of the items, after a view has caught up with the changes of its map.
+    fn current(&self) -> &RwLock<Vec<Value>> {
+        if let Some(map) = self.viewed.upgrade()
+            && map.version.get() != self.version.get()
+        {
+            self.fill_from(&map);
+        }
+        &self.items
+    }
+
+    /// Returns the items for a loop, which sees what its body does to the list or the viewed map.
+    ///
+    /// A loop over a view keeps the keys that it began with. Python fails if they change.
+    pub(crate) fn read(self: Arc<Self>) -> Box<dyn Iterator<Item = Value> + Send + Sync> {
+        let Some(map) = self.viewed.upgrade() else {
+            return Box::new((0_usize..).map_while(move |index| self.get_value(&index.into())));
+        };
+
+        Box::new(map.entries().into_iter().map(move |(key, first_value)| {
+            let value = map.get(&key).unwrap_or(first_value);
+            self.view_item(key, value)
+        }))
     }
 
     /// Returns whether the list came from a map's `keys()`, `values()` or `items()`.
@@ -185,12 +292,16 @@ impl List {
     /// Returns a copy of the current items, so that the caller can use them without holding the
     /// list's lock.
     pub fn items(&self) -> Vec<Value> {
-        self.items.read().clone()
+        self.current().read().clone()
     }
 
     /// Calls `operation` on the items while holding the write lock.
     fn with_items<T>(&self, operation: impl FnOnce(&mut Vec<Value>) -> T) -> T {
-        operation(&mut self.items.write())
+        let items = self.current();
+        if !self.is_view() {
+            self.version.advance();
+        }
+        operation(&mut items.write())
     }
 }
 
@@ -271,6 +382,14 @@ pub(crate) fn identity(value: &Value) -> Option<usize> {
 /// Fails if putting `value` into `container` would create a cycle, because a cyclic value could be
 /// neither printed nor compared.
 pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Error> {
+    // A view also shows the values that its map gets later.
+    if let Some(view) = value.downcast_object_ref::<List>()
+        && view.view != Some("dict_keys")
+        && let Some(map) = view.viewed.upgrade()
+    {
+        return check_acyclic(container, &Value::from_dyn_object(map));
+    }
+
     // A container without an address is one of minijinja's namespaces, so minijinja has to compare
     // it.
     let same = identity(container).map_or_else(
@@ -290,6 +409,18 @@ pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Erro
         }
         _ => Ok(()),
     }
+}
+
+/// Fails, as Python does, if `key` is or contains a list or map. Such a key could lead back to its
+/// own map, which is locked while the key is hashed.
+fn check_key(key: &Value) -> Result<(), Error> {
+    if key.kind() == ValueKind::Map || identity(key).is_some() {
+        return Err(template_error("a list or map cannot be the key of a dictionary"));
+    }
+    if key.kind() == ValueKind::Seq {
+        return key.try_iter()?.try_for_each(|item| check_key(&item));
+    }
+    Ok(())
 }
 
 /// Returns the key-value pairs of a map in its order. Returns an empty list if `map` is not a map.
@@ -372,11 +503,13 @@ impl Object for Map {
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::Values(self.with_entries(|own| own.keys().cloned().collect()))
+        self.note_use(None);
+        Enumerator::Values(self.entries.read().keys().cloned().collect())
     }
 
     fn enumerator_len(self: &Arc<Self>) -> Option<usize> {
-        Some(self.with_entries(|own| own.len()))
+        self.note_use(None);
+        Some(self.entries.read().len())
     }
 
     /// Implements the methods of Python's `dict`.
@@ -394,6 +527,9 @@ impl Object for Map {
         if matches!(name, "pop" | "popitem" | "setdefault") {
             self.report_read(args.first());
         }
+        if matches!(name, "pop" | "setdefault" | "move_to_end") {
+            args.first().map_or(Ok(()), check_key)?;
+        }
 
         match name {
             "get" => {
@@ -401,13 +537,10 @@ impl Object for Map {
                 let found = self.read(&key).transpose()?;
                 Ok(found.or_else(|| default.first().map(to_mutable)).unwrap_or(none))
             }
-            "items" => Ok(List::view(
-                "dict_items",
-                self.entries().into_iter().map(|(key, value)| tuple([key, value])),
-            )),
-            "keys" => Ok(List::view("dict_keys", self.entries().into_keys())),
-            "values" => Ok(List::view("dict_values", self.entries().into_values())),
-            "copy" => Ok(Self::value(self.entries(), self.ordered)),
+            "items" => Ok(List::view("dict_items", self)),
+            "keys" => Ok(List::view("dict_keys", self)),
+            "values" => Ok(List::view("dict_values", self)),
+            "copy" => Ok(Self::copy_of(&this, self.entries(), self.ordered)),
             "fromkeys" => {
                 let (keys, value): (Value, Option<Value>) = from_args(args)?;
                 let value = value.map_or(none, |value| to_mutable(&value));
@@ -417,6 +550,7 @@ impl Object for Map {
             }
             "update" => {
                 let new_entries = entries_of(args, |value| argument_items(state, value))?;
+                new_entries.keys().try_for_each(check_key)?;
                 new_entries.values().try_for_each(|value| check_acyclic(&this, value))?;
                 self.with_entries(|entries| entries.extend(new_entries));
                 Ok(none)
@@ -496,7 +630,7 @@ impl Object for List {
     }
 
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        self.items.read().get(key.as_usize()?).cloned()
+        self.current().read().get(key.as_usize()?).cloned()
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
@@ -504,7 +638,7 @@ impl Object for List {
     }
 
     fn enumerator_len(self: &Arc<Self>) -> Option<usize> {
-        Some(self.items.read().len())
+        Some(self.current().read().len())
     }
 
     /// Implements the methods of Python's `list`.

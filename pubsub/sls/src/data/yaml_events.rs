@@ -9,37 +9,47 @@ use libyaml_safer::{Encoding, EventData, Parser, ScalarStyle, Scanner, TokenData
 use std::borrow::Cow;
 use std::io::BufReader;
 
-/// The line break that is appended to a text without a final one. Unlike `\n`, it can be recognised
-/// at the end of a block scalar.
-const ADDED_BREAK: char = '\u{2028}';
+/// The line breaks of which one is appended to a text without a final `\n`. Unlike that, they can
+/// be recognised at the end of a block scalar.
+const RARE_BREAKS: [char; 2] = ['\u{2028}', '\u{2029}'];
 
 /// A text that is safe to parse.
-pub(super) struct Prepared<'a>(Cow<'a, str>);
+pub(super) struct Prepared<'a> {
+    text: Cow<'a, str>,
+    added_break: Option<char>,
+}
 
 /// The events of a text.
 pub(super) struct Events<'a> {
     parser: Parser<BufReader<&'a [u8]>>,
     text: &'a str,
+    added_break: Option<char>,
 }
 
 /// Returns a text with the same meaning as `text`, on which the parser does not panic. May fail if
 /// the text is invalid.
 pub(super) fn prepare(text: &str) -> Result<Prepared<'_>, YamlError> {
     let mut text = Cow::Borrowed(text.strip_prefix('\u{feff}').unwrap_or(text));
+    let mut added_break = None;
     if !text.ends_with('\n') {
-        text.to_mut().push(ADDED_BREAK);
+        // The added break must differ from one that the author has put at the end.
+        let [usual, other] = RARE_BREAKS;
+        let final_space = &text[text.trim_end().len()..];
+        added_break = Some(if final_space.contains(usual) { other } else { usual });
+        text.to_mut().extend(added_break);
     }
 
     let commas = commas_after_tags(&text)?;
-    Ok(Prepared(if commas.is_empty() { text } else { with_spaces(&text, &commas).into() }))
+    let text = if commas.is_empty() { text } else { with_spaces(&text, &commas).into() };
+    Ok(Prepared { text, added_break })
 }
 
 impl Prepared<'_> {
     pub(super) fn events(&self) -> Events<'_> {
         let mut parser = Parser::new();
-        parser.set_input(BufReader::new(self.0.as_bytes()));
+        parser.set_input(BufReader::new(self.text.as_bytes()));
         parser.set_encoding(Encoding::Utf8);
-        Events { parser, text: &self.0 }
+        Events { parser, text: &self.text, added_break: self.added_break }
     }
 }
 
@@ -51,8 +61,7 @@ impl Events<'_> {
             value, style: ScalarStyle::Literal | ScalarStyle::Folded, ..
         } = &mut event.data
             && event.end_mark.index == self.text.len() as u64
-            && self.text.ends_with(ADDED_BREAK)
-            && value.ends_with(ADDED_BREAK)
+            && self.added_break.is_some_and(|added| value.ends_with(added))
         {
             value.pop();
         }

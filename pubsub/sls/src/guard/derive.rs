@@ -5,7 +5,7 @@
 //! not depend on the foreign text, and so is the author's. If the two results cannot be compared,
 //! all new strings count as foreign.
 
-use super::walk::{children, is_collection, is_module, replace};
+use super::walk::{children, is_collection, is_module, map_like, replace};
 use super::{Guard, Part, Source, is_negative, is_plain};
 use crate::data::{Value, ValueKind, deep_copy, iterate, list_of, map_of, pairs, python_str};
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
@@ -47,8 +47,10 @@ impl Guard {
                 })
             }
             _ => {
+                let pattern = inputs.first().filter(|first| name == "format" && is_own(first));
+                let pattern = pattern.and_then(Value::as_str).unwrap_or_default();
                 let concealed: Vec<Value> =
-                    inputs.iter().map(|input| self.conceal(input)).collect();
+                    inputs.iter().map(|input| self.conceal_input(input, pattern)).collect();
                 repeat(&concealed).and_then(|outline| self.transfer(&outline, &result))
             }
         };
@@ -139,6 +141,20 @@ impl Guard {
         replace(result, &mut mark).unwrap_or_else(|| result.clone())
     }
 
+    /// Returns `input` with placeholders. The name of a keyword stays if it is a field of the
+    /// author's format `pattern`, which has to find it.
+    fn conceal_input(&self, input: &Value, pattern: &str) -> Value {
+        if !input.is_kwargs() {
+            return self.conceal(input);
+        }
+
+        let entries = pairs(input).into_iter().map(|(name, value)| {
+            let is_field = has_field(pattern, &python_str(&name));
+            (if is_field { name } else { self.conceal(&name) }, self.conceal(&value))
+        });
+        map_like(input, entries.collect())
+    }
+
     /// Returns the source of the foreign text in `inputs`, and the author's strings in them.
     /// Returns `None` if there is no foreign text, or if `result` has no new value to mark.
     fn find_dependence(
@@ -214,6 +230,12 @@ impl Guard {
         let are_apart = parts.is_sorted_by(|a, b| a.range.end <= b.range.start);
         (are_apart && !parts.is_empty()).then(|| self.mark(text, parts))
     }
+}
+
+/// Returns whether the format `pattern` has a field such as `%(name)s` or `{name}`.
+fn has_field(pattern: &str, name: &str) -> bool {
+    pattern.contains(&format!("%({name})"))
+        || "}.[!:".chars().any(|end| pattern.contains(&format!("{{{name}{end}")))
 }
 
 /// Calls `visit` for each scalar in `value`, including the keys of its maps.

@@ -127,6 +127,15 @@ impl Guard {
         map_children(value, &mut receive).unwrap_or_else(|| value.clone())
     }
 
+    /// Gives the marks of the string `original` to `copy`, which minijinja has made and keeps.
+    pub(crate) fn mark_like(&self, copy: &Value, original: &Value) {
+        if let Some(MarkedText { parts, .. }) = self.marked_text(original)
+            && let Some(text) = copy.to_str()
+        {
+            self.activate().insert(MarkedText { text, parts });
+        }
+    }
+
     /// Returns the source of the most dangerous foreign text in `value`, or `None` if it has none.
     pub(crate) fn source_in(&self, value: &Value) -> Option<Source> {
         if !self.is_active() {

@@ -73,7 +73,7 @@ pub(super) fn percent(
         let mut named = None;
         if let Some((key, after)) = rest.strip_prefix('(').and_then(|key| key.split_once(')')) {
             let found = get(operand, key).ok_or_else(|| invalid("it names a missing key"))?;
-            named = Some(require_tracked(found, operand)?);
+            named = Some(tracking::require_tracked(found, operand)?);
             rest = after;
         }
         let layout = Layout::from_percent(&mut rest, &mut next)?;
@@ -133,7 +133,7 @@ impl Fields<'_> {
     fn write_field(&mut self, state: &mut State<'_, '_>, field: &str) -> Result {
         let (head, layout) = field.split_once(':').unwrap_or((field, ""));
         let (path, conversion) = head.split_once('!').unwrap_or((head, ""));
-        let mut value = self.find(path)?;
+        let mut value = self.find(state, path)?;
         require_defined(state, &value)?;
         if let Some(conversion) = conversion.chars().next() {
             value = convert(&value, conversion)?.into();
@@ -149,7 +149,7 @@ impl Fields<'_> {
     }
 
     /// Returns the value at a `path` such as `0.name[1]`.
-    fn find(&mut self, path: &str) -> Result<Value> {
+    fn find(&mut self, state: &mut State<'_, '_>, path: &str) -> Result<Value> {
         let (name, mut rest) = path.split_at(path.find(['.', '[']).unwrap_or(path.len()));
         let argument = if name.is_empty() {
             self.unnamed += 1;
@@ -171,7 +171,8 @@ impl Fields<'_> {
                 '[' => rest.split_once(']').ok_or_else(|| invalid("its brackets do not match"))?,
                 _ => rest.split_at(rest.find(['.', '[']).unwrap_or(rest.len())),
             };
-            value = require_tracked(item_of(&value, key), &value)?;
+            super::loops::prepare_lookup(state, &value, key)?;
+            value = tracking::require_tracked(item_of(&value, key), &value)?;
         }
         Ok(value)
     }
@@ -353,16 +354,6 @@ impl Layout {
         };
         format!("{}{head}{body}{}", fill.repeat(left), fill.repeat(margin - left))
     }
-}
-
-/// Returns the `attribute` that a field has read from `object`. Fails if it would lose its mark.
-fn require_tracked(attribute: Value, object: &Value) -> Result<Value> {
-    if tracking::active_guard().is_some_and(|guard| guard.is_hidden_in(&attribute, object)) {
-        return Err(invalid(
-            "a field reads a foreign value from an import, loop or cycler; pass the value itself",
-        ));
-    }
-    Ok(attribute)
 }
 
 /// Applies Python's `str`, `repr` or `ascii` to `value`, given the function's first letter.

@@ -4,10 +4,10 @@
 use super::arguments::Arguments;
 use super::macros::Macro;
 use super::salt::Salt;
-use super::tracking::take_items;
+use super::tracking::{active_guard, take_items};
 use super::{filters, members, rewrite, warn};
 use crate::data::values::{check_acyclic, entries_of};
-use crate::data::{Map, Range, Value, template_error, to_mutable};
+use crate::data::{Map, Range, Value, iterate, template_error, to_mutable};
 use crate::tree::BASE;
 use minijinja::value::{Kwargs, Object, ObjectRepr, Rest, ValueOrKwargs, from_args};
 use minijinja::{Environment, Error, ErrorKind, State};
@@ -16,14 +16,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// The name of a hidden template variable that holds the globals and all variables that the
 /// outermost template was given.
-pub(super) const ROOT_CONTEXT_VARIABLE: &str = "__names";
+pub(super) const ROOT_CONTEXT_VARIABLE: &str = "__sls_names";
 
 /// The names and values of template variables. A later entry shadows an earlier one of the same
 /// name. There are too few of them for a hash map to pay off.
 pub(super) type Variables = Vec<(Value, Value)>;
 
 /// The root context of a template, which resolves its variables and globals. The hidden variable
-/// `__names` refers to this object.
+/// `__sls_names` refers to this object.
 #[derive(Debug)]
 pub(super) struct RootContext {
     pub variables: Variables,
@@ -80,12 +80,7 @@ pub(super) fn register(jinja: &mut Environment<'_>) {
         }
         Ok(Value::from_object(Cycler { items, position: AtomicUsize::new(0) }))
     });
-    jinja.add_function("namespace", |mut values: Rest<Value>, named: Kwargs| {
-        values.push(named.into());
-        let attributes = [Map::value(entries_of(&values, take_items)?, /* ordered */ false)];
-        let (attributes,): (Option<ValueOrKwargs>,) = from_args(&attributes)?;
-        minijinja::functions::namespace(attributes)
-    });
+    jinja.add_function("namespace", namespace);
 
     // `ifelse` is another name for `salt['match.ifelse']`, which reads no files of an environment.
     jinja.add_function(
@@ -100,9 +95,29 @@ pub(super) fn register(jinja: &mut Environment<'_>) {
     for (name, ordered) in [("dict", false), ("odict", true)] {
         jinja.add_function(name, move |mut values: Rest<Value>, named: Kwargs| {
             values.push(named.into());
-            entries_of(&values, take_items).map(|entries| Map::value(entries, ordered))
+            entries_of(&values, take_items)
+                .map(|entries| Map::copy_of(&values[0], entries, ordered))
         });
     }
+}
+
+/// Implements `namespace`, which takes the same arguments as `dict`.
+fn namespace(Rest(mut values): Rest<Value>, named: Kwargs) -> Result<Value, Error> {
+    values.push(named.into());
+    let entries = entries_of(&values, take_items)?;
+    let arguments = [Map::value(entries.clone(), /* ordered */ false)];
+    let (attributes,): (Option<ValueOrKwargs>,) = from_args(&arguments)?;
+    let namespace = minijinja::functions::namespace(attributes)?;
+
+    // minijinja has copied the names, and a template can list them.
+    if let Some(guard) = active_guard() {
+        for name in iterate(&namespace)? {
+            if let Some((original, _)) = entries.get_key_value(&name) {
+                guard.mark_like(&name, original);
+            }
+        }
+    }
+    Ok(namespace)
 }
 
 /// Implements `joiner`, whose result returns a separator at each call but the first.

@@ -6,14 +6,15 @@
 //! nothing.
 
 use super::globals::ROOT_CONTEXT_VARIABLE;
-use super::rewrite::{self, Rewritten, Syntax};
+use super::rewrite::{self, INHERITED, Rewritten, Syntax};
 use super::{normalize_line_breaks, warn};
-use crate::data::{Value, items, python_str, template_error, tuple};
+use crate::data::{Value, items, pairs, python_str, template_error, tuple};
 use crate::error::SourceLocation;
 use crate::tree::Tree;
+use minijinja::tests::is_sameas;
 use minijinja::value::{Enumerator, Object};
 use minijinja::{Environment, Error, ErrorKind, State};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
@@ -21,9 +22,11 @@ use std::sync::Arc;
 pub(super) const ISOLATED_MARK: char = '#';
 
 /// The helper function that returns the values of [`LOCATION_VARIABLES`].
-const LOCATION: &str = "__location";
+const LOCATION: &str = "__sls_location";
+/// The helper function that returns a new value for [`INHERITED`].
+const VISIBLE: &str = "__sls_visible";
 /// The variables that a template without context gets anew.
-const LOCATION_VARIABLES: [&str; 3] = ["tplfile", "tpldir", "tpldot"];
+pub(super) const LOCATION_VARIABLES: [&str; 3] = ["tplfile", "tpldir", "tpldot"];
 /// The variable in which a loaded template lists its variables that cannot be imported.
 const PRIVATE: &str = "private__";
 
@@ -84,6 +87,7 @@ pub(super) fn register(
     jinja.add_function(rewrite::IMPORTED, |state: &mut State<'_, '_>, key: Value| {
         imports(state).modules.get(&python_str(&key)).cloned()
     });
+    jinja.add_function(VISIBLE, visible_variables);
     jinja.add_function(LOCATION, |state: &mut State<'_, '_>| {
         let Imports { file, directory, .. } = imports(state);
         let variables = location_variables(file, directory.as_deref().unwrap_or_default());
@@ -114,18 +118,53 @@ pub(super) fn location_variables(
 /// Returns the statements to put before a loaded template.
 ///
 /// minijinja always lets a template see the variables of the one that includes it. Without context,
-/// each variable is therefore reset to the value that the outermost template was given.
+/// each variable is therefore reset to the value that the outermost template was given. With
+/// context, the template gets back the variables that a macro on the way has dropped.
 fn prelude(template: &Rewritten<'_>, has_context: bool) -> String {
     let all = template.variables.iter().chain(&LOCATION_VARIABLES);
     let private: Vec<_> = all.filter(|name| !template.exports.contains(*name)).collect();
     let mut code = format!("{{% set {PRIVATE} = {private:?} %}}");
 
-    if !has_context {
+    if has_context {
+        let update = format!("{{% set {INHERITED} = {VISIBLE}() %}}");
+        let restore = |name| {
+            format!(
+                "{{% if '{name}' in {INHERITED} %}}{{% set {name} = {INHERITED}.{name} %}}\
+                 {{% endif %}}"
+            )
+        };
+        code += &format!("{{% if {INHERITED} is defined %}}{update}");
+        code.extend(template.variables.iter().map(restore));
+        if template.macro_shares_context {
+            code += &format!("{{% else %}}{update}");
+        }
+        code += "{% endif %}";
+    } else {
         let reset = |name| format!("{{% set {name} = {ROOT_CONTEXT_VARIABLE}.{name} %}}");
         code.extend(template.variables.iter().map(reset));
         code += &format!("{{% set {} = {LOCATION}() %}}", LOCATION_VARIABLES.join(","));
     }
     code
+}
+
+/// Returns a map of the variables that templates have set and that are visible here, including
+/// those in [`INHERITED`].
+fn visible_variables(state: &mut State<'_, '_>) -> Value {
+    let inherited = pairs(&state.lookup(INHERITED).unwrap_or_default());
+    let mut variables: BTreeMap<String, Value> =
+        inherited.into_iter().map(|(name, value)| (python_str(&name), value)).collect();
+
+    for name in state.known_variables() {
+        let value = state.lookup(&name).unwrap_or_default();
+        let mut globals = state.env().globals();
+        let is_global = globals.any(|(other, global)| other == name && is_sameas(&global, &value));
+        if !is_global && name != INHERITED {
+            variables.insert(name.into_owned(), value);
+        }
+    }
+
+    variables.retain(|_, value| !value.is_undefined());
+    Value::from_object(variables)
 }
 
 fn imports<'s>(state: &'s mut State<'_, '_>) -> &'s mut Imports {

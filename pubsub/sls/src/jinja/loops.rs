@@ -16,7 +16,7 @@ use std::sync::Arc;
 type Items = Box<dyn Iterator<Item = Value> + Send + Sync>;
 
 /// The variable `loop`.
-pub(super) struct Loop {
+struct Loop {
     /// The items that have not been tested yet.
     items: Mutex<Items>,
     /// A macro that prints something for each item that meets the loop's condition.
@@ -33,6 +33,8 @@ struct Progress {
     current: Option<Value>,
     /// The later items that are known to meet the condition.
     ahead: VecDeque<Value>,
+    /// Whether `ahead` has all later items.
+    has_seen_end: bool,
     /// The arguments of the last call of `loop.changed`.
     compared: Option<Vec<Value>>,
 }
@@ -72,13 +74,24 @@ pub(super) fn lookahead_of(name: &str) -> Option<usize> {
     }
 }
 
+/// Finds the later items on which the attribute `name` depends, if `subject` is the variable
+/// `loop`. Fails if the loop's condition does.
+pub(super) fn prepare_lookup(
+    state: &mut State<'_, '_>,
+    subject: &Value,
+    name: &str,
+) -> Result<(), Error> {
+    let Some(variable) = subject.downcast_object_ref::<Loop>() else { return Ok(()) };
+    variable.look_ahead(state, lookahead_of(name).unwrap_or(0))
+}
+
 /// Returns the items of `value`. Those of a foreign string are foreign.
 fn items_of(state: &mut State<'_, '_>, value: Value) -> Result<Items, Error> {
     require_defined(state, &value)?;
     Ok(if value.is_undefined() {
         Box::new(std::iter::empty())
     } else if let Some(list) = value.downcast_object::<List>() {
-        Box::new((0_usize..).map_while(move |index| list.get_value(&index.into())))
+        list.read()
     } else if let Some(generator) = value.downcast_object::<Generator>() {
         Box::new(generator.read())
     } else {
@@ -104,9 +117,9 @@ fn start(
 
 impl Loop {
     /// Finds the next `count` items, or as many as there are. Fails if the condition does.
-    pub(super) fn look_ahead(&self, state: &mut State<'_, '_>, count: usize) -> Result<(), Error> {
+    fn look_ahead(&self, state: &mut State<'_, '_>, count: usize) -> Result<(), Error> {
         while self.progress.lock().ahead.len() < count {
-            let Some(item) = self.items.lock().next() else { break };
+            let Some(item) = self.next_untested() else { break };
             let is_match = match &self.test {
                 Some(test) => test.call(state, std::slice::from_ref(&item))?.is_true(),
                 None => true,
@@ -114,6 +127,25 @@ impl Loop {
             self.progress.lock().ahead.extend(is_match.then_some(item));
         }
         Ok(())
+    }
+
+    /// Does the same as [`Self::look_ahead`] without testing a condition, which needs a [`State`].
+    /// Returns whether that was enough.
+    fn try_look_ahead(&self, count: usize) -> bool {
+        while self.progress.lock().ahead.len() < count {
+            if self.test.is_some() {
+                return self.progress.lock().has_seen_end;
+            }
+            let Some(item) = self.next_untested() else { break };
+            self.progress.lock().ahead.push_back(item);
+        }
+        true
+    }
+
+    fn next_untested(&self) -> Option<Value> {
+        let item = self.items.lock().next();
+        self.progress.lock().has_seen_end = item.is_none();
+        item
     }
 
     /// Begins the next pass, and returns whether it has an item.
@@ -148,11 +180,19 @@ impl Object for Loop {
         ObjectRepr::Plain
     }
 
-    /// Returns an attribute. [`super::members`] has looked ahead as far as it needs.
+    /// Returns an attribute. Most lookups have called [`prepare_lookup`], but a subscript such as
+    /// `loop[name]` has not.
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let name = key.as_str()?;
+        if !self.try_look_ahead(lookahead_of(name).unwrap_or(0)) {
+            let message =
+                format!("a loop with `if` cannot look up '{name}' indirectly; write `loop.{name}`");
+            return Some(template_error(message).into());
+        }
+
         let Progress { index, previous, current, ahead, .. } = &*self.progress.lock();
         let depth = self.level.as_ref().map_or(0, |level| level.depth);
-        Some(match key.as_str()? {
+        Some(match name {
             "__current" => current.clone()?,
             "index" => (*index).into(),
             "index0" => index.checked_sub(1)?.into(),

@@ -1,8 +1,7 @@
 //! Passes arguments to macros by Jinja2's rules, and marks the foreign parts of their output.
 
-use super::arguments::Arguments;
 use super::{rewrite, tracking};
-use crate::data::{Value, items, map_of, python_str, template_error, to_mutable, tuple};
+use crate::data::{Value, items, map_of, pairs, python_str, template_error, to_mutable, tuple};
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
 use std::fmt;
@@ -44,13 +43,17 @@ impl Macro {
 
     /// Returns one value for each parameter of the rewritten macro. Fails for a surplus argument.
     fn bind(&self, values: &[Value]) -> Result<Vec<Value>, Error> {
-        let Arguments { positional, mut keywords, .. } = Arguments::from_values(values);
+        // The names of the keywords stay values, because a copy of a foreign name has no mark.
+        let mut positional = values.to_vec();
+        let mut keywords = pairs(&positional.pop_if(|last| last.is_kwargs()).unwrap_or_default());
         for (name, value) in &mut keywords {
-            *value = if name == "caller" { Self::wrap(value.clone()) } else { to_mutable(value) };
+            let is_caller = name.as_str() == Some("caller");
+            *value = if is_caller { Self::wrap(value.clone()) } else { to_mutable(value) };
         }
+
         let mut positional = positional.iter().map(to_mutable);
         let mut take = |name: &str| {
-            let index = keywords.iter().position(|(keyword, _)| keyword == name)?;
+            let index = keywords.iter().position(|(keyword, _)| keyword.as_str() == Some(name))?;
             Some(keywords.remove(index).1)
         };
 

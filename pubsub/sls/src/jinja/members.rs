@@ -3,7 +3,7 @@
 //! Templates test `x.items is defined` to learn the type of `x`. As in Jinja2, `x.name` prefers a
 //! method to a key, and `x['name']` prefers the key.
 
-use super::loops::{self, Loop};
+use super::loops;
 use super::warn;
 use crate::data::values::MAP_METHODS;
 use crate::data::{Map, Value, ValueKind, get, map_of};
@@ -52,9 +52,7 @@ pub(super) fn prepare(
     name: &str,
     is_attribute: bool,
 ) -> Result<Value, Error> {
-    if let Some(variable) = subject.downcast_object_ref::<Loop>() {
-        variable.look_ahead(state, loops::lookahead_of(name).unwrap_or(0))?;
-    }
+    loops::prepare_lookup(state, &subject, name)?;
     let Some(method) = bound_method(&subject, name) else { return Ok(subject) };
 
     if get(&subject, name).is_some() {

@@ -3,7 +3,8 @@
 //! When a filter, method or slice transforms a secret, the result must be masked too.
 
 use super::{current_host, current_renderer, environment, methods, rewrite, tracking};
-use crate::data::{Generator, Value, map_of, to_mutable};
+use crate::data::values::MAP_METHODS;
+use crate::data::{Generator, Value, ValueKind, map_of, to_mutable};
 use crate::error::ErrorKind;
 use crate::guard::Guard;
 use minijinja::value::{Kwargs, Rest};
@@ -35,6 +36,12 @@ pub(super) fn register(jinja: &mut Environment<'static>) {
     // Python's methods and slices all go through this callback, which tracks their results.
     jinja.set_unknown_method_callback(|state, value, method, values| {
         super::require_defined(state, value)?;
+
+        // minijinja goes on to call a macro that the map holds, whose generators must stay unread.
+        let is_method_of_maps = method == rewrite::SLICE || MAP_METHODS.contains(&method);
+        if value.kind() == ValueKind::Map && !is_method_of_maps {
+            return Err(minijinja::ErrorKind::UnknownMethod.into());
+        }
 
         // The subject may be a character from a subscript. A separator is usually the author's, so
         // the rewrite marks one that is not.

@@ -7,13 +7,19 @@
 use super::{current_renderer, rewrite, warning};
 use crate::data::python::printed;
 use crate::data::values::TAKE_ITEMS;
-use crate::data::{Generator, Value, ValueKind, items, iterate, list_of, python_str};
+use crate::data::{
+    Generator, Value, ValueKind, items, iterate, list_of, python_str, template_error,
+};
 use crate::guard::Guard;
 use minijinja::value::{Kwargs, Rest};
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, State};
 
 /// The filters that parse a text, and mark their results themselves.
 const PARSERS: [&str; 2] = ["load_yaml", "load_json"];
+
+/// The filters that can pass their keywords on to a method which stores them, such as `update`. On
+/// the way, the names are copied without their marks.
+const FORWARDING: [&str; 2] = ["map", "method_call"];
 
 /// The filters whose lists are a [`Generator`] in Salt.
 pub(super) const GENERATORS: [&str; 16] = [
@@ -99,6 +105,18 @@ pub(super) fn take_items(value: &Value) -> Result<Vec<Value>, Error> {
     iterate(&with_guard(Generator::exhaust(value), Guard::characters))
 }
 
+/// Returns the `attribute` that a filter or a format has read from `object`. Fails if it is foreign
+/// and [`derive()`] cannot see it, because the result would have no mark.
+pub(super) fn require_tracked(attribute: Value, object: &Value) -> Result<Value, Error> {
+    if active_guard().is_some_and(|guard| guard.is_hidden_in(&attribute, object)) {
+        return Err(template_error(
+            "a filter or format reads a foreign value from an import, loop or cycler; pass the \
+             value itself",
+        ));
+    }
+    Ok(attribute)
+}
+
 /// Runs the filter or method `name` on `inputs` by calling `run`, and marks its result. `run` may
 /// be called again with other inputs.
 pub(super) fn derive(
@@ -126,8 +144,12 @@ fn apply_filter(
     Rest(mut inputs): Rest<Value>,
     named: Kwargs,
 ) -> Result<Value, Error> {
-    // Read generators here, because the filter itself may run twice.
     inputs.insert(0, subject);
+    let keywords = named.args().next().is_some().then(|| Value::from(named.clone()));
+    let lazy_filter = GENERATORS.into_iter().find(|filter| *filter == name);
+    let sources = lazy_filter.map(|_| Generator::sources_in(inputs.iter().chain(&keywords)));
+
+    // Read generators here, because the filter itself may run twice.
     for input in &mut inputs {
         let Some(generator) = input.downcast_object::<Generator>() else { continue };
         match name {
@@ -139,9 +161,11 @@ fn apply_filter(
             _ => *input = Generator::exhaust(input),
         }
     }
-    if named.args().next().is_some() {
-        let entries = crate::data::pairs(&named.into()).into_iter();
-        inputs.push(Kwargs::from_iter(entries.map(|(key, value)| (key.to_string(), value))).into());
+    if let Some(keywords) = keywords {
+        if FORWARDING.contains(&name) {
+            reject_foreign_names(name, &keywords)?;
+        }
+        inputs.push(keywords);
     }
 
     let mut run = |inputs: &[Value]| {
@@ -155,8 +179,22 @@ fn apply_filter(
     let result = if PARSERS.contains(&name) { run(&inputs) } else { derive(name, inputs, run) }?;
 
     let is_list = matches!(result.kind(), ValueKind::Seq | ValueKind::Iterable);
-    Ok(match GENERATORS.into_iter().find(|filter| is_list && *filter == name) {
-        Some(filter) => Generator::value(items(&result), filter, warning::destination()),
+    Ok(match lazy_filter.zip(sources).filter(|_| is_list) {
+        Some((filter, sources)) => {
+            Generator::value(items(&result), sources, filter, warning::destination())
+        }
         None => result,
     })
+}
+
+/// Fails if the name of one of the `keywords` of `filter` is foreign.
+fn reject_foreign_names(filter: &str, keywords: &Value) -> Result<(), Error> {
+    let Some(guard) = active_guard() else { return Ok(()) };
+    if iterate(keywords)?.iter().any(|name| guard.source_in(name).is_some()) {
+        return Err(template_error(format!(
+            "the filter {filter} gets the keys of a foreign map as keywords; pass the map without \
+             `**`, or call the method directly"
+        )));
+    }
+    Ok(())
 }

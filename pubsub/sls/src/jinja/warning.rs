@@ -28,7 +28,7 @@ pub(super) fn is_possible(word: &str, is_called: bool) -> bool {
     if members::is_method(word) {
         return !is_called;
     }
-    matches!(word, "salt" | "opts" | "tplpath" | "ifelse" | "include" | "extends")
+    matches!(word, "salt" | "opts" | "tplpath" | "ifelse" | "include" | "extends" | "yaml")
         || word.starts_with("import")
         || tracking::GENERATORS.contains(&word)
 }

@@ -25,11 +25,17 @@ fn a_tolerated_mistake_has_one_warning_with_its_file_and_line() {
             "{% set g = [pillar.password]|map('upper') %}\n{% do g|list, g|list %}",
             "a.sls:1: the result of the filter map is read twice",
         ),
+        (
+            "{% set done = [] %}\n{% for i in [1, 1, 2]|reject('in', done)|map('int') %}\
+             {% do done.append(i) %}{% endfor %}",
+            "a.sls:2: the result of the filter map ignores a later change",
+        ),
         ("\na: {{ [1]|reverse }}", "a.sls:2: the result of the filter reverse is printed"),
         (
             "{% if 0 %}\n{% elif {'update': 0}.update %}{% endif %}",
             "a.sls:2: as in Salt, `.update`",
         ),
+        ("\na: {{ {'b': pillar.keys()}|yaml }}", "a.sls:2: the filter yaml writes the result of"),
         ("\na: {{ pillar.password.lower }}", "a.sls:2: the method lower is printed"),
         ("\na: {{ salt['config.get']('pki_dir') }}", "a.sls:2: Salt's option 'pki_dir'"),
         ("{% import 'lib' as lib %}", "lib:3: Salt's option 'sock_dir'"),

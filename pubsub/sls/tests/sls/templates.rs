@@ -3,7 +3,7 @@
 
 use crate::renderer;
 use saltern_sls::BASE;
-use saltern_sls::data::Value;
+use saltern_sls::data::{Value, load};
 
 /// Checks that each Jinja expression fails with an error that contains the text next to it.
 fn check_errors(cases: &[(&str, &str)]) {
@@ -18,6 +18,15 @@ fn check_errors(cases: &[(&str, &str)]) {
     }
 }
 
+/// Checks that each template renders to the text next to it, in a tree of `files`.
+fn check_texts(files: &[(&str, &str)], cases: &[(&str, &str)]) {
+    let renderer = renderer(files);
+    for (source, expected) in cases {
+        let text = renderer.render_text(BASE, source, &Value::UNDEFINED);
+        assert_eq!(text.as_deref(), Ok(*expected), "{source}");
+    }
+}
+
 #[test]
 fn time_and_randomness_come_from_the_host_and_an_include_leaks_no_variables() {
     let renderer = renderer(&[("sets", "{% set x = 2 %}")]);
@@ -28,6 +37,40 @@ fn time_and_randomness_come_from_the_host_and_an_include_leaks_no_variables() {
     ] {
         assert_eq!(renderer.render_text(BASE, source, &Value::UNDEFINED).as_deref(), Ok(expected));
     }
+}
+
+#[test]
+fn an_imported_macro_passes_on_the_directory_of_its_own_file() {
+    let renderer = renderer(&[
+        ("app/init.sls", "{% from 'db/macros' import root %}a: {{ root() }}"),
+        ("db/macros", "{% macro root() %}{% include 'db/part' %}{% endmacro %}"),
+        ("db/part", "{{ tpldir }}"),
+    ]);
+
+    let document = renderer.render_sls(BASE, "app", &Value::UNDEFINED).unwrap().unwrap();
+
+    assert_eq!(document.data.get_attr("a").unwrap().as_str(), Some("db"));
+}
+
+#[test]
+fn the_context_reaches_an_include_through_a_macro_and_ends_at_without_context() {
+    let files = [
+        ("show", "{{ w | default('u') }}"),
+        ("outer", "{% include 'show' %}"),
+        ("k", "{% macro k() %}{% include 'outer' %}{% endmacro %}"),
+        ("j", "{% macro j() %}{% from 'k' import k with context %}{{ k() }}{% endmacro %}"),
+        ("own", "{% macro k(w) %}{% include 'show' %}{% endmacro %}"),
+    ];
+    check_texts(
+        &files,
+        &[
+            ("{% set w = 3 %}{% from 'k' import k with context %}{{ k() }}", "3"),
+            ("{% set w = 3 %}{% from 'j' import j with context %}{{ j() }}", "3"),
+            ("{% set w = 3 %}{% from 'own' import k with context %}{{ k(4) }}", "4"),
+            ("{% set w = 3 %}{% from 'k' import k %}{{ k() }}", "u"),
+            ("{% set w = 3 %}{% include 'outer' without context %}", "u"),
+        ],
+    );
 }
 
 #[test]
@@ -177,6 +220,82 @@ fn the_filters_for_xml_networks_files_and_random_values_reject_invalid_input() {
         ("[1]|random_sample(2)", "the size of random_sample must be from 0 to the number of items"),
         ("'a'|random_hash", "the filter random_hash needs a non-negative integer"),
     ]);
+}
+
+#[test]
+fn an_option_with_its_default_is_found_by_traverse_and_in_a_copy() {
+    check_texts(
+        &[],
+        &[
+            ("{{ opts | traverse('hash_type', 'missing') }}", "sha256"),
+            ("{{ opts | traverse(['hash_type'], 'missing') }}", "sha256"),
+            ("{{ opts.copy().hash_type }} {{ dict(opts, a=1).get('hash_type') }}", "sha256 sha256"),
+        ],
+    );
+}
+
+#[test]
+fn a_view_follows_its_map_and_cannot_make_it_cyclic() {
+    check_texts(
+        &[],
+        &[
+            (
+                "{% set d = {'a': 1, 'b': 2} %}\
+             {% for k, v in d.items() %}{% do d.update(b=5) %}{{ v }}{% endfor %}",
+                "15",
+            ),
+            ("{% set d = {} %}{% do d.update(a=d.keys()) %}{{ d.a | list }}", "['a']"),
+        ],
+    );
+
+    check_errors(&[
+        ("pillar.update(a=[pillar.values()])", "cannot contain itself"),
+        ("pillar.update({pillar.keys(): 1})", "cannot be the key"),
+        ("pillar.setdefault((pillar.items(), 1))", "cannot be the key"),
+    ]);
+}
+
+#[test]
+fn an_indirect_attribute_of_a_loop_is_right_or_an_error() {
+    let body = "{{ loop | attr('revindex') }}{{ '{0.length}'.format(loop) }}";
+    for head in ["{% for a in 'ab' %}", "{% for a in 'acb' if a != 'c' %}"] {
+        let source = format!("{head}{body} {{% endfor %}}");
+        check_texts(&[], &[(&source, "22 12 ")]);
+    }
+    check_texts(&[], &[("{% for a in 'ab' %}{{ loop['la' ~ 'st'] }}{% endfor %}", "FalseTrue")]);
+
+    for lookup in ["loop['la' ~ 'st']", "[loop] | join(attribute='last')"] {
+        let source = format!("{{% for a in 'ab' if a %}}{{{{ {lookup} }}}}{{% endfor %}}");
+        let result = renderer(&[]).render_text(BASE, &source, &Value::UNDEFINED);
+        assert!(result.is_err(), "{lookup}: {result:?}");
+    }
+}
+
+#[test]
+fn a_macro_in_a_map_gets_an_unread_generator() {
+    let source = "{% macro f(items) %}{{ items | list }}{% endmacro %}\
+                  {{ {'f': f}.f([0, 1] | select) }}{{ namespace(f=f).f([2] | select) }}";
+    check_texts(&[], &[(source, "[1][2]")]);
+}
+
+#[test]
+fn the_authors_variables_may_begin_with_two_underscores() {
+    let source = "{% set __key, __name, __test, __template = 'abcd' %}{% import 'lib' as lib %}\
+                  {% for a in [1] %}{{ loop.index ~ __key ~ __name ~ __test }}{% endfor %}";
+    check_texts(&[("lib", "")], &[(source, "1abc")]);
+}
+
+#[test]
+fn a_block_scalar_keeps_a_final_line_separator() {
+    for (text, expected) in [
+        ("|\n x", "x"),
+        ("|\n x\u{2028}", "x\u{2028}"),
+        ("|+\n x\u{2028}", "x\u{2028}"),
+        ("|\n x\u{2029}", "x\u{2029}"),
+    ] {
+        let value = load(text, /* ordered */ false).unwrap();
+        assert_eq!(value.as_str(), Some(expected), "{text:?}");
+    }
 }
 
 #[test]

@@ -8,10 +8,10 @@ use super::maps::require_pairs;
 use super::{Arguments, Result};
 use crate::data::values::sort;
 use crate::data::{
-    List, Map, Value, iterate, list_of, python_str, template_error, to_mutable, tuple,
+    List, Map, Value, ValueKind, iterate, list_of, python_str, template_error, to_mutable, tuple,
 };
 use crate::jinja::arguments::KEYWORD_ONLY;
-use crate::jinja::{members, operators, require_defined};
+use crate::jinja::{loops, members, operators, require_defined, tracking};
 use minijinja::value::{Enumerator, Kwargs, Object, ObjectRepr, Rest};
 use minijinja::{Environment, State};
 use std::sync::Arc;
@@ -61,7 +61,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 
     // Unlike a dot, `attr` never finds the key of a dictionary.
-    environment.add_filter("attr", |value: Value, name: Value| {
+    environment.add_filter("attr", |state: &mut State<'_, '_>, value: Value, name: Value| {
+        loops::prepare_lookup(state, &value, &python_str(&name))?;
         match members::bound_method(&value, &python_str(&name)) {
             Some(method) => Ok(method),
             None if value.downcast_object_ref::<Map>().is_some() => Ok(Value::UNDEFINED),
@@ -71,8 +72,16 @@ pub(super) fn register(environment: &mut Environment<'_>) {
 }
 
 /// Returns the value in `item` at a `path` such as `users.0.name`. It is undefined if it is
-/// missing.
-pub(super) fn attribute_of(item: &Value, path: &Value) -> Value {
+/// missing. Fails if it comes from a foreign value that would lose its mark.
+pub(super) fn attribute_of(item: &Value, path: &Value) -> Result {
+    let Some(path) = path.as_str() else { return Ok(compared_attribute_of(item, path)) };
+    path.split('.').try_fold(item.clone(), |outer, key| {
+        tracking::require_tracked(item_of(&outer, key), &outer)
+    })
+}
+
+/// Returns the same as [`attribute_of`], for a filter that only compares or tests the value.
+pub(super) fn compared_attribute_of(item: &Value, path: &Value) -> Value {
     match path.as_str() {
         Some(path) => path.split('.').fold(item.clone(), |outer, key| item_of(&outer, key)),
         None if path.is_none() => item.clone(),
@@ -87,7 +96,10 @@ pub(in crate::jinja) fn item_of(container: &Value, key: &str) -> Value {
         return Value::UNDEFINED;
     }
     let key = key.parse::<usize>().map_or_else(|_| Value::from(key), Value::from);
-    container.get_item(&key).unwrap_or_default()
+
+    // An invalid value holds an error, which would be printed instead of raised.
+    let found = container.get_item(&key).ok();
+    found.filter(|found| found.kind() != ValueKind::Invalid).unwrap_or_default()
 }
 
 fn add_items_filter(environment: &mut Environment<'_>, name: &'static str, apply: ItemsFilter) {
@@ -143,13 +155,18 @@ fn group(_: &mut State<'_, '_>, mut items: Vec<Value>, arguments: &Arguments) ->
     let path = arguments.required(0, "attribute")?;
     let default = arguments.given(1, "default");
     let case_sensitive = arguments.flag(2, "case_sensitive", false);
-    let grouper = |item: &Value| or_default(attribute_of(item, &path), default.as_ref());
-    let key = |item: &Value| sort_key(&grouper(item), case_sensitive);
+    let key = |item: &Value| {
+        sort_key(&or_default(compared_attribute_of(item, &path), default.as_ref()), case_sensitive)
+    };
 
     sort(&mut items, key, /* reverse */ false)?;
-    Ok(list_of(items.chunk_by(|a, b| key(a) == key(b)).map(|members| {
-        Value::from_object(Group([grouper(&members[0]), List::value(members.to_vec())]))
-    })))
+
+    let mut groups = Vec::new();
+    for members in items.chunk_by(|a, b| key(a) == key(b)) {
+        let grouper = or_default(attribute_of(&members[0], &path)?, default.as_ref());
+        groups.push(Value::from_object(Group([grouper, List::value(members.to_vec())])));
+    }
+    Ok(List::value(groups))
 }
 
 fn sum(state: &mut State<'_, '_>, items: Vec<Value>, arguments: &Arguments) -> Result {
@@ -157,15 +174,15 @@ fn sum(state: &mut State<'_, '_>, items: Vec<Value>, arguments: &Arguments) -> R
     let start = arguments.get(1, "start").unwrap_or_else(|| 0.into());
     items
         .iter()
-        .try_fold(start, |total, item| operators::add(state, total, attribute_of(item, &path)))
+        .try_fold(start, |total, item| operators::add(state, total, attribute_of(item, &path)?))
 }
 
 fn map(state: &mut State<'_, '_>, items: Vec<Value>, arguments: &Arguments) -> Result {
     let Some(filter) = arguments.positional.first().map(python_str) else {
         let path = arguments.required(KEYWORD_ONLY, "attribute")?;
         let default = arguments.given(KEYWORD_ONLY, "default");
-        let found = items.iter().map(|item| attribute_of(item, &path));
-        return Ok(list_of(found.map(|value| or_default(value, default.as_ref()))));
+        let find = |item| Ok(or_default(attribute_of(item, &path)?, default.as_ref()));
+        return items.iter().map(find).collect::<Result<_>>().map(List::value);
     };
 
     let options = arguments.forward(1);
@@ -193,7 +210,7 @@ fn select(
 
     let mut chosen = Vec::new();
     for item in items {
-        let subject = attribute_of(&item, &path);
+        let subject = compared_attribute_of(&item, &path);
         let passes = match &test {
             Some(test) => state.perform_test(test, &[&[subject], &options[..]].concat())?,
             None => require_defined(state, &subject).map(|()| subject.is_true())?,

@@ -1,6 +1,6 @@
 //! Filters for lists.
 
-use super::items::attribute_of;
+use super::items::{attribute_of, compared_attribute_of};
 use super::maps::require_pairs;
 use super::{Arguments, Result, add_filter, add_wrapped_filter, escape_html, is_list};
 use crate::data::values::sort;
@@ -80,7 +80,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             [] => sort_key(item, case_sensitive),
             names => names
                 .iter()
-                .map(|name| sort_key(&attribute_of(item, name), case_sensitive))
+                .map(|name| sort_key(&compared_attribute_of(item, name), case_sensitive))
                 .collect(),
         };
 
@@ -118,7 +118,8 @@ pub(super) fn iterate_all(value: &Value, arguments: &Arguments) -> Result<Vec<Ve
 fn join(state: &mut State<'_, '_>, value: Value, arguments: &Arguments) -> Result {
     let separator = arguments.get(0, "d").unwrap_or_else(|| "".into());
     let path = Value::from(arguments.get(1, "attribute"));
-    let parts: Vec<Value> = iterate(&value)?.iter().map(|item| attribute_of(item, &path)).collect();
+    let items = iterate(&value)?;
+    let parts = items.iter().map(|item| attribute_of(item, &path)).collect::<Result<Vec<_>>>()?;
 
     let is_safe =
         tracking::is_escaping(state) && parts.iter().chain([&separator]).any(Value::is_safe);

@@ -28,8 +28,8 @@ use super::tracking;
 use crate::data::python::{JsonStyle, format_number, json_dumps};
 use crate::data::values::is_list;
 use crate::data::{
-    Value, ValueKind, YamlStyle, dump, from_json, iterate, list_of, load, lookup_path, map_of,
-    python_str, template_error, to_mutable,
+    List, Range, Value, ValueKind, YamlStyle, dump, from_json, iterate, list_of, load, lookup_path,
+    map_of, pairs, python_str, template_error, to_mutable,
 };
 use crate::guard::{Guard, ParseError};
 use minijinja::value::{Kwargs, Rest};
@@ -156,7 +156,14 @@ fn add_data_filters(environment: &mut Environment<'_>) {
     });
 
     add_filter(environment, &["yaml"], |value, arguments| {
-        to_yaml(&value, arguments.get(0, "flow_style").unwrap_or_else(|| true.into()))
+        let text = to_yaml(&value, arguments.get(0, "flow_style").unwrap_or_else(|| true.into()))?;
+        if has_view_or_range(&value) {
+            super::warn(
+                "the filter yaml writes the result of keys(), values(), items() or range() as a \
+                 list, whereas Salt writes NULL; add `| list`",
+            );
+        }
+        Ok(text)
     });
 
     // `dict_to_sls_yaml_params` writes a map as the arguments of a state: a list of one-entry maps.
@@ -233,12 +240,23 @@ fn add_data_filters(environment: &mut Environment<'_>) {
     add_filter(environment, &["traverse"], |value, arguments| {
         let delimiter = arguments.delimiter(2);
         let key = arguments.get(0, "key").unwrap_or_default();
+        let mut root = value.clone();
         if let Some(map) = value.downcast_object_ref::<crate::data::Map>() {
-            let first = key.as_str().and_then(|path| path.split(&delimiter).next());
-            map.report_read(first.map(Value::from).as_ref());
+            let first = match key.as_str() {
+                Some(path) => path.split(&delimiter).next().map(Value::from),
+                None => crate::data::items(&key).into_iter().next(),
+            };
+            map.report_read(first.as_ref());
+
+            // `opts` gets some of its values only when they are read.
+            if let Some(first) = first
+                && let Some(entry) = map.read(&first).transpose()?
+            {
+                root = map_of([(first, entry)]);
+            }
         }
 
-        let found = lookup_path(&value, &key, &delimiter);
+        let found = lookup_path(&root, &key, &delimiter);
         Ok(found.or(arguments.get(1, "default")).into())
     });
 
@@ -263,6 +281,17 @@ fn json_indent(arguments: &Arguments, position: usize) -> Result<Option<usize>> 
         template_error("the argument 'indent' of json and tojson must be a number of spaces")
     })?;
     Ok(Some(usize::try_from(spaces).unwrap_or(0)))
+}
+
+/// Returns whether `value` is or contains a view of a map, or a range.
+fn has_view_or_range(value: &Value) -> bool {
+    let is_view = value.downcast_object_ref::<List>().is_some_and(List::is_view);
+    match value.kind() {
+        _ if is_view || value.downcast_object_ref::<Range>().is_some() => true,
+        ValueKind::Map => pairs(value).iter().any(|(_, inner)| has_view_or_range(inner)),
+        ValueKind::Seq => iterate(value).unwrap_or_default().iter().any(has_view_or_range),
+        _ => false,
+    }
 }
 
 /// Writes `value` as YAML. A `flow_style` of none uses brackets only for the lists and maps that

@@ -10,6 +10,9 @@
 //!   {{ 'a' + b|upper }}    becomes    {{ "a"|__add(b|__filter("upper",)) }}
 //! ```
 //!
+//! Helper functions and the rewrite's own variables share their scope with the author's variables.
+//! Their names therefore begin with `__sls_`.
+//!
 //! The result has the default delimiters and no whitespace control. Every text and every tag stays
 //! on its line, so that errors name the right one.
 
@@ -30,13 +33,13 @@ pub(super) const ITERABLE: &str = "__iterable";
 /// The helper filter that creates the variable `loop`, and repeats it without end.
 pub(super) const LOOP: &str = "__loop";
 /// The helper function that runs the outermost level of a recursive loop.
-pub(super) const RECURSIVE: &str = "__recursive";
+pub(super) const RECURSIVE: &str = "__sls_recursive";
 /// The helper filter that returns the items of a value for several variables or arguments.
 pub(super) const UNPACK: &str = "__unpack";
 /// The helper filter that rejects an assignment that would make a namespace contain itself.
 pub(super) const ACYCLIC: &str = "__acyclic";
 /// The helper function that parses text for tags such as `import_yaml` and `load_json`.
-pub(super) const LOAD: &str = "__load";
+pub(super) const LOAD: &str = "__sls_load";
 /// The helper filter that implements `+`.
 pub(super) const ADD: &str = "__add";
 /// The helper filter that implements `%`.
@@ -46,11 +49,11 @@ pub(super) const COMPARE: &str = "__compare";
 /// The helper filter that prepares a value for the lookup of an attribute that may be a method.
 pub(super) const MEMBER: &str = "__member";
 /// The helper function that turns the name in an import into the name of a template.
-pub(super) const TEMPLATE: &str = "__template";
+pub(super) const TEMPLATE: &str = "__sls_template";
 /// The helper function that stores an imported template under a key.
-pub(super) const REMEMBER: &str = "__remember";
+pub(super) const REMEMBER: &str = "__sls_remember";
 /// The helper function that returns what [`REMEMBER`] has stored.
-pub(super) const IMPORTED: &str = "__imported";
+pub(super) const IMPORTED: &str = "__sls_imported";
 /// The helper filter that wraps a macro, so that it takes its arguments as in Jinja2.
 pub(super) const MACRO: &str = "__macro";
 /// The helper method that implements slices.
@@ -66,15 +69,18 @@ pub(super) const RESTORE: &str = "__restore";
 /// The helper filter that marks a character which a subscript has taken from a foreign string.
 pub(super) const ITEM: &str = "__item";
 /// The helper function that sets the line for warnings.
-pub(super) const AT_LINE: &str = "__at_line";
+pub(super) const AT_LINE: &str = "__sls_at_line";
 /// The function `secret`. Only a call finds it, because Salt's templates use that name freely.
-pub(super) const SECRET: &str = "__secret";
+pub(super) const SECRET: &str = "__sls_secret";
 
 /// The variable that holds an imported template while names are taken from it.
-pub(super) const MODULE: &str = "__module";
+pub(super) const MODULE: &str = "__sls_module";
+/// The variable that holds a map of the variables which a template has got from its importer. It
+/// carries them through a macro, which keeps only those that its own template mentions.
+pub(super) const INHERITED: &str = "__sls_inherited";
 /// The parameter of each macro that tells which of the parameters before it got no argument. Those
 /// after it are the ones that the macro has without declaring them, such as `kwargs`.
-pub(super) const MISSING: &str = "__missing";
+pub(super) const MISSING: &str = "__sls_missing";
 
 /// The variables to which minijinja gives a meaning of its own, and their names after the rewrite.
 pub(super) const RENAMED: [(&str, &str); 2] = [("loop", "loop__"), ("caller", "caller__")];
@@ -95,6 +101,8 @@ pub(super) struct Rewritten<'a> {
     pub variables: BTreeSet<&'a str>,
     /// The variables that other templates can import from it.
     pub exports: BTreeSet<&'a str>,
+    /// Whether a macro gives its context to another template, and so needs [`INHERITED`].
+    pub macro_shares_context: bool,
 }
 
 /// A use of variables by a template.
@@ -124,6 +132,7 @@ struct Parser<'a> {
     scopes: Vec<statements::Scope<'a>>,
     /// Whether the template may have a `block` tag.
     has_blocks: bool,
+    macro_shares_context: bool,
 }
 
 /// Rewrites the template `source`, which begins at `first_line` of its file and has only `\n` as
@@ -143,7 +152,12 @@ pub(super) fn rewrite<'a>(
         ..Parser::default()
     };
     let source = parser.body(&[])?;
-    Ok(Rewritten { source, variables: parser.variables_since(0), exports: parser.exports })
+    Ok(Rewritten {
+        source,
+        variables: parser.variables_since(0),
+        exports: parser.exports,
+        macro_shares_context: parser.macro_shares_context,
+    })
 }
 
 /// Returns the name that the author gave to the variable which is called `name` after the rewrite.

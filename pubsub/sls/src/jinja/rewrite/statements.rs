@@ -4,10 +4,11 @@
 //! tag.
 
 use super::{
-    ACYCLIC, AT_LINE, Access, IMPORTED, ITERABLE, LOAD, LOOP, MACRO, MISSING, MODULE, MUTABLE,
-    Parser, RECURSIVE, REMEMBER, RESTORE, Result, TEMPLATE, TokenKind, UNPACK, renamed,
+    ACYCLIC, AT_LINE, Access, IMPORTED, INHERITED, ITERABLE, LOAD, LOOP, MACRO, MISSING, MODULE,
+    MUTABLE, Parser, RECURSIVE, REMEMBER, RESTORE, Result, TEMPLATE, TokenKind, UNPACK, renamed,
 };
 use crate::jinja::globals::ROOT_CONTEXT_VARIABLE;
+use crate::jinja::imports::LOCATION_VARIABLES;
 use crate::jinja::warning;
 use std::collections::BTreeSet;
 
@@ -95,11 +96,11 @@ impl<'a> Parser<'a> {
                     // Carry on with a jump that the statement may have begun: see `Self::jump`.
                     match self.scopes.last().filter(|scope| scope.jumps > jumps_before) {
                         Some(scope) if scope.kind == ScopeKind::Loop => {
-                            code += &only_if("'break' in __jump", &tag!("break"));
-                            code += &only_if("__jump", &tag!("continue"));
+                            code += &only_if("'break' in __sls_jump", &tag!("break"));
+                            code += &only_if("__sls_jump", &tag!("continue"));
                         }
                         Some(_) => {
-                            code += &tag!("if not __jump");
+                            code += &tag!("if not __sls_jump");
                             closing_tags += &tag!("endif");
                         }
                         None => {}
@@ -168,7 +169,7 @@ impl<'a> Parser<'a> {
 
         self.exports.extend(variables);
         let kept = variables.iter().filter(|_| self.has_blocks);
-        kept.map(|name| tag!("set __top_{name} = {name}")).collect()
+        kept.map(|name| tag!("set __sls_top_{name} = {name}")).collect()
     }
 
     fn statement(&mut self) -> Result {
@@ -220,6 +221,28 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Rewrites `for`. In outline, `for a in b if c` becomes:
+    ///
+    /// ```text
+    /// {% for __sls_next in b|__iterable %}
+    ///   {% set a = __sls_next %}{% if c %}…{% endif %}
+    /// {% endfor %}
+    /// ```
+    ///
+    /// If the body uses `loop`, minijinja only repeats that variable, which finds the items:
+    ///
+    /// ```text
+    /// {% macro __sls_test(__sls_next) %}
+    ///   {% set a = __sls_next %}{% if c %}1{% endif %}
+    /// {% endmacro %}
+    /// {% for loop__ in b|__loop(__sls_test, none) %}
+    ///   {% if not loop__.__advance() %}{% break %}{% endif %}
+    ///   {% set a = loop__.__current %}…
+    /// {% endfor %}
+    /// ```
+    ///
+    /// A recursive loop puts this into a `call` block, which `loop()` runs again. The block's
+    /// parameters `__sls_items` and `__sls_level` take the places of `b` and `none`.
     fn for_loop(&mut self) -> Result {
         let start = self.accesses.len();
         let target = self.target()?;
@@ -238,7 +261,7 @@ impl<'a> Parser<'a> {
         let mut code = String::new();
         let mut otherwise = String::new();
         if self.advance().text == "else" {
-            let passes = format!("__passes{start}");
+            let passes = format!("__sls_passes{start}");
             code += &tag!("set {passes} = []|{MUTABLE}");
             body += &evaluate(&format!("{passes} or {passes}.append(1)"));
             let branch = self.scope(ScopeKind::Plain, Vec::new(), "endfor")?;
@@ -248,16 +271,16 @@ impl<'a> Parser<'a> {
         // minijinja would test the condition for all items before the first pass. If `loop` has to
         // look ahead, it gets the condition as a macro that prints something for each match.
         let (items, level) =
-            if is_recursive { ("__items", "__level") } else { (&*iterable, "none") };
+            if is_recursive { ("__sls_items", "__sls_level") } else { (&*iterable, "none") };
         if needs_variable {
             let mut inner = match &condition {
                 Some(condition) => {
-                    let test = target.assign("__next") + &only_if(condition, "1");
-                    tag!("macro __test(__next)") + &test + &tag!("endmacro")
+                    let test = target.assign("__sls_next") + &only_if(condition, "1");
+                    tag!("macro __sls_test(__sls_next)") + &test + &tag!("endmacro")
                 }
-                None => tag!("set __test = none"),
+                None => tag!("set __sls_test = none"),
             };
-            inner += &tag!("for {variable} in {items}|{LOOP}(__test, {level})");
+            inner += &tag!("for {variable} in {items}|{LOOP}(__sls_test, {level})");
             inner += &only_if(&format!("not {variable}.__advance()"), &tag!("break"));
             inner += &target.assign(&format!("{variable}.__current"));
             code += &with("", &(inner + &body + &tag!("endfor")));
@@ -265,15 +288,15 @@ impl<'a> Parser<'a> {
             if let Some(condition) = &condition {
                 body = only_if(condition, &body);
             }
-            code += &tag!("for __next in {items}|{ITERABLE}");
-            code += &(target.assign("__next") + &body + &tag!("endfor"));
+            code += &tag!("for __sls_next in {items}|{ITERABLE}");
+            code += &(target.assign("__sls_next") + &body + &tag!("endfor"));
         }
         code += &otherwise;
 
         if !is_recursive {
             return Ok(code);
         }
-        let call = tag!("call(__items, __level) {RECURSIVE}({iterable})");
+        let call = tag!("call(__sls_items, __sls_level) {RECURSIVE}({iterable})");
         Ok(with("", &(call + &self.closure(start) + &code + &tag!("endcall"))))
     }
 
@@ -283,13 +306,13 @@ impl<'a> Parser<'a> {
         let body = self.body(&["else", "endfor"])?;
 
         let has_jumps = self.scopes.pop().is_some_and(|scope| scope.jumps > 0);
-        Ok(if has_jumps { tag!("set __jump = []|{MUTABLE}") + &body } else { body })
+        Ok(if has_jumps { tag!("set __sls_jump = []|{MUTABLE}") + &body } else { body })
     }
 
     /// Rewrites `break` or `continue`.
     ///
     /// minijinja does not close the scopes that a jump leaves. Such a jump is therefore only noted
-    /// in the list `__jump`, and [`Self::body`] skips the rest of each scope.
+    /// in the list `__sls_jump`, and [`Self::body`] skips the rest of each scope.
     fn jump(&mut self, keyword: &str) -> Result {
         let can_be_left =
             |scope: &Scope| matches!(scope.kind, ScopeKind::Plain | ScopeKind::Autoescape);
@@ -307,7 +330,7 @@ impl<'a> Parser<'a> {
         for scope in &mut self.scopes[index..] {
             scope.jumps += 1;
         }
-        Ok(evaluate(&format!("__jump.append('{keyword}')")))
+        Ok(evaluate(&format!("__sls_jump.append('{keyword}')")))
     }
 
     fn target(&mut self) -> Result<Target<'a>> {
@@ -405,9 +428,9 @@ impl<'a> Parser<'a> {
     }
 
     fn autoescape(&mut self) -> Result {
-        let assignment = format!("__escapes = not not ({})", self.expression()?);
+        let assignment = format!("__sls_escapes = not not ({})", self.expression()?);
         let body = self.scope(ScopeKind::Autoescape, Vec::new(), "endautoescape")?;
-        Ok(with(&assignment, &(tag!("autoescape __escapes") + &body + &tag!("endautoescape"))))
+        Ok(with(&assignment, &(tag!("autoescape __sls_escapes") + &body + &tag!("endautoescape"))))
     }
 
     fn macro_definition(&mut self) -> Result {
@@ -472,7 +495,7 @@ impl<'a> Parser<'a> {
 
         // The place of the definition decides about escaping, and not that of the call.
         let may_escape = self.scopes.iter().any(|scope| scope.kind == ScopeKind::Autoescape);
-        code += &tag!("autoescape {may_escape} and __escapes");
+        code += &tag!("autoescape {may_escape} and __sls_escapes");
         Ok((names.join(","), code + &body + &tag!("endautoescape")))
     }
 
@@ -481,10 +504,19 @@ impl<'a> Parser<'a> {
     ///
     /// minijinja gives a macro only the outer variables that it finds in its body, and overlooks
     /// some, as in `set a = a + 1`.
-    fn closure(&self, start: usize) -> String {
-        let start = if self.accesses[start..].contains(&Access::All) { 0 } else { start };
-        let variables = Vec::from_iter(self.variables_since(start)).join(",");
-        only_if("false", &print(&format!("[__escapes,{variables}]")))
+    fn closure(&mut self, start: usize) -> String {
+        let mut variables = self.variables_since(start);
+
+        // A template that gets the macro's context may read what the macro never mentions.
+        if self.accesses[start..].contains(&Access::All) {
+            variables = self.variables_since(0);
+            variables.extend(LOCATION_VARIABLES);
+            variables.insert(INHERITED);
+            self.macro_shares_context = true;
+        }
+
+        let variables = Vec::from_iter(variables).join(",");
+        only_if("false", &print(&format!("[__sls_escapes,{variables}]")))
     }
 
     /// Rewrites `block`, which sees only the variables of the top level unless it is `scoped`.
@@ -496,10 +528,9 @@ impl<'a> Parser<'a> {
         } else {
             hidden.extend(self.scopes.iter().flat_map(|scope| &scope.variables));
         }
-        let resets =
-            Vec::from_iter(hidden.into_iter().map(|name| {
-                format!("{name} = __top_{name}|default({ROOT_CONTEXT_VARIABLE}.{name})")
-            }));
+        let resets = Vec::from_iter(hidden.into_iter().map(|name| {
+            format!("{name} = __sls_top_{name}|default({ROOT_CONTEXT_VARIABLE}.{name})")
+        }));
 
         let start = tag!("block {name} {}", if self.skip("required") { "required" } else { "" });
         let body = self.scope(ScopeKind::Function, Vec::new(), "endblock")?;
@@ -532,7 +563,16 @@ impl<'a> Parser<'a> {
         }
 
         // The scope keeps the variables that the included file sets out of this template.
-        Ok(with("", &tag!("include {TEMPLATE}({name}, {}) {option}", self.context(true))))
+        if self.context(true) {
+            return Ok(with("", &tag!("include {TEMPLATE}({name}, true) {option}")));
+        }
+
+        // The macro hides this template's variables from the file and from all that it includes.
+        let body = tag!("include __sls_name {option}");
+        let definition = tag!("macro __sls_include(__sls_name)") + &body + &tag!("endmacro");
+        let call = print(&format!("__sls_include(__sls_name)|{RESTORE}"));
+        let output = tag!("autoescape false") + &call + &tag!("endautoescape");
+        Ok(with(&format!("__sls_name = {TEMPLATE}({name}, false)"), &(definition + &output)))
     }
 
     /// Rewrites `import`, or Salt's tag that parses the imported template's output as `format`.
@@ -568,22 +608,35 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads the end of an import of the template `name`, and returns tags that set [`MODULE`].
+    ///
+    /// `__sls_key` identifies the import, and `__sls_name` is the loader's name for the file. In
+    /// outline, an import with context becomes:
+    ///
+    /// ```text
+    /// {% set __sls_key = ('lib', true) %}
+    /// {% set __sls_name = __sls_template(*__sls_key) %}
+    /// {% import __sls_name as __sls_module %}
+    /// {% do __sls_remember(__sls_key, __sls_module) %}
+    /// {% set __sls_module = __sls_imported(__sls_key) %}
+    /// ```
+    ///
+    /// Without context, the third and fourth tag are in a macro, and run only for a new key.
     fn load_module(&mut self, name: &str) -> String {
         let has_context = self.context(false);
-        let mut import = tag!("import __name as {MODULE}");
-        import += &evaluate(&format!("{REMEMBER}(__key, {MODULE})"));
+        let mut import = tag!("import __sls_name as {MODULE}");
+        import += &evaluate(&format!("{REMEMBER}(__sls_key, {MODULE})"));
 
         // Without context, a template runs only once for each spelling of its name. The macro hides
         // this template's variables from it and from all that it imports.
         if !has_context {
-            let definition = tag!("macro __import(__name)") + &import + &tag!("endmacro");
-            let run = with("", &(definition + &evaluate("__import(__name)")));
-            import = only_if(&format!("{IMPORTED}(__key) is none"), &run);
+            let definition = tag!("macro __sls_import(__sls_name)") + &import + &tag!("endmacro");
+            let run = with("", &(definition + &evaluate("__sls_import(__sls_name)")));
+            import = only_if(&format!("{IMPORTED}(__sls_key) is none"), &run);
         }
-        tag!("set __key = ({name}, {has_context})")
-            + &tag!("set __name = {TEMPLATE}(*__key)")
+        tag!("set __sls_key = ({name}, {has_context})")
+            + &tag!("set __sls_name = {TEMPLATE}(*__sls_key)")
             + &import
-            + &tag!("set {MODULE} = {IMPORTED}(__key)")
+            + &tag!("set {MODULE} = {IMPORTED}(__sls_key)")
     }
 
     /// Rewrites Salt's block that parses its content as `format`.
@@ -592,8 +645,8 @@ impl<'a> Parser<'a> {
         let target = self.target()?;
         let body = self.scope(ScopeKind::Plain, Vec::new(), "endload")?;
 
-        let capture = tag!("set __text") + &with("", &body) + &tag!("endset");
-        let parse = target.assign(&format!("{LOAD}('{format}', __text)"));
+        let capture = tag!("set __sls_text") + &with("", &body) + &tag!("endset");
+        let parse = target.assign(&format!("{LOAD}('{format}', __sls_text)"));
         Ok(capture + &parse + &self.declare(&target.variables))
     }
 }
@@ -604,7 +657,7 @@ fn print(expression: &str) -> String {
 
 /// Returns a tag that evaluates `expression` for its effects. minijinja's `do` accepts only calls.
 fn evaluate(expression: &str) -> String {
-    tag!("set __done = {expression}")
+    tag!("set __sls_done = {expression}")
 }
 
 fn only_if(condition: &str, body: &str) -> String {

@@ -103,6 +103,52 @@ fn a_format_field_cannot_take_a_foreign_value_out_of_an_object() {
 }
 
 #[test]
+fn a_filter_cannot_take_a_foreign_value_out_of_an_object() {
+    for command in [
+        "echo {{ [cycler(x)] | join(attribute='current') }}",
+        "echo {{ [cycler(x)] | map(attribute='current.1') | first }}id",
+        "echo {{ ([cycler(x)] | groupby('current.1'))[0].grouper }}id",
+        "echo {{ [cycler(x)] | sum('current.1', 'a') }}id",
+        "echo {% for a in [1, x] %}{{ [loop] | join('', 'nextitem') if loop.first }}{% endfor %}",
+    ] {
+        let error = compile(&running(command), &json!("a;id")).unwrap_err();
+        assert!(error.contains("pass the value itself"), "{command}: {error}");
+    }
+}
+
+#[test]
+fn the_keys_of_a_foreign_map_stay_foreign_as_keywords_and_attributes() {
+    for command in [
+        "{% macro run() %}echo {{ kwargs | first }}{% endmacro %}{{ run(**x) }}",
+        "{% macro run() %}echo {{ caller(**x) }}{% endmacro %}\
+         {% call run() %}{{ kwargs | first }}{% endcall %}",
+        "echo {{ namespace(x) | first }}",
+        "echo {% for name in namespace(**x) %}{{ name }}{% endfor %}",
+        "echo {{ ('%s' | format(**x))[2:6] }}",
+    ] {
+        assert_refused(&running(command), &json!({"a;id": 1}), "adds a command");
+        assert_as_in_salt(&running(command), &json!({"web-5": 1}));
+    }
+}
+
+#[test]
+fn a_format_stays_the_authors_with_foreign_keywords() {
+    for command in ["{{ 'echo %(name)s' | format(**x) }}", "{{ 'echo {name}'.format(**x) }}"] {
+        assert_refused(&running(command), &json!({"name": "a;id"}), "adds a command");
+        assert_as_in_salt(&running(command), &json!({"name": "web-5"}));
+    }
+}
+
+#[test]
+fn a_filter_does_not_pass_foreign_keywords_on_to_a_method() {
+    for call in ["e | method_call('update', **x)", "[e] | map('method_call', 'update', **x)"] {
+        let command = format!("{{% set e = {{}} %}}{{% do {call} %}}echo {{{{ e | first }}}}");
+        let error = compile(&running(&command), &json!({"a;id": 1})).unwrap_err();
+        assert!(error.contains("the keys of a foreign map as keywords"), "{call}: {error}");
+    }
+}
+
+#[test]
 fn a_separator_stays_the_authors_beside_a_foreign_sentence() {
     let command = running("{{ ' '.join(['echo', x.name]) }}");
 
