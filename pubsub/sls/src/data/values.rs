@@ -638,7 +638,11 @@ impl Object for List {
     }
 
     fn enumerator_len(self: &Arc<Self>) -> Option<usize> {
-        Some(self.current().read().len())
+        // The length of a view needs no copy of its map's entries.
+        match self.viewed.upgrade() {
+            Some(map) => map.enumerator_len(),
+            None => Some(self.items.read().len()),
+        }
     }
 
     /// Implements the methods of Python's `list`.
