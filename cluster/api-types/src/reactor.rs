@@ -255,7 +255,7 @@ pub fn skip_text(reason: SkipReason) -> &'static str {
         SkipReason::Sender => "sender not in `from`",
         SkipReason::OnceWithin => "within `once_within`",
         SkipReason::MaxAge => "older than `max_age`",
-        SkipReason::OwnCause => "caused by the rule itself",
+        SkipReason::OwnCause => "call would repeat itself, and is not `recursive`",
         SkipReason::ChainTooLong => "chain of rules too long",
         SkipReason::Gap => "events deleted or lost before they were read",
         SkipReason::Missed => "missed",
@@ -328,7 +328,7 @@ mod tests {
         let describe = |file: &str, id: Option<&str>, function: Option<&str>| {
             let id = id.map(str::to_owned);
             let function = function.map(str::to_owned);
-            source_text(&ActionSource { file: file.to_owned(), id, function })
+            source_text(&ActionSource { file: file.to_owned(), id, line: None, function })
         };
 
         assert_eq!(describe("a.sls", Some("x"), Some("local.f")), "x: local.f (a.sls)");

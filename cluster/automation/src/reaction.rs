@@ -84,11 +84,16 @@ fn calls_of(files: Vec<RenderedFile>) -> Vec<Call> {
         match rendered {
             Ok(rendered) => calls.extend(rendered.into_iter().map(|call| {
                 let function = call.request.as_ref().ok().map(function_name);
-                let source = ActionSource { file: file.clone(), id: Some(call.id), function };
+                let source = ActionSource {
+                    file: file.clone(),
+                    id: Some(call.id),
+                    line: Some(call.line),
+                    function,
+                };
                 Call { source, request: call.request, only_on: None }
             })),
             Err(message) => calls.push(Call {
-                source: ActionSource { file, id: None, function: None },
+                source: ActionSource { file, ..ActionSource::default() },
                 request: Err(message),
                 only_on: None,
             }),

@@ -132,11 +132,11 @@ impl Cause {
     }
 
     /// Returns the digest under which [`Self::calls`] lists the call of `function` that has the
-    /// ID `id` in the reaction `file` of `rule`.
+    /// ID `id` in a reaction file of `rule`. `place` has the form `FILE:LINE`.
     ///
     /// The state machine stores it, so changing it needs a feature level.
-    pub fn digest_of_call(rule: &AutomationId, file: &str, id: &str, function: &str) -> u32 {
-        let hash = blake3::hash([rule.0.as_str(), file, id, function].join("\0").as_bytes());
+    pub fn digest_of_call(rule: &AutomationId, place: &str, id: &str, function: &str) -> u32 {
+        let hash = blake3::hash([rule.0.as_str(), place, id, function].join("\0").as_bytes());
         let [a, b, c, d, ..] = *hash.as_bytes();
         u32::from_be_bytes([a, b, c, d])
     }

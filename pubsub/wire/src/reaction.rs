@@ -30,6 +30,8 @@ pub struct RenderedFile {
 pub struct RenderedCall {
     /// The ID of the call in its file.
     pub id: String,
+    /// The line of the ID in the file, starting at 1. A file in Python has every call at line 1.
+    pub line: usize,
     /// The call, or the reason why it is invalid. An invalid call does not stop the others.
     pub request: Result<Request, String>,
 }

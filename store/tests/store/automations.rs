@@ -59,8 +59,11 @@ fn cause(revision: u64) -> Cause {
 
 /// Gives each action a place in one file. Its id is its position.
 fn with_sources(actions: Vec<Action>) -> Vec<(ActionSource, Action)> {
-    let source =
-        |n: usize| ActionSource { file: "a.sls".into(), id: Some(n.to_string()), function: None };
+    let source = |n: usize| ActionSource {
+        file: "a.sls".into(),
+        id: Some(n.to_string()),
+        ..ActionSource::default()
+    };
     actions.into_iter().enumerate().map(|(n, action)| (source(n), action)).collect()
 }
 

@@ -215,7 +215,8 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
     let keys = vec![(minion_id("web3"), fingerprint("web3"))];
     let accept = RunnerWork::Keys { change: KeyChange::Accept, keys };
     let send = RunnerWork::SendEvent { tag: "done".into(), data: json!({}).into() };
-    let source = ActionSource { file: "a.sls".into(), id: Some("a".into()), function: None };
+    let source =
+        ActionSource { file: "a.sls".into(), id: Some("a".into()), ..ActionSource::default() };
     let actions = Vec::from(
         [
             Action::OpenJob { job: sign(&ping), batch: None },

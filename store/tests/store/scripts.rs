@@ -502,7 +502,11 @@ impl ScriptRunner {
         let plain = job(self.replicas[0].now, 1, &ordinals, 60_000);
         let job = sign(&Job { jid, cause: Some(cause.clone()), ..plain });
 
-        let source = ActionSource { file: "a.sls".into(), id: Some("ping".into()), function: None };
+        let source = ActionSource {
+            file: "a.sls".into(),
+            id: Some("ping".into()),
+            ..ActionSource::default()
+        };
         let actions = vec![(source, Action::OpenJob { job, batch: None })];
         Ok(Decision { cause, skipped: None, actions, occurrences: None })
     }

@@ -70,12 +70,12 @@ fn job_call(target: &str, argument: &Value) -> RenderedCall {
         "arguments": [argument],
     });
     let request = Request::Job(serde_json::from_value(job).unwrap());
-    RenderedCall { id: "echo".into(), request: Ok(request) }
+    RenderedCall { id: "echo".into(), line: 1, request: Ok(request) }
 }
 
 fn runner_call(call: Value) -> RenderedCall {
     let request = Request::Runner(serde_json::from_value(call).unwrap());
-    RenderedCall { id: "run".into(), request: Ok(request) }
+    RenderedCall { id: "run".into(), line: 1, request: Ok(request) }
 }
 
 impl FakeRenderer {
@@ -92,11 +92,21 @@ impl FakeRenderer {
                     "target": { "expression": "web-1" }, "function": "cmd.run", "arguments": ["id"],
                 });
                 let request = Request::Job(serde_json::from_value(job).unwrap());
-                Ok(vec![RenderedCall { id: "command".into(), request: Ok(request) }])
+                Ok(vec![RenderedCall { id: "command".into(), line: 1, request: Ok(request) }])
             }
             "echo.sls" => {
                 let call = json!({ "function": "event.send", "arguments": ["shop/echo"] });
                 Ok(vec![runner_call(call)])
+            }
+            // Each branch has a call with the same ID and function.
+            "steps.sls" => {
+                let (line, next) = match event.tag.as_str() {
+                    "shop/order" => (2, "shop/paid"),
+                    "shop/paid" => (4, "shop/sent"),
+                    _ => (6, "done"),
+                };
+                let call = json!({ "function": "event.send", "arguments": [next] });
+                Ok(vec![RenderedCall { line, ..runner_call(call) }])
             }
             _ if event.data.get("ignore").is_some() => Ok(Vec::new()),
             _ => {

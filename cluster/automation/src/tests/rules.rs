@@ -315,6 +315,18 @@ async fn a_cycle_does_not_stop_the_other_calls_of_its_rule() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sequence_of_calls_with_one_id_is_no_cycle() {
+    let world = World::new(&shop("shop/*", json!({ "files": "steps.sls" })));
+    let _driver = world.start();
+
+    world.send("shop/order");
+    pass(1).await;
+
+    assert_eq!(world.events("done").len(), 1);
+    assert_eq!(world.skipped(SkipReason::OwnCause), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn calls_that_trigger_each_other_are_made_once_in_each_chain() {
     let world = World::new(&json!({ "reactor": [
         { "start": "job.sls" },

@@ -369,7 +369,7 @@ fn python_call(file: &ReactionFile, (tag, data): &(String, Value)) -> RenderedCa
         ("data".to_owned(), data.clone()),
     ]);
     let call = RunnerCall { function: PYTHON_REACTION.into(), keywords, ..RunnerCall::default() };
-    RenderedCall { id: "run".into(), request: Ok(Request::Runner(call)) }
+    RenderedCall { id: "run".into(), line: 1, request: Ok(Request::Runner(call)) }
 }
 
 /// Runs the one Python program in `found` with the map `variables`.

@@ -90,7 +90,7 @@ impl Scenario {
 
     fn a_rule_that_triggers_itself_stops(&self) -> anyhow::Result<()> {
         self.run("salt '*' test.echo first")?;
-        self.wait_for("saltern automation show itself | grep 'caused by the rule itself'")?;
+        self.wait_for("saltern automation show itself | grep 'call would repeat itself'")?;
         self.wait_for("saltern automation show recursive | grep 'chain of rules too long'")?;
 
         assert_eq!((self.actions_of("itself")?, self.actions_of("recursive")?), (1, 8));

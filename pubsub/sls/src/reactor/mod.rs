@@ -210,7 +210,7 @@ fn parse(
             let request = declaration
                 .and_then(|declaration| declaration.into_request(guard))
                 .map_err(|message| location.error(guard.reveal(message)).to_string());
-            let call = RenderedCall { id: shown_id.clone(), request };
+            let call = RenderedCall { id: shown_id.clone(), line: location.line, request };
             calls.push((order, (location.clone(), call)));
         }
 

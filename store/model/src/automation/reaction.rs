@@ -19,14 +19,17 @@ pub struct ActionSource {
     /// The ID of the call in the file, or `None` if the whole file failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
+    /// The line of that ID. Calls in different branches of a file may share an ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub line: Option<usize>,
     /// The function, such as `local.state.apply`, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub function: Option<String>,
 }
 
 impl ActionSource {
-    /// Returns whether `other` has the same reaction file and the same ID in it. The functions are
-    /// not compared, because the file may have been corrected before a retry.
+    /// Returns whether `other` has the same reaction file and the same ID in it. The lines and
+    /// functions are not compared, because a retry may follow a correction of the file.
     pub fn is_same_call(&self, other: &Self) -> bool {
         self.file == other.file && self.id == other.id
     }
@@ -45,7 +48,8 @@ impl ActionSource {
     /// Returns the digest of this call in `rule`, or `None` unless it is a valid call in a file.
     fn digest(&self, rule: &AutomationId) -> Option<u32> {
         let id = self.id.as_ref().filter(|_| !self.file.is_empty())?;
-        Some(Cause::digest_of_call(rule, &self.file, id, self.function.as_ref()?))
+        let place = format!("{}:{}", self.file, self.line.unwrap_or_default());
+        Some(Cause::digest_of_call(rule, &place, id, self.function.as_ref()?))
     }
 }
 

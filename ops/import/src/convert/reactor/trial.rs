@@ -79,10 +79,10 @@ impl Trial<'_> {
         self.check_events(&reads, &mut outcome);
         self.check_coverage(&mut outcome);
         for (line, id, request) in outcome.calls.clone() {
-            if self.repeats(&id, &request, &reads) {
-                let text = "the call causes an event for which the file asks for it again, and \
-                            that repetition is skipped if it has the same ID; otherwise, or with \
-                            `recursive: true` on the rule, the chain ends after 8 reactions";
+            if self.repeats(line, &id, &request, &reads) {
+                let text = "the call causes an event for which the file asks for it again; that \
+                            repetition is skipped, unless its ID has changed; to allow a chain of \
+                            up to 8 reactions, set `recursive: true` on the rule";
                 outcome.note(line, Class::Differs, text);
             }
         }
@@ -116,7 +116,7 @@ impl Trial<'_> {
             Vec::new()
         });
 
-        for (location, RenderedCall { id, request }) in &calls {
+        for (location, RenderedCall { id, request, .. }) in &calls {
             match request {
                 Ok(request) => {
                     let call = (location.line, id.clone(), request.clone());
@@ -299,8 +299,9 @@ impl Trial<'_> {
         }
     }
 
-    /// Returns whether the file asks for the call `id` again, for an event that `request` causes.
-    fn repeats(&self, id: &str, request: &Request, reads: &[Read]) -> bool {
+    /// Returns whether the file asks for the call `id` at `line` again, for an event that its
+    /// `request` causes.
+    fn repeats(&self, line: usize, id: &str, request: &Request, reads: &[Read]) -> bool {
         let name = function_name(request);
         let (prefix, function, arguments) = match request {
             Request::Job(job) => ("salt/job/", &job.function, &job.arguments),
@@ -330,7 +331,9 @@ impl Trial<'_> {
         let rendered =
             events.iter().filter_map(|(tag, data)| self.render(self.source, tag, data).ok());
         rendered.flatten().any(|(_, call)| {
-            call.id == id && call.request.is_ok_and(|again| function_name(&again) == name)
+            call.line == line
+                && call.id == id
+                && call.request.is_ok_and(|again| function_name(&again) == name)
         })
     }
 
