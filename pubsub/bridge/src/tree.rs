@@ -7,6 +7,7 @@ use saltern_wire::function::Invocation;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The reason why [`Peer::call`] has no value. Python raises the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -87,6 +88,8 @@ pub struct CustomModules {
     pub states: BTreeMap<String, SourceLocation>,
     /// The functions defined in `_beacons`, by `module.function`. They are found in the same way.
     pub beacons: BTreeMap<String, SourceLocation>,
+    /// The source text of each module in `_states`, by its name.
+    state_sources: BTreeMap<String, Arc<str>>,
 }
 
 impl CustomModules {
@@ -101,6 +104,14 @@ impl CustomModules {
         "_sdb",
         "_beacons",
     ];
+
+    /// Returns whether the custom state `module` may read the argument `name`, because its source
+    /// text has that word.
+    pub fn may_read(&self, module: &str, name: &str) -> bool {
+        let is_separator = |each: char| !each.is_alphanumeric() && each != '_';
+        let source = self.state_sources.get(module);
+        source.is_some_and(|text| text.split(is_separator).any(|word| word == name))
+    }
 
     /// Adds the file at `path` to the index if it is in one of [`Self::DIRS`], and ignores it
     /// otherwise.
@@ -131,6 +142,9 @@ impl CustomModules {
         let virtual_name = text
             .lines()
             .find_map(|line| line.strip_prefix("__virtualname__")?.split(['"', '\'']).nth(1));
+        if dir == "_states" {
+            self.state_sources.insert(virtual_name.unwrap_or(stem).into(), text.as_ref().into());
+        }
         for (source_line, line) in text.lines().zip(1..) {
             let Some(definition) = source_line.strip_prefix("def ") else { continue };
             let Some((function, _)) = definition.split_once('(') else { continue };

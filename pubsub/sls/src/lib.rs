@@ -43,6 +43,7 @@ pub use guard::{SourceKind, unguarded_call};
 pub use jinja::{
     DataReads, Decrypt, DecryptError, Document, FOREIGN_FILTERS, Host, Minion, Renderer,
     RendererFailure, SlsSource, TemplateCache, check_sops_keys, check_syntax,
+    warn as warn_in_template,
 };
 pub use tree::{BASE, Tree};
 pub use warnings::Warnings;

@@ -13,6 +13,8 @@ mod safeguards;
 mod tests;
 mod values;
 
+pub use safeguards::condition_meant_by;
+
 use crate::argument_names::{has_word, resembles};
 use crate::flags::{self, Conversion};
 use crate::limit::Query;

@@ -14,6 +14,34 @@ use saltern_wire::catalog::{self, Parameter};
 const CONDITIONS: &str = "onlyif unless onchanges onchanges_any onchanges_in onfail onfail_all \
                           onfail_any onfail_in prereq prereq_in";
 
+/// An argument that its function does not declare.
+struct Undeclared<'a> {
+    name: &'a str,
+    value: &'a Value,
+    /// Whether the function passes it on, for example to a template.
+    is_variable: bool,
+    /// The parameters that the author may have meant.
+    parameters: &'a [Parameter],
+    /// All arguments of the call.
+    args: &'a Args,
+}
+
+/// Returns the condition that an argument with this `name` and `value` was probably meant to be.
+/// None of Salt's own state functions has a parameter with such a name.
+pub fn condition_meant_by(name: &str, value: &Value) -> Option<&'static str> {
+    // A longer form, such as `on_failure`, is a requisite only if it lists states.
+    let longer = || {
+        let joined = name.replace(['_', '-'], "");
+        let stems = [("onfail", "onfail"), ("onchange", "onchanges")];
+        stems.into_iter().find_map(|(stem, known)| joined.starts_with(stem).then_some(known))
+    };
+    misspelt_condition(name).or_else(|| longer().filter(|_| value.is_array()))
+}
+
+fn misspelt_condition(name: &str) -> Option<&'static str> {
+    CONDITIONS.split(' ').find(|known| resembles(name, known))
+}
+
 /// Describes the safeguard that the undeclared argument `name` of `function` was probably meant to
 /// be. Returns `None` if it resembles none.
 pub(super) fn meant_by(
@@ -37,33 +65,75 @@ pub(super) fn meant_by(
     let called = called.and_then(Value::as_str).and_then(catalog::find);
     let parameters = called.map_or(parameters, |entry| entry.parameters);
 
-    let declares = |wanted: &str| parameters.iter().any(|parameter| parameter.name == wanted);
-    let is_unset = |wanted: &str| declares(wanted) && args.get(wanted).is_none();
-    let may_be_global = !is_variable || declares("runas");
-    let is_flag = args.flag(name, false).is_ok() && !value.is_null();
-    let is_one_name = value.is_string() || value.is_number();
-    let others = [
-        // `create: True` belongs to other states. A misspelt `creates` has a path.
-        ("creates", may_be_global && !is_flag),
-        ("check_cmd", may_be_global),
-        ("if_missing", is_unset("if_missing")),
-        ("runas", may_be_global && args.get("runas").is_none()),
-        ("test", is_unset("test") && *value == true),
-        ("user", is_unset("user") && is_one_name && !(is_variable && name.contains("user"))),
-    ];
-    let others = others.into_iter().filter_map(|(safeguard, applies)| applies.then_some(safeguard));
-    let meant = CONDITIONS.split(' ').chain(others).find(|known| resembles(name, known));
-
-    // These also count in a shorter or a longer form, such as `exclude` or `exclude_pattern`.
-    let is_variant = |known: &&str| {
-        let shares_stem = known.get(..5).is_some_and(|stem| name.starts_with(stem));
-        let is_no_variable =
-            known.starts_with(name) || (known.contains('_') && name.starts_with(*known));
-        resembles(name, known) || (shares_stem && (!is_variable || is_no_variable))
-    };
+    let argument = Undeclared { name, value, is_variable, parameters, args };
     let meant =
-        meant.or_else(|| deletion_limits(function, args).iter().copied().find(is_variant))?;
+        argument.condition().or_else(|| argument.user()).or_else(|| argument.limit(function))?;
     Some(if meant == name { "a limit of the deletion".into() } else { format!("'{meant}'") })
+}
+
+impl Undeclared<'_> {
+    /// Returns the condition, or the switch for a dry run, that this argument resembles.
+    fn condition(&self) -> Option<&'static str> {
+        // `create: True` belongs to other states. A misspelt `creates` has a path.
+        let is_flag = self.args.flag(self.name, false).is_ok() && !self.value.is_null();
+        let is_path = self.value.as_str().is_some_and(|text| text.starts_with('/'));
+
+        let global = if self.is_variable {
+            misspelt_condition(self.name)
+        } else {
+            condition_meant_by(self.name, self.value)
+        };
+        global.or_else(|| {
+            self.first_resembled(&[
+                ("creates", is_path || (self.may_be_global() && !is_flag)),
+                ("check_cmd", self.may_be_global()),
+                ("if_missing", self.is_unset("if_missing")),
+                ("test", self.is_unset("test") && *self.value == true),
+            ])
+        })
+    }
+
+    /// Returns the argument for a user that this one resembles.
+    fn user(&self) -> Option<&'static str> {
+        let is_one_name = self.value.is_string() || self.value.is_number();
+        let is_likely_variable = self.is_variable && self.name.contains("user");
+
+        self.first_resembled(&[
+            ("runas", self.may_be_global() && self.args.get("runas").is_none()),
+            ("user", self.is_unset("user") && is_one_name && !is_likely_variable),
+        ])
+    }
+
+    /// Returns the limit of the deletion by `function` that this argument resembles. A limit also
+    /// counts in a shorter or a longer form, such as `exclude` or `exclude_pattern`.
+    fn limit(&self, function: &str) -> Option<&'static str> {
+        let name = self.name;
+        deletion_limits(function, self.args).iter().copied().find(|known| {
+            let shares_stem = known.get(..5).is_some_and(|stem| name.starts_with(stem));
+            let is_no_variable =
+                known.starts_with(name) || (known.contains('_') && name.starts_with(*known));
+            resembles(name, known) || (shares_stem && (!self.is_variable || is_no_variable))
+        })
+    }
+
+    /// Returns the first name among `candidates` that is possible, and resembles this argument.
+    fn first_resembled(&self, candidates: &[(&'static str, bool)]) -> Option<&'static str> {
+        let possible = candidates.iter().filter(|(_, is_possible)| *is_possible);
+        possible.map(|(known, _)| *known).find(|known| resembles(self.name, known))
+    }
+
+    /// Returns whether this may be a global argument. Among variables, only a command has those.
+    fn may_be_global(&self) -> bool {
+        !self.is_variable || self.declares("runas")
+    }
+
+    fn is_unset(&self, parameter: &str) -> bool {
+        self.declares(parameter) && self.args.get(parameter).is_none()
+    }
+
+    fn declares(&self, parameter: &str) -> bool {
+        self.parameters.iter().any(|known| known.name == parameter)
+    }
 }
 
 /// Returns the arguments without which `state` would delete more.

@@ -114,7 +114,7 @@ pub(super) struct RunContext {
     pub settings: StateSettings,
     pub location: RunLocation,
     /// The local state tree, which is used if there are no masters' files.
-    roots: Arc<LocalRoots>,
+    pub(super) roots: Arc<LocalRoots>,
     /// The connection to stock Salt, which runs the functions that are not built in.
     pub bridged: BridgeState,
     /// The masters' files, or `None` if the call uses the local state tree.
@@ -738,7 +738,7 @@ impl saltern_sls::Host for TemplateHost {
                 .with_live_target(None, || {
                     let mut accepted = call.clone();
                     for warning in modules::unknown_arguments::drop_ignored(&mut accepted) {
-                        run_context.notes.add_mistake(warning);
+                        saltern_sls::warn_in_template(warning);
                     }
                     run_context.record_call(&call, || modules::call(&host, &accepted))
                 })

@@ -11,7 +11,7 @@ use super::engine::Engine;
 use saltern_sls::Error;
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::python_str;
-use saltern_sls::run::{Call, FinishedState};
+use saltern_sls::run::{Call, FinishedState, LISTEN_ERROR};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -66,7 +66,8 @@ impl Faults {
         self.describe(state, |_| true).is_some()
     }
 
-    /// Returns whether a fault is certain to keep `state` from doing its work.
+    /// Returns whether `state` has a fault that the engine enforces whenever its function is due.
+    /// The state may never reach the call or the input that another fault concerns.
     pub(super) fn prevents(&self, state: &State) -> bool {
         let prevents = |point: &FailsAt| !matches!(point, FailsAt::CallOf(_) | FailsAt::Itself);
         self.describe(state, prevents).is_some()
@@ -78,6 +79,8 @@ impl Faults {
             return Vec::new();
         }
 
+        // The directory itself counts only if another, faulty state manages it too. Keeping it
+        // keeps everything in it.
         let is_own = |path: &str| path == state.name && self.has(state);
         let dir = Path::new(&state.name);
         let faulty = self.paths.iter().filter(|path| !is_own(path));
@@ -92,7 +95,8 @@ impl Faults {
         if report.is_failure() || state.flag("no_log") == Some(true) {
             return None;
         }
-        self.describe(state, |point| *point != FailsAt::Itself || report.result.is_none())
+        let may_need_inputs = report.result.is_none() || report.may_run;
+        self.describe(state, |point| *point != FailsAt::Itself || may_need_inputs)
     }
 
     /// Returns a line for each fault of `state` whose point `is_wanted`, or `None` if it has none.
@@ -120,6 +124,26 @@ impl Engine {
         };
         let fault = self.faults.borrow().describe(state, is_reached);
         fault.or_else(|| self.lack_in_salt(state))
+    }
+
+    /// Returns whether the dry run of a `finished` state shows that it cannot succeed as it is
+    /// written. `follows_change` is whether an earlier state would change the host.
+    pub(super) fn cannot_succeed(&self, finished: &FinishedState, follows_change: bool) -> bool {
+        let FinishedState { state, report, ran, .. } = finished;
+        if report.result == Some(true) {
+            return false;
+        }
+        if state.module == LISTEN_ERROR || self.faults.borrow().has(state) {
+            return true;
+        }
+        if !(*ran && report.is_failure() && self.is_bridged(state)) {
+            return false;
+        }
+
+        // Salt does not say why a state has failed, so a template is blamed if there is one. An
+        // earlier change may install a module that Salt lacks now.
+        let has_template = state.chunk.get("template").is_some_and(|engine| engine.is_true());
+        has_template || (!follows_change && self.lack_in_salt(state).is_some())
     }
 }
 

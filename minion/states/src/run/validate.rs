@@ -192,6 +192,12 @@ impl Engine {
             (Some(function), None) => self.check_built_in(custom_python, function, state, minion),
         };
 
+        // A limit covers the built-in functions. Stock Salt would run the others unconditionally.
+        if find_state(&name).is_none() || custom_python.states.contains_key(&name) {
+            let misspelt = misspelt_condition(custom_python, state);
+            problems.faults.extend(misspelt.map(|error| (FailsAt::Function, error)));
+        }
+
         problems.warnings.extend(self.keyword_warnings(custom_python, state));
         for call in called_functions(state) {
             for error in self.check_call(custom_python, &call, state, minion) {
@@ -344,6 +350,25 @@ pub(super) fn argument_warnings(
         warnings.extend(calls.iter_mut().flat_map(modules::unknown_arguments::drop_ignored));
     }
     warnings.into_iter().map(|warning| state.location.error(warning)).collect()
+}
+
+/// Returns an error for the first argument of `state` that was probably meant to be a condition.
+/// The tree's own modules may have parameters with such names.
+fn misspelt_condition(custom_python: &CustomModules, state: &State) -> Option<Error> {
+    let is_own = |name: &str| !name.starts_with("__") && !is_global_argument(name);
+    state.chunk.iter().filter(|(name, _)| is_own(name)).find_map(|(name, value)| {
+        let value = saltern_sls::data::to_json(value);
+        let meant = modules::unknown_arguments::condition_meant_by(name, &value)?;
+        if custom_python.may_read(&state.module, name) {
+            return None;
+        }
+
+        let reason = format!(
+            "the argument '{name}' looks like '{meant}'; correct its name or remove it, because \
+             it is not safe to ignore"
+        );
+        Some(state_error(state, reason))
+    })
 }
 
 /// Returns whether `name` is the state module of orchestrations, or one of its functions.

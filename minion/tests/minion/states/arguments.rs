@@ -24,6 +24,18 @@ fn a_command_with_a_misspelt_condition_does_not_run() {
 }
 
 #[test]
+fn a_misspelt_condition_is_also_a_fault_of_a_state_that_is_not_built_in() {
+    let sandbox = StateSandbox::new(&[
+        ("salt/a.sls", "a: {no.such: [unles: 'true']}"),
+        ("salt/b.sls", "b: {shop.deployed: [prereqs: [java], only_if: 'true']}"),
+        ("salt/_states/shop.py", "def deployed(name, prereqs=None, **kwargs): pass"),
+    ]);
+
+    sandbox.assert_fails("state.apply a", 2, &["'unles' looks like 'unless'"]);
+    sandbox.assert_fails("state.apply b", 2, &["'only_if' looks like 'onlyif'"]);
+}
+
+#[test]
 fn a_package_that_is_listed_twice_fails_its_state_as_in_salt() {
     let state = "a: {pkg.installed: [pkgs: [bash, dash, bash]]}";
     let sandbox = StateSandbox::new(&[("salt/a.sls", state)]);
@@ -54,6 +66,18 @@ fn a_source_that_only_salt_3008_finds_gives_a_warning_under_3006() {
 }
 
 #[test]
+fn an_empty_command_in_a_condition_fails_its_state_as_in_salt() {
+    for condition in ["onlyif: ''", "unless: ['true', ' ']"] {
+        let state = format!("touch TMP/ran: {{cmd.run: [{condition}]}}");
+        let sandbox = StateSandbox::new(&[("salt/a.sls", state.as_str())]);
+
+        sandbox.assert_fails("state.apply a", 2, &["has an empty command"]);
+
+        assert!(!sandbox.path("ran").exists(), "{condition}");
+    }
+}
+
+#[test]
 fn empty_options_of_a_command_count_as_unset() {
     let state = "sleep 0.1: {cmd.run: [cwd: '', shell: '', timeout: 0]}";
     StateSandbox::new(&[("salt/a.sls", state)]).call("state.apply a");
@@ -68,8 +92,20 @@ fn a_command_in_a_template_ignores_unknown_arguments_except_safeguards() {
 
     let run = sandbox.call("state.apply a");
 
-    assert!(run.to_string().contains("cmd.run has no argument 'user'"), "{run}");
+    assert!(run.to_string().contains("a.sls:1: cmd.run has no argument 'user'"), "{run}");
     sandbox.assert_fails("state.apply b", 1, &["unknown argument", "run_as"]);
+}
+
+#[test]
+fn strict_fails_a_file_template_that_passes_an_ignored_argument() {
+    let sandbox = StateSandbox::new(&[
+        ("salt/a.sls", "TMP/file: {file.managed: [source: 'salt://odd', template: jinja]}"),
+        ("salt/odd", "\n{{ salt['cmd.run']('echo a', user='nobody') }}"),
+    ]);
+
+    sandbox.assert_fails("state.apply a strict=True", 2, &["odd:2: cmd.run has no argument"]);
+
+    assert!(!sandbox.path("file").exists());
 }
 
 #[test]

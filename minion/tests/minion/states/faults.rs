@@ -127,6 +127,42 @@ TMP/d: file.exists",
 }
 
 #[test]
+fn a_state_with_a_misplaced_condition_owes_its_reaction_until_it_is_corrected() {
+    let states = |rest: &str| {
+        format!("TMP/a: file.directory\ntouch TMP/ran: {{cmd.wait: [listen: [TMP/a]]{rest}}}")
+    };
+    let sandbox = sandbox(&states(", creates: [/]"));
+    for _ in 0..2 {
+        sandbox.assert_fails("state.apply", 2, &["'creates' is beside the function"]);
+        assert!(!sandbox.path("ran").exists());
+    }
+
+    sandbox.write("salt/a.sls", &states(""));
+    sandbox.call("state.apply");
+
+    assert!(sandbox.path("ran").exists());
+}
+
+#[test]
+fn a_plan_warns_about_a_missing_source_that_an_earlier_change_may_make_necessary() {
+    let sandbox = sandbox(
+        "TMP/a: file.directory
+TMP/b: {file.managed: [source: salt://gone, onlyif: test -e TMP/a]}",
+    );
+
+    let plan = sandbox.call("state.plan");
+
+    assert!(column(&plan, RUN_WARNINGS_KEY)[0].to_string().contains("salt://gone"), "{plan}");
+}
+
+#[test]
+fn a_plan_marks_a_listen_that_refers_to_no_state() {
+    let plan = sandbox("a: {test.nop: [listen: [file: nosuch]]}").failed_run("state.plan");
+
+    assert_eq!(column(&plan, FAULTY_KEY), json!([null, true]));
+}
+
+#[test]
 fn runs_and_plans_list_a_warning_with_its_file_and_line() {
     for (sls, start) in [
         (MISSPELT, "a.sls:1: file.managed has no argument 'mod'"),

@@ -312,10 +312,11 @@ fn parse_declaration(
 
     entries.retain(|(key, _)| !python_str(key).starts_with("__"));
 
-    // Salt refuses a second state of a module only if it has the form `module.function`, and is not
-    // in an extension. Otherwise the last state of that form replaces the other.
+    // Salt refuses `module.function` after another state of the same module. In an extension, and
+    // in the other order, one of the two states replaces the other instead.
+    let is_in_extension = keys.len() > 1;
     let module_of = |key: &Value| python_str(key).split('.').next().map(str::to_owned);
-    let may_replace = keys.len() > 1
+    let may_replace = is_in_extension
         || entries.iter().enumerate().all(|(position, (key, _))| {
             !python_str(key).contains('.')
                 || entries[..position].iter().all(|(other, _)| module_of(other) != module_of(key))

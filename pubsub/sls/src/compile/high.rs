@@ -261,6 +261,14 @@ impl StateBody {
                      pkg.installed"
                 )));
             }
+            // This is usually a condition that is not indented enough, so its state would run
+            // without it. The text is not quoted, because a command may contain a password.
+            [function] if function.trim().contains(' ') => {
+                return Err(self.location.error(format!(
+                    "the function of '{module}' in state '{id}' has a space; check whether an \
+                     argument is missing its colon, or its dash and its indentation"
+                )));
+            }
             [_] => {}
             _ => {
                 return Err(self.location.error(format!(

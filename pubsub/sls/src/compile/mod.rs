@@ -19,6 +19,7 @@ mod high;
 mod ignored;
 mod inputs;
 mod low;
+mod misplaced;
 mod order;
 mod reaction;
 mod requisite;

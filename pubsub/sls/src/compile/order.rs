@@ -13,7 +13,7 @@
 use super::high::{High, collect_errors};
 use super::low::{Low, State};
 use super::requisite::{REQUISITES, Requisite, StateReference, not_a_list};
-use super::{depth_first, reaction};
+use super::{depth_first, misplaced, reaction};
 use crate::data::{Value, ValueKind, fnmatch, is_glob, python_str};
 use crate::error::Error;
 use indexmap::{IndexMap, IndexSet};
@@ -39,8 +39,8 @@ pub(crate) struct Step {
     pub is_dry_run: bool,
     /// The indices of the states that this step waits for, each with the kind of requisite.
     pub dependencies: BTreeSet<(Requisite, usize)>,
-    /// Whether this is a dry run for which Salt 3006 first has to run a requisite. It then takes
-    /// place whatever the results of the requisites are, and predicts a reaction to `watch`.
+    /// Whether this dry run takes place even if a requisite has failed, and counts a reaction to
+    /// `watch` as a change. Salt 3006 does so if the state's requisites have not all run yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unconditional: bool,
 }
@@ -82,7 +82,10 @@ impl Low {
     pub(super) fn order(states: Vec<State>, high: &High) -> Result<Self, Vec<Error>> {
         let distinct: IndexMap<String, State> =
             states.into_iter().map(|state| (state.tag(), state)).collect();
-        let mut graph = RequisiteGraph::new(distinct.into_values().collect(), high);
+        let mut states: Vec<State> = distinct.into_values().collect();
+        let unguarded = misplaced::fail_unguarded_states(&mut states, high);
+
+        let mut graph = RequisiteGraph::new(states, high);
         collect_errors((0..graph.states.len()).map(|state| graph.add_requisites(state)))?;
 
         // A state with a defect waits for nothing, but it still owes its reactions.
@@ -100,6 +103,10 @@ impl Low {
         let each_once: IndexSet<&usize> = listing.iter().collect();
         collect_errors(each_once.into_iter().map(|state| graph.add_listeners(*state)))?;
         reactions.extend(reaction::of_listeners(&graph.listeners));
+
+        // A reaction to `listen` ignores its state's defect, and would run without the safeguard.
+        // It stays owed instead.
+        graph.listeners.retain(|(listener, _)| !unguarded.contains(listener));
 
         let RequisiteGraph { states, listeners, missing_listen_targets, .. } = graph;
         let states = states.into_iter().map(Arc::new).collect();
@@ -203,19 +210,28 @@ impl<'a> RequisiteGraph<'a> {
     }
 
     /// Returns the indices of the states that `reference` matches.
-    fn matches(&self, StateReference { module, target }: &StateReference) -> Vec<usize> {
-        let mut matching: Vec<usize> = if is_glob(target) {
-            let entries = self.index.iter();
-            let entries = entries.filter(|(key, _)| key.0 == *module && fnmatch(target, &key.1));
-            entries.flat_map(|(_, matching)| matching).copied().collect()
-        } else {
-            self.index.get(&(module.clone(), target.clone())).cloned().unwrap_or_default()
-        };
-
-        if self.high.salt_version == SaltVersion::V3006 {
-            matching.sort_by_key(|state| self.positions[*state]);
+    fn matches(&self, reference: &StateReference) -> Vec<usize> {
+        let StateReference { module, target } = reference;
+        if !is_glob(target) {
+            return self.in_order(self.named_by(reference));
         }
-        matching
+
+        let entries = self.index.iter();
+        let entries = entries.filter(|(key, _)| key.0 == *module && fnmatch(target, &key.1));
+        self.in_order(entries.flat_map(|(_, matching)| matching).copied().collect())
+    }
+
+    /// Returns the indices of the states that `reference` matches if its target is not a glob.
+    fn named_by(&self, StateReference { module, target }: &StateReference) -> Vec<usize> {
+        self.index.get(&(module.clone(), target.clone())).cloned().unwrap_or_default()
+    }
+
+    /// Sorts the indices of the `states` that a requisite matches, as the release of Salt does.
+    fn in_order(&self, mut states: Vec<usize>) -> Vec<usize> {
+        if self.high.salt_version == SaltVersion::V3006 {
+            states.sort_by_key(|state| self.positions[*state]);
+        }
+        states
     }
 
     /// Returns whether a state runs although its requisite `reference` matches no state. It does if
@@ -309,17 +325,26 @@ impl<'a> RequisiteGraph<'a> {
                 continue;
             }
 
-            for reference in self.references(state, name)? {
-                let others = self.matches(&reference);
+            for item in self.states[state].list(name) {
+                let Some(reference) = StateReference::parse(name, &item, location, warnings)?
+                else {
+                    continue;
+                };
+
+                // Salt takes no glob here, and neither `sls:` nor `id:`.
+                let is_bare_id = item.as_str().is_some();
+                let is_valid = is_bare_id || !matches!(reference.module.as_str(), "sls" | "id");
+                let others =
+                    if is_valid { self.in_order(self.named_by(&reference)) } else { Vec::new() };
                 if !others.is_empty() {
                     let pair = |other| if is_source { (other, state) } else { (state, other) };
                     self.listeners.extend(others.into_iter().map(pair));
-                } else if reference.module == "id" {
+                } else if is_bare_id {
                     warnings.add(reference.ignored(name, location));
                 } else {
                     warnings.add(location.error(format!(
                         "'{reference}' under {name} matches no state, which can fail the run at \
-                         its end; check the ID, and that its SLS is included"
+                         its end; write 'module: ID' without a glob, and include the state's SLS"
                     )));
                     let StateReference { module, target } = reference;
                     let missing =

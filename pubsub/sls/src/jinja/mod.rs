@@ -48,7 +48,7 @@ pub use encrypted::{Decrypt, DecryptError, check_sops_keys};
 pub use foreign::{FOREIGN_FILTERS, RendererFailure, SlsSource};
 pub use reads::DataReads;
 pub use syntax::check_syntax;
-pub(crate) use warning::warn;
+pub use warning::warn;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
 use crate::error::{Error, ErrorKind, SourceLocation};

@@ -10,7 +10,7 @@ use crate::warnings::Warnings;
 use minijinja::{Environment, State};
 
 /// Adds a warning at the current line of the innermost rendering on this thread, if there is one.
-pub(crate) fn warn(message: impl Into<String>) {
+pub fn warn(message: impl Into<String>) {
     let (warnings, location) = destination();
     warnings.add(location.error(message));
 }

@@ -82,8 +82,19 @@ impl StepReplay<'_> {
             };
 
             if !entries.is_empty() {
+                // Salt fails the state when it reaches an empty command. In a shell, that succeeds.
+                let is_empty =
+                    |entry: &Value| entry.as_str().is_some_and(|line| line.trim().is_empty());
+                let end = entries.iter().position(is_empty).unwrap_or(entries.len());
+                let outcome = self.all_hold(&entries[..end], &options)?;
+                if outcome == Some(true) && end < entries.len() {
+                    return Err(Halt::Failed(format!(
+                        "{name} has an empty command; write a command, or remove it"
+                    )));
+                }
+
                 // A command that could not be started skips the state, for either condition.
-                let holds = self.all_hold(&entries, &options)?.unwrap_or(skips_if);
+                let holds = outcome.unwrap_or(skips_if);
                 verdicts.push((holds == skips_if, format!("{name} condition is {holds}")));
             }
         }

@@ -38,6 +38,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The module and the function in the result for a `listen` that refers to no state.
+pub const LISTEN_ERROR: &str = "Listen_Error";
+
 /// An operation that a [`Run`] needs its caller to perform. The caller reports the result as an
 /// [`Outcome`].
 #[derive(Debug, Clone)]
@@ -329,8 +332,8 @@ impl Run {
             }
 
             let mut state = State::clone(&self.low.states[state]);
-            state.module = "Listen_Error".into();
-            state.function = "Listen_Error".into();
+            state.module = LISTEN_ERROR.into();
+            state.function = LISTEN_ERROR.into();
             state.id = format!("listen_{target}");
             state.name = format!("listen_{module}");
 

@@ -96,6 +96,7 @@ fn an_invalid_sls_is_rejected_with_a_specific_message() {
         ("x: {test.a: [], test.b: []}", "has two states of the module test; give each its own ID"),
         ("x: {test: []}", "no function is declared in state 'x'"),
         ("x: {test.nop: [name y]}", "an argument is missing its colon"),
+        ("x: {cmd.run: [], unless: [test -d y]}", "function of 'unless' in state 'x' has a space"),
         ("x: {test.nop: [names: y]}", "needs to be formed as a list"),
         ("x: {test.nop: [require: [5]]}", "write 'ID' or 'module: ID'"),
         (

@@ -28,6 +28,7 @@ fn an_ignored_part_of_a_state_gives_one_warning_and_fails_nothing() {
         ("test.nop: [use: [test: nosuch]]", "'test: nosuch' under use matches no state"),
         ("test.nop: [listen: [nosuch]]", "'id: nosuch' under listen matches no state"),
         ("test.nop: [listen_in: [test: nosuch]]", "which can fail the run at its end"),
+        ("test.nop: [listen: [test: 'b*']]", "'test: b*' under listen matches no state"),
         ("test.nop: [require: [sls: empty]]", "'sls: empty' under require matches no state"),
         ("test.nop: [require: [test: null]]", "'test:' under require names no state"),
         ("test.nop: [require: [{test: b, pkg: c}]]", "'pkg: c' under require is ignored"),
@@ -67,6 +68,24 @@ fn a_requisite_that_cannot_be_met_fails_only_its_state() {
         let expected = format!("a.sls:2: state 'b' fails, because {expected}");
         assert!(warning.starts_with(&expected), "{warning}");
         assert_eq!(defective, ["b"]);
+    }
+}
+
+#[test]
+fn a_misplaced_safeguard_fails_its_state() {
+    for (body, fails) in [
+        ("cmd.run: [], creates: [/done]", true),
+        ("cmd.run: [], onchanges: [b]", true),
+        ("cmd.run: [require: [{test: null, unless: a}]]", true),
+        ("file.directory: [clean: true], require: [file: b]", true),
+        ("file.directory: [clean: true], require: [pkg: b]", false),
+        ("file.directory: [], require: [file: b]", false),
+    ] {
+        let (warnings, defective) = compile(&[("a.sls", &format!("a: {{{body}}}"))]);
+
+        let warns = warnings.iter().any(|warning| warning.starts_with("a.sls:1: state 'a' fails"));
+        assert_eq!(warns, fails, "{body}: {warnings:?}");
+        assert_eq!(defective.len(), usize::from(fails), "{body}");
     }
 }
 

@@ -138,14 +138,15 @@ impl Applying<'_> {
         let (mut returned, run) = self.apply(low, None, true, &mut observer);
 
         let applied = AppliedRecord::load(&self.engine.data_dir);
+        let mut follows_change = false;
         for finished in run.finished() {
             let entry = &mut returned.value[finished.state.tag()];
             entry[HASH_KEY] = observer.hash(run_digest, finished).to_string().into();
-            if finished.report.result != Some(true)
-                && self.engine.faults.borrow().has(&finished.state)
-            {
+            if self.engine.cannot_succeed(finished, follows_change) {
                 entry[FAULTY_KEY] = true.into();
             }
+            follows_change |= finished.report.result.is_none();
+
             if let Some(cause) = applied.cause(
                 self.engine.digest_key(),
                 &self.engine.host,

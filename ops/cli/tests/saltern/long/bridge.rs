@@ -355,6 +355,24 @@ fn misbehaving_module_fails_only_its_own_state(python: &str) {
 }
 
 #[test]
+fn a_plan_marks_the_bridged_states_that_cannot_succeed() {
+    let files = "
+-- salt/a.sls
+first: no.such
+TMP/broken: {file.managed: [source: salt://broken.py, template: py]}
+TMP/new: file.directory
+may-be-installed: no.such
+-- salt/broken.py
+def run(): raise ValueError";
+    let sandbox = MinionSandbox::new(&bridge_settings(), files);
+
+    let plan = sandbox.run_states("salt-call state.plan a", 1);
+
+    let marks: Vec<bool> = plan.iter().map(|state| state["__faulty__"] == true).collect();
+    assert_eq!(marks, [true, true, false, false], "{plan:?}");
+}
+
+#[test]
 fn daemon_started_by_a_module_survives_a_later_python_exit() {
     // The `starts` state spawns a daemon, and `vanishes` then makes Python exit with status 4.
     let sandbox = MinionSandbox::new(&bridge_settings(), include_str!("../../trees/unruly.txt"));
