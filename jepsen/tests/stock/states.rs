@@ -348,6 +348,27 @@ async fn a_stock_minion_deletes_nothing_that_the_master_has_left_out() -> anyhow
 }
 
 #[tokio::test]
+async fn a_stock_minion_keeps_the_modules_that_the_master_has_left_out() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    let tree = root.path().display();
+    let master_extra = format!("file_roots: {{base: [{tree}]}}\n");
+    let options = RealClusterOptions { masters: 1, master_extra, ..RealClusterOptions::default() };
+    let mut fleet = StockFleet::start_with(options).await?;
+    let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
+    let sync = "saltern files update && salt -t 120 web saltutil.sync_modules";
+    fleet.shell.run(&format!(
+        r#"set -e; cd {tree}; mkdir _modules
+        echo 'def hello(): return 1' >_modules/greet.py; {sync}"#
+    ))?;
+
+    fleet.shell.run(&format!(
+        "set -e; cd {tree}; mv _modules $LAB/outside; ln -s $LAB/outside _modules; {sync}"
+    ))?;
+
+    fleet.shell.run("find $LAB/web -path '*/extmods/modules/greet.py' | grep .").map(drop)
+}
+
+#[tokio::test]
 async fn a_stock_minion_runs_no_state_while_a_pillar_source_is_missing() -> anyhow::Result<()> {
     let root = tempfile::tempdir()?;
     let master_extra = format!("git_pillar: ['main {}/absent']\n", root.path().display());

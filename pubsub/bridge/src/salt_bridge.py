@@ -267,14 +267,16 @@ class Files:
 
         # `*.sls` stands for the content of a path that the masters have left out. `file.recurse`,
         # whose prefix ends with a slash, would delete that content.
-        for path in paths if prefix.endswith("/") else []:
-            if path.startswith(prefix.lstrip("/")) and path.endswith("/*.sls"):
-                raise OSError(f"{os.path.dirname(path)} is not published; run `saltern doctor`")
+        if prefix.endswith("/"):
+            for path in paths:
+                if path.startswith(prefix.lstrip("/")) and path.endswith("/*.sls"):
+                    raise OSError(f"{os.path.dirname(path)} is not published; run `saltern doctor`")
         return paths
 
     def dir_list(self, saltenv, prefix="", **_):
         # A path that was left out is listed too, or `file.recurse` would take its next source.
-        return [os.path.dirname(path) for path in self._list(saltenv, prefix) if path.endswith(("/", "/*.sls"))]
+        paths = self._list(saltenv, prefix)
+        return [os.path.dirname(path) for path in paths if path.endswith(("/", "/*.sls"))]
 
     def file_list_emptydirs(self, saltenv, prefix="", **_):
         parents = {os.path.dirname(path.rstrip("/")) for path in self._list(saltenv, prefix)}

@@ -76,6 +76,8 @@ impl Merge<'_> {
                 }
             }
 
+            // This layer's omissions count too, unless an earlier layer has a file in their place.
+            // A directory does not, because the layers of a directory are merged.
             for (left_out, message) in entries_below(&self.layer_modes[layer].left_out.0, path) {
                 self.budget.step()?;
                 let name = left_out[path.len()..].trim_start_matches('/');

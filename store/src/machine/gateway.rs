@@ -24,6 +24,19 @@ use saltern_wire::plan::needs_exact_revisions;
 use saltern_wire::stock::{MinionKind, is_state_run};
 use saltern_wire::{JobId, MinionId, Ordinal};
 
+/// The functions without revisions after which a stock minion requests its pillar, and keeps it.
+/// Unlike that of `saltutil.refresh_pillar`, their request looks like that of a state run.
+const PILLAR_REFRESHES: [&str; 8] = [
+    "grains.append",
+    "grains.delkey",
+    "grains.delval",
+    "grains.remove",
+    "grains.set",
+    "grains.setval",
+    "grains.setvals",
+    "saltutil.refresh_grains",
+];
+
 /// Applies a command that concerns the gateway. [`GatewayCommand`] says when each one is refused.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
@@ -334,7 +347,9 @@ pub(crate) fn conflicting_run(
 /// Returns whether a stock minion requests files or pillar for `job`. The check of a rollout names
 /// revisions, but is only a ping there.
 fn reads_revisions(job: &Job) -> bool {
-    is_state_run(&job.function) || (job.revisions.is_some() && !job.function.starts_with("state."))
+    is_state_run(&job.function)
+        || PILLAR_REFRESHES.contains(&job.function.as_str())
+        || (job.revisions.is_some() && !job.function.starts_with("state."))
 }
 
 /// Returns whether `job` must not run beside `reader`, which would get its files and pillar. The
@@ -344,6 +359,7 @@ fn excludes(index: &Index, job: &Job, reader: &Job) -> bool {
         let current = super::files::current_revisions(index);
         own.files == current.files && own.pillar == current.pillar
     };
+    let has_other_revisions = || job.revisions.as_ref().is_some_and(|own| !is_current(own));
     needs_exact_revisions(&job.function, &job.keywords)
-        && (is_state_run(&reader.function) || !job.revisions.as_ref().is_none_or(is_current))
+        && (is_state_run(&reader.function) || has_other_revisions())
 }

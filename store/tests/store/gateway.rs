@@ -284,6 +284,18 @@ fn a_staged_plan_never_overlaps_with_a_job_that_reads_files_or_pillar() {
 }
 
 #[test]
+fn a_staged_plan_holds_back_the_jobs_that_refresh_the_stored_pillar() {
+    let mut replica = cluster_with_staged_revision();
+    let plan = open_at(&mut replica, 1, "state.plan", Some(2));
+    let set = open_at(&mut replica, 2, "grains.setval", None);
+    let refresh = open_at(&mut replica, 3, "saltutil.refresh_grains", None);
+
+    assert_eq!([plan, set, refresh].map(|jid| wins(&mut replica, jid, 1)), [true, false, false]);
+    replica.run(record_return(1, return_parts(plan, &outcome("done", true)))).unwrap();
+    assert_eq!([set, refresh].map(|jid| wins(&mut replica, jid, 2)), [true, true]);
+}
+
+#[test]
 fn a_plan_with_the_current_revisions_runs_beside_scripts() {
     let mut replica = cluster_with_staged_revision();
 

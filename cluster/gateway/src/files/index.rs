@@ -85,6 +85,16 @@ impl Index {
         published.chain(left_out)
     }
 
+    /// Returns a Python file for each path that begins with `prefix`, and was left out of a
+    /// directory of custom modules such as `_grains`. A sync fails to read that file, and stops. It
+    /// would otherwise delete the minion's copies of the modules.
+    pub(super) fn unknown_modules<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = String> {
+        let paths = beginning_with(&self.left_out().0, prefix).map(|(path, _)| path);
+        paths
+            .filter(|path| path.starts_with('_') && LeftOut::may_be_package(path))
+            .map(|path| format!("{path}/*.py"))
+    }
+
     /// Returns the directories whose paths begin with `prefix`. The paths that were left out follow
     /// here too, because `file.recurse` of Salt 3008 chooses its source by this list alone.
     pub(super) fn directories<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {

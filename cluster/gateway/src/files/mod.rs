@@ -135,7 +135,10 @@ impl FileService {
         let (index, file) = self.look_up(context, &revisions, &request).await?;
         let prefix = request.prefix.as_deref().unwrap_or_default().trim_matches('/');
         match cmd {
-            "_file_list" => Ok(index.files(prefix).collect()),
+            "_file_list" => {
+                let files = index.files(prefix).map(str::to_owned);
+                Ok(files.chain(index.unknown_modules(prefix)).collect())
+            }
             "_dir_list" => Ok(index.directories(prefix).collect()),
             "_file_list_emptydirs" => Ok(index.empty_directories(prefix).collect()),
             "_symlink_list" => {

@@ -21,6 +21,9 @@ use std::collections::BTreeSet;
 /// Salt's return code for a run in which a state has failed.
 const RETCODE_FAILED: i32 = 2;
 
+/// The tag of the result that stands for a run without states.
+const EMPTY_RUN_TAG: &str = "state_|-plan_|-No states_|-plan";
+
 /// Completes the `outcome` that `minion` has returned for `job`. Does nothing unless the job
 /// belongs to a plan or a rollout.
 ///
@@ -38,6 +41,8 @@ pub(crate) async fn complete(
     if !needs_exact_revisions(&job.function, &job.keywords) || outline(&outcome.value).is_none() {
         return Ok(());
     }
+
+    accept_empty_run(outcome);
 
     let is_of_rollout = job.keywords.contains_key(HEALTH_KEYWORD);
     let checks = if job.function == PLAN || is_of_rollout {
@@ -61,6 +66,25 @@ pub(crate) async fn complete(
         add_health(outcome, &checks);
     }
     Ok(())
+}
+
+/// Makes a run without states a success, as it is on a native minion. Salt reports a failure. The
+/// run gets one result, which can carry the mark of a stock minion.
+pub(super) fn accept_empty_run(outcome: &mut Outcome) {
+    if outcome.value != json!({}) {
+        return;
+    }
+
+    outcome.value[EMPTY_RUN_TAG] = json!({
+        "name": "No states",
+        "changes": {},
+        "result": true,
+        "comment": "The plan has no states for this minion",
+        "__id__": "plan",
+        "__run_num__": 0,
+    });
+    outcome.success = true;
+    outcome.retcode = 0;
 }
 
 /// Returns the test files with health checks for the states in `value`, which `job` has run.

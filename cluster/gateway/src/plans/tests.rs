@@ -61,6 +61,18 @@ fn a_run_is_sent_only_if_its_plan_has_changes() {
 }
 
 #[test]
+fn a_plan_without_states_succeeds_and_can_be_applied() {
+    let mut planned = outcome(json!({}), false);
+
+    accept_empty_run(&mut planned);
+    mark_as_stock(&mut planned.value, &[]);
+
+    let plan = StockPlan::of(planned).unwrap();
+    let answer = decide(plan_id(), plan.outcome, SincePlan::default()).unwrap();
+    assert!(answer.success && answer.retcode == 0, "{answer:?}");
+}
+
+#[test]
 fn a_plan_is_applied_once_and_only_at_its_revisions() {
     let jid = plan_id().jid;
     for (since, success) in [

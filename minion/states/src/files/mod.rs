@@ -203,6 +203,16 @@ impl RemoteFiles {
         self.mark_used(environment);
         self.revision(environment)?.map_or(Ok(None), |revision| revision.entries(dir))
     }
+
+    /// Does what [`Self::entries`] does for a directory of custom modules, such as `_modules`.
+    pub(crate) fn module_entries(
+        &self,
+        environment: &str,
+        dir: &str,
+    ) -> io::Result<Option<Vec<TreeEntry>>> {
+        self.mark_used(environment);
+        self.revision(environment)?.map_or(Ok(None), |revision| revision.module_entries(dir))
+    }
 }
 
 impl saltern_sls::Tree for RemoteFiles {

@@ -119,6 +119,13 @@ impl RemoteRevision {
         self.published_entries(dir)
     }
 
+    /// Does what [`Self::entries`] does for a directory of custom modules. A part that was left out
+    /// causes an error only if it may be a module.
+    pub(super) fn module_entries(&self, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
+        self.modes()?.left_out.check_modules(dir)?;
+        self.published_entries(dir)
+    }
+
     /// Returns all paths as [`saltern_sls::Tree::list`] does, with those that were left out.
     pub(super) fn paths(&self) -> io::Result<Vec<String>> {
         let entries = self.published_entries("")?.into_iter().flatten();

@@ -7,6 +7,7 @@
 use super::{entries_below, split_path};
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 
 /// The message for each path that was left out of a revision. A path may have been a file or a
 /// directory. Neither paths nor messages contain control characters.
@@ -44,10 +45,46 @@ impl LeftOut {
         }
     }
 
+    /// Fails if the directory `dir` may have more Python modules than the revision shows.
+    pub fn check_modules(&self, dir: &str) -> io::Result<()> {
+        let mut below = entries_below(&self.0, dir);
+        match below.find(|(path, _)| path.ends_with(".py") || Self::may_be_package(path)) {
+            Some((_, message)) => Err(io::Error::other(message.as_str())),
+            None => self.check(dir),
+        }
+    }
+
+    /// Returns whether `path`, which was left out, may be a directory with Python modules.
+    pub fn may_be_package(path: &str) -> bool {
+        Path::new(path).extension().is_none() && !path.contains("__pycache__")
+    }
+
     /// Returns the files to add to a listing, so that a search for SLS files finds what was left
     /// out, and then fails to read it.
     pub fn listed(&self) -> impl Iterator<Item = String> {
         let dirs = self.0.keys().filter(|path| !path.ends_with(".sls"));
         self.0.keys().cloned().chain(dirs.map(|dir| format!("{dir}/{}", Self::UNKNOWN_CONTENT)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_path_that_may_hold_a_module_fails_the_search_for_modules() {
+        for (path, fails) in [
+            ("_modules", true),
+            ("_modules/shop.py", true),
+            ("_modules/shop", true),
+            ("_modules/README.md", false),
+            ("_modules/__pycache__", false),
+            ("_states/shop.py", false),
+        ] {
+            let mut left_out = LeftOut::default();
+            left_out.add(path, "it cannot be read");
+
+            assert_eq!(left_out.check_modules("_modules").is_err(), fails, "{path}");
+        }
     }
 }

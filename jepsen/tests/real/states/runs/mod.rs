@@ -7,6 +7,7 @@ mod ends_of_waits;
 pub mod failover;
 mod kept;
 mod last_good;
+mod left_out;
 mod open_work;
 pub mod reboot;
 mod staged_grains;

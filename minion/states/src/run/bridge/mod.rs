@@ -104,9 +104,14 @@ impl RunContext {
         }
 
         for dir in CustomModules::DIRS {
-            for entry in
-                self.list(environment, dir)?.into_iter().flatten().filter(|entry| !entry.is_dir)
-            {
+            self.answers.note_dependency();
+            let entries = match &self.remote {
+                Some(remote) => remote.module_entries(environment, dir),
+                None => self.roots.entries(environment, dir),
+            };
+
+            let entries = entries.map_err(failed)?.into_iter().flatten();
+            for entry in entries.filter(|entry| !entry.is_dir) {
                 let path = format!("{dir}/{}", entry.path);
                 self.bridged
                     .custom_python
