@@ -288,16 +288,28 @@ fn a_refused_entry_is_left_out_alone_and_located_in_its_own_file() {
 
 #[test]
 fn a_schedule_runs_as_in_salt_or_the_difference_is_named() {
-    let main = "schedule:\n  a:\n    function: a.b\n    hours: 1.5\n    splay: 9\n    note: x\n  \
-                b: {function: a.b, cron: '0 2 * * *', until: '5:00'}";
+    let main = "schedule:\n  a:\n    function: test.ping\n    hours: 1.5\n    splay: 9\n    \
+                note: x\n  b: {function: test.ping, cron: '0 2 * * *', until: '5:00'}";
 
     let (conversion, differences) = places(&[("minion", main)], Class::Differs);
 
     let schedules = &conversion.keys["schedule"];
-    assert_eq!(schedules["a"], json!({"function": "a.b", "hours": 1, "splay": 9}));
+    assert_eq!(schedules["a"], json!({"function": "test.ping", "hours": 1, "splay": 9}));
     assert_eq!(schedules["b"]["missed"], "skip");
     assert_eq!(class_of(&conversion, "schedule:a:note"), Some(Class::Ignored));
     assert_eq!(differences, ["schedule:a:splay minion:5", "schedule:b:until minion:7"]);
+}
+
+#[test]
+fn a_function_of_the_mine_or_of_a_schedule_is_named_unless_it_is_built_in() {
+    let main = "mine_functions:\n  test.ping: []\n  up: [mine_function: test.ping]\n  \
+                groups: {mine_function: lvm.vgdisplay}\n\
+                schedule: {a: {function: lvm.version, days: 1}}";
+
+    let (conversion, lost) = places(&[("minion", main)], Class::Unsupported);
+
+    assert_eq!(lost, ["mine_functions:groups minion:4"]);
+    assert_eq!(class_of(&conversion, "schedule:a:function"), Some(Class::Differs));
 }
 
 #[test]

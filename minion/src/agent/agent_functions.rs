@@ -20,7 +20,7 @@ use saltern_sls::secrets::Secrets;
 use saltern_states::masters::{Relay, Request, Response};
 use saltern_states::{MineQuery, fill_sealed_arguments, sealed_arguments_request};
 use saltern_wire::cast;
-use saltern_wire::catalog::{self, Runner};
+use saltern_wire::catalog;
 use saltern_wire::job::Outcome;
 use saltern_wire::sealed_call::hidden_in_return;
 use saltern_wire::session::{Call, CallResponse};
@@ -166,12 +166,6 @@ async fn dispatch(
     }
 }
 
-/// Returns whether `function` may be used as a mine function. It must be built in, and must not be
-/// one that runs inside the agent.
-fn is_available_for_mine(function: &str) -> bool {
-    catalog::runner_of(function).is_some_and(|runner| runner != Runner::Agent)
-}
-
 /// Returns a feature that `call` requests, and that the built-in function lacks. Mine functions run
 /// without the pillar and without the bridge.
 fn unsupported_feature(options: &Map, context: &Context, call: &Invocation) -> Option<String> {
@@ -200,7 +194,7 @@ async fn evaluate(
     };
 
     let feature = unsupported_feature(&loop_handle.states.options, context, &call);
-    if feature.is_some() || !is_available_for_mine(&entry.function) {
+    if feature.is_some() || !mine::is_available(&entry.function) {
         return Err(FunctionError::Failed(format!(
             "'{}' is not available for the mine.{}",
             entry.function,
@@ -403,7 +397,7 @@ async fn mine_valid(loop_handle: &LoopHandle, context: &Context) -> FunctionResu
         (entry.name.clone(), Value::Object(described))
     };
 
-    let is_available = |entry: &&MineFunction| is_available_for_mine(&entry.function);
+    let is_available = |entry: &&MineFunction| mine::is_available(&entry.function);
     Ok(Value::Object(functions.iter().filter(is_available).map(entry).collect()).into())
 }
 
@@ -584,7 +578,7 @@ mod tests {
                  please report it"
             );
             let is_implemented = result != Err(FunctionError::Failed(missing));
-            assert_eq!(is_implemented, entry.runner == Runner::Agent, "{name}");
+            assert_eq!(is_implemented, entry.runner == catalog::Runner::Agent, "{name}");
         }
     }
 }

@@ -16,6 +16,7 @@ use saltern_states::{AssessmentRequest, Engine, RunLocation, STACK_BYTES, StateS
 use saltern_system::clock::SystemClock;
 use saltern_system::stdio;
 use saltern_wire::migration::{ServedTrees, TestCase};
+use saltern_wire::plan::StartupStates;
 use saltern_wire::{Decoder, Map, Value, master_options};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,6 +169,7 @@ impl TreeArgs {
             settings.pillar_roots = served.pillar_roots.clone().into_iter().collect();
             settings.file_link_targets.clone_from(&served.file_link_targets);
             settings.pillar_link_targets.clone_from(&served.pillar_link_targets);
+            settings.ignored_files.clone_from(&served.ignored_files);
 
             // The master's options replace the minion's, except for the minion's `pillarenv`.
             master_options::adopt(&mut settings.options, &served.options);
@@ -176,6 +178,10 @@ impl TreeArgs {
                     settings.options.insert(name.clone(), value.clone());
                 }
             }
+        }
+
+        if let Some(StartupStates::Sls(names)) = &config.startup.states {
+            served.startup_sls = names.split(',').map(Into::into).collect();
         }
 
         imported.conversion.add_to_assessment(saltern_salt_config::Role::Minion, &mut served);

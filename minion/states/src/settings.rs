@@ -26,6 +26,10 @@ pub struct StateSettings {
     /// may point.
     #[serde(default)]
     pub pillar_link_targets: Vec<PathBuf>,
+    /// The globs of the paths in `file_roots` that count as absent. An assessment takes them from
+    /// the master's `file_ignore_glob`.
+    #[serde(skip)]
+    pub ignored_files: Vec<String>,
     /// The maximum size of the cache of the masters' files between runs, in bytes.
     pub cache_bytes_max: u64,
     /// The remaining configuration keys, which templates see in `opts`.
@@ -45,6 +49,7 @@ impl Default for StateSettings {
             pillar_roots: base("/srv/pillar"),
             file_link_targets: Vec::new(),
             pillar_link_targets: Vec::new(),
+            ignored_files: Vec::new(),
             cache_bytes_max: 2 << 30,
             options: Map::new(),
             salt: SaltSettings::default(),

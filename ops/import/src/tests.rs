@@ -355,6 +355,17 @@ fn the_defaults_of_commands_become_a_setting_and_nothing_else_counts_as_converte
 }
 
 #[test]
+fn a_key_whose_name_salts_loader_computes_is_not_taken_for_the_sites_own() {
+    let conversion = convert_text("disable_runners: [cloud]\npillar_dirs: [/srv/modules]");
+
+    for key in ["disable_runners", "pillar_dirs"] {
+        assert_eq!(class_of(&conversion, key), Some(Class::Unsupported), "{key}");
+    }
+    let warning = "The restriction `disable_runners` no longer applies.".to_owned();
+    assert!(conversion.config.security_warnings.contains(&warning));
+}
+
+#[test]
 fn a_refused_remote_leaves_the_others_in_their_order_and_spelling() {
     let main = "fileserver_backend: [git]\ngitfs_remotes:\n- /a:\n  - base: 3.10\n- /refused\n- /c";
 
@@ -365,6 +376,15 @@ fn a_refused_remote_leaves_the_others_in_their_order_and_spelling() {
     let expected = json!([{"/a": [{"base": "3.10"}, off]}, {"/c": [off]}]);
     assert_eq!(saltern_sls::data::to_json(&written)["gitfs_remotes"], expected);
     assert_eq!(config.unsupported().map(|lost| lost.line).collect::<Vec<_>>(), [Some(5)]);
+}
+
+#[test]
+fn a_rule_for_lost_hosts_is_named_because_the_migration_triggers_it() {
+    let main = "presence_events: true\nreactor: [salt/presence/change: ['/absent/lost.sls']]";
+
+    let conversion = convert_text(main);
+
+    assert_eq!(class_of(&conversion, "reactor:salt/presence/change"), Some(Class::Differs));
 }
 
 #[test]

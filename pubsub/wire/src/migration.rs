@@ -143,6 +143,10 @@ pub struct ServedTrees {
     pub reactions: Vec<String>,
     /// The globs of the files that are not served (`file_ignore_glob`).
     pub ignored_files: Vec<String>,
+    /// The paths of the state tree that masters serve and Salt hides, each with the reason.
+    pub hidden_by_salt: Vec<(PathBuf, String)>,
+    /// The SLS that the minions apply at each start, with `startup_states: sls`.
+    pub startup_sls: Vec<String>,
     /// Whether Salt serves further files, from a backend that Saltern lacks.
     pub lacks_files: bool,
     /// The findings about the configuration that change the states or the pillar of every host.

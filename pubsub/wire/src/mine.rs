@@ -1,5 +1,6 @@
 //! Mine data: values that minions publish for each other.
 
+use crate::catalog::{self, Runner};
 use crate::id::MinionId;
 use crate::opaque::Opaque;
 use crate::target::{Target, TargetKind};
@@ -18,6 +19,29 @@ const DATA: &str = "__data__";
 pub const ALLOW: &str = "allow_tgt";
 /// The argument or key that holds the `tgt_type` of the target in [`ALLOW`].
 pub const ALLOW_KIND: &str = "allow_tgt_type";
+
+/// Returns whether `function` may be used as a mine function. It must be built in, and must not be
+/// one that runs inside the agent.
+pub fn is_available(function: &str) -> bool {
+    catalog::runner_of(function).is_some_and(|runner| runner != Runner::Agent)
+}
+
+/// Returns the name and the function of each entry in `mine_functions` that a minion cannot run,
+/// even with the bridge.
+pub fn unavailable_entries(mine_functions: &Value) -> Vec<(&str, &str)> {
+    let listed = mine_functions.as_array().into_iter().flatten().filter_map(Value::as_str);
+    let mut entries: Vec<(&str, &str)> = listed.map(|name| (name, name)).collect();
+
+    // The keyword `mine_function` makes the name an alias.
+    for (name, body) in mine_functions.as_object().into_iter().flatten() {
+        let mut parts = body.as_array().into_iter().flatten().chain([body]);
+        let function = parts.find_map(|part| part.get("mine_function")?.as_str());
+        entries.push((name.as_str(), function.unwrap_or(name.as_str())));
+    }
+
+    entries.retain(|(_, function)| !is_available(function));
+    entries
+}
 
 /// Wraps a mine value in Salt's access-control format, so that only minions matching `readers` may
 /// read it.

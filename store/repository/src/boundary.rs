@@ -149,13 +149,18 @@ impl<'a> Boundary<'a> {
         self.ignored.iter().any(|glob| glob.matches(path))
     }
 
+    /// Returns whether `path`, or a directory above it, is ignored. It is relative to the root.
+    pub fn hides(&self, path: &Path) -> bool {
+        let mut paths = path.ancestors().filter(|path| !path.as_os_str().is_empty());
+        paths.any(|path| self.ignores(&path.to_string_lossy()))
+    }
+
     /// Returns whether a symlink may lead to the real path `real`. It must lie in one of the tree's
     /// directories (neither ignored nor in `.git`), or in a location that the operator has allowed.
     fn allows(&self, real: &Path) -> bool {
         let is_published = |root: &PathBuf| {
             let Ok(inside) = real.strip_prefix(root) else { return false };
-            let mut paths = inside.ancestors().filter(|path| !path.as_os_str().is_empty());
-            !has_git(inside) && !paths.any(|path| self.ignores(&path.to_string_lossy()))
+            !has_git(inside) && !self.hides(inside)
         };
         let real_roots = || self.resolve_all(&self.links.roots, &|real| self.is_in_target(real));
 

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::read::{SaltConfig, items, merge};
 use saltern_config_loader::salt::{Role, classify, is_true};
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, catalog, mine};
 use std::net::Ipv6Addr;
 
 /// Converts `salt`, the configuration of a minion, and keeps only what `check` accepts.
@@ -63,6 +63,15 @@ impl Converter<'_> {
         true
     }
 
+    /// Reports the schedule `name` if the function in its `entry` needs the bridge.
+    fn report_bridged_schedule(&mut self, name: &str, entry: &Value) {
+        let Some(function) = entry["function"].as_str() else { return };
+        if catalog::find(function).is_none() && !is_true(self.salt.get("salt_bridge")) {
+            let consequence = format!("{function} is not built in; set `salt_bridge: true`");
+            self.report(&format!("schedule:{name}:function"), Class::Differs, consequence);
+        }
+    }
+
     /// Returns the value of a minion's `key` in Saltern, or `None` if it is not set there under its
     /// own name.
     fn rewrite_for_minion(&mut self, key: &str, value: Value) -> Option<Value> {
@@ -80,9 +89,19 @@ impl Converter<'_> {
                 for (name, mut entry) in to_mapping(&value) {
                     if key == "schedule" {
                         self.convert_schedule(&name, &mut entry);
+                        self.report_bridged_schedule(&name, &entry);
                     }
                     self.set_in(section, &format!("{key}:{name}"), &name, entry);
                 }
+            }
+
+            "mine_functions" => {
+                for (name, function) in mine::unavailable_entries(&value) {
+                    let consequence =
+                        format!("the mine supports only built-in functions, and not {function}");
+                    self.report(&format!("{key}:{name}"), Class::Unsupported, consequence);
+                }
+                return Some(value);
             }
 
             "transport" => {

@@ -32,7 +32,8 @@ use std::path::{Path, PathBuf};
 
 /// The unsupported keys with which Salt forbids something.
 const RESTRICTIONS: &str = "
-    autoload_dynamic_modules autoreject_file disable_modules disable_states extmod_blacklist
+    autoload_dynamic_modules autoreject_file disable_beacons disable_grains disable_modules
+    disable_pillars disable_runners disable_states disable_tops disable_wheels extmod_blacklist
     extmod_whitelist file_ignore_glob file_ignore_regex fileserver_followsymlinks
     fileserver_ignoresymlinks fips_mode gitfs_saltenv_blacklist gitfs_saltenv_whitelist
     grains_blacklist lock_saltenv max_minions mine_get publisher_acl_blacklist renderer_blacklist
@@ -230,7 +231,7 @@ impl<'a> Converter<'a> {
         let consequence = match (row, role) {
             (Some(row), _) => row.consequence,
             (None, Role::Minion) => {
-                "it is not one of Salt's own keys; modules and templates find it in `salt_options`"
+                "it is kept under `salt_options`, where modules and templates find it"
             }
             (None, Role::Master) => {
                 "it is kept under `salt_options`; pillar templates need `pillar_host_access` to \

@@ -21,8 +21,9 @@ pub struct Layout {
     pub(super) refusals: Vec<Finding>,
     /// The reasons why masters would not publish the reactor tree.
     pub(super) reactor_refusals: Vec<Finding>,
-    /// The files and directories of the state tree that only Salt serves, each with the reason.
-    pub(super) left_out: Vec<(PathBuf, String)>,
+    /// The files and directories of the state tree that only Salt serves, or only masters. Each
+    /// has the reason.
+    pub(super) served_differently: Vec<(PathBuf, String)>,
     /// The files that masters publish with a warning.
     pub(super) broken: Vec<Finding>,
 }
@@ -46,7 +47,8 @@ impl Layout {
             inside.map(|path| path.to_string_lossy().into_owned()).collect()
         };
 
-        let mut layout = Self::default();
+        let mut layout =
+            Self { served_differently: served.hidden_by_salt.clone(), ..Self::default() };
         let pillar_dirs = pillar.iter().flat_map(|dir| in_state_tree(dir));
         layout.other_files.extend(pillar_dirs.map(|dir| format!("{dir}/*")));
         for reaction in &served.reactions {
@@ -94,7 +96,7 @@ impl Layout {
                 }
                 // Salt does not serve a dangling link either.
                 RootProblem::LeftOut if problem.tree == TreeKind::Files && path.exists() => {
-                    self.left_out.push((problem.path.into(), problem.message));
+                    self.served_differently.push((problem.path.into(), problem.message));
                 }
                 RootProblem::LeftOut | RootProblem::Broken => {
                     let (line, message) = split_line(&problem.path, &problem.message)

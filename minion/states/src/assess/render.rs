@@ -17,6 +17,7 @@ use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{BASE, Document, Error, ErrorKind, Minion, Renderer, SourceLocation};
 use saltern_wire::files::SaltUrl;
 use saltern_wire::migration::FindingKind::{self, Bridge, Differs, Refused, Unknown, Warning};
+use saltern_wire::mine;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -83,6 +84,7 @@ impl<'a> RenderPass<'a> {
                 subject.engine.load_python(&selection.environment)?;
             }
             self.render_highstate(&renderer, &selected);
+            self.render_startup_states(&renderer);
         }
 
         self.report_warnings(&renderer);
@@ -202,8 +204,14 @@ impl<'a> RenderPass<'a> {
         }
 
         // The merged pillar does not say which file has set a key.
-        let definitions = saltern_sls::pillar::controls(&pillar).definitions;
+        let controls = saltern_sls::pillar::controls(&pillar);
         let location = SourceLocation::new(subject.site.top_file().into(), 0);
+        for (_, function) in mine::unavailable_entries(&controls.mine_functions) {
+            let message = format!("the mine supports only built-in functions, and not {function}");
+            self.findings.add(Refused, PILLAR_TREE, &location, message);
+        }
+
+        let definitions = controls.definitions;
         for warning in obstacles::warnings_of_pillar(&definitions) {
             self.findings.add(Warning, PILLAR_TREE, &location, warning);
         }
@@ -291,6 +299,25 @@ impl<'a> RenderPass<'a> {
         }
     }
 
+    /// Compiles the SLS that the host applies at each start, unless its highstate has them all.
+    fn render_startup_states(&mut self, renderer: &Renderer) {
+        let site = self.subject.site;
+        let environment = site.environment.unwrap_or(BASE);
+        let names = &site.served.startup_sls;
+        if names.iter().all(|sls| self.rendered.sls.contains(&(environment.into(), sls.clone()))) {
+            return;
+        }
+
+        let select = |sls: &String| SlsSelection {
+            environment: environment.into(),
+            sls: sls.clone(),
+            ..SlsSelection::default()
+        };
+        let of_highstate = std::mem::take(&mut self.rendered.sls);
+        self.render_highstate(renderer, &Vec::from_iter(names.iter().map(select)));
+        self.rendered.sls.extend(of_highstate);
+    }
+
     /// Renders the template of a state that is built in. `is_compared` is whether stock Salt will
     /// render it too.
     fn check_template(
@@ -355,10 +382,10 @@ impl<'a> RenderPass<'a> {
         }
     }
 
-    /// Reports at `location` if masters leave out the file or directory `path`, or a part of it.
+    /// Reports at `location` if masters and Salt serve different content at or below `path`.
     fn check_is_served(&mut self, path: &str, location: &SourceLocation) {
-        for (left_out, reason) in &self.subject.site.layout.left_out {
-            if Path::new(path).starts_with(left_out) || left_out.starts_with(path) {
+        for (different, reason) in &self.subject.site.layout.served_differently {
+            if Path::new(path).starts_with(different) || different.starts_with(path) {
                 self.findings.add(Refused, STATE_TREE, location, reason.as_str());
             }
         }

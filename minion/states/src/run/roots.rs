@@ -19,6 +19,8 @@ pub(super) struct LocalRoots {
     dirs: EnvironmentRoots,
     /// The locations to which symbolic links in the tree may point.
     links: LinkPolicy,
+    /// The globs of the paths that count as absent.
+    ignored: Vec<String>,
 }
 
 /// A path inside one root directory of a local tree.
@@ -34,7 +36,8 @@ struct RootedPath<'a> {
 impl LocalRoots {
     /// Returns the local state tree (`file_roots`).
     pub(super) fn of_files(settings: &StateSettings) -> Self {
-        Self::new(&settings.file_roots, &settings.file_link_targets, "file_link_targets")
+        let all = Self::new(&settings.file_roots, &settings.file_link_targets, "file_link_targets");
+        Self { ignored: settings.ignored_files.clone(), ..all }
     }
 
     /// Returns the local pillar tree (`pillar_roots`).
@@ -46,7 +49,8 @@ impl LocalRoots {
     /// point, and `option` is the name of that setting for error messages.
     pub(super) fn new(dirs: &EnvironmentRoots, targets: &[PathBuf], option: &'static str) -> Self {
         let roots = dirs.iter().flat_map(|(_, dirs)| dirs).cloned().collect();
-        Self { dirs: dirs.clone(), links: LinkPolicy { roots, targets: targets.to_vec(), option } }
+        let links = LinkPolicy { roots, targets: targets.to_vec(), option };
+        Self { dirs: dirs.clone(), links, ignored: Vec::new() }
     }
 
     /// Returns the local path of the file `path` in the first root that has it, or `None` if no
@@ -100,8 +104,12 @@ impl LocalRoots {
             return Ok(None);
         }
 
-        let boundary =
-            Boundary::new(dir, &self.links, &[]).map_err(|error| error_with_path(dir, &error))?;
+        let boundary = Boundary::new(dir, &self.links, &self.ignored)
+            .map_err(|error| error_with_path(dir, &error))?;
+        if boundary.hides(relative) {
+            return Ok(None);
+        }
+
         boundary.resolve(relative).map_err(|error| error_with_path(dir, &error))?;
         Ok(Some(RootedPath { dir, boundary, relative: relative.into() }))
     }
@@ -154,6 +162,10 @@ impl RootedPath<'_> {
 
         for name in names {
             let child = directory.join(&name);
+            if self.boundary.hides(&child) {
+                continue;
+            }
+
             let path = format!("{prefix}{}", name.to_string_lossy());
             let link = self.boundary.kept_link(&child);
             let identity = self.directory_identity(&child)?;

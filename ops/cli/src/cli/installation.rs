@@ -5,6 +5,7 @@
 //! Submodules are left out, as in Salt.
 
 use super::CliError;
+use super::hidden_files::HiddenFiles;
 use super::import::{check_master, load_master};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_config::pillar::{ExtPillar, ExtPillarSource};
@@ -131,6 +132,14 @@ pub(super) async fn read_master(
                 served.pillar_sources = pillar_sources(sources, &checkouts);
             }
             TreeKind::Reactor | TreeKind::Binaries => {}
+        }
+    }
+
+    match HiddenFiles::of(&salt, &served.ignored_files) {
+        Ok(hidden) => served.hidden_by_salt = hidden.find_in(&served.file_roots),
+        Err(cause) => {
+            let reason = format!("the files that it hides are unknown: {cause}");
+            served.host_findings.push(unknown(&salt, "file_ignore_regex", reason));
         }
     }
     Ok(Some(served))

@@ -36,6 +36,7 @@ pub(crate) mod follow;
 mod freeze;
 mod gateway;
 mod global;
+mod hidden_files;
 mod history;
 mod import;
 mod import_keys;

@@ -469,6 +469,12 @@ pub static ROWS: &[Row] = &[
     row(
         MINION,
         Unsupported,
+        "disable_beacons disable_grains",
+        "every beacon and every grain is available on the minion",
+    ),
+    row(
+        MINION,
+        Unsupported,
         "providers module_executors",
         "the minion chooses the implementation of each function itself",
     ),
@@ -707,6 +713,19 @@ pub static ROWS: &[Row] = &[
         "engines do not run; run them as separate services",
     ),
     row(MASTER, Unsupported, "runner_dirs", "move custom runners to _runners in the state tree"),
+    row(
+        MASTER,
+        Unsupported,
+        "disable_modules disable_pillars disable_runners disable_tops disable_wheels",
+        "masters load every module of these kinds; restrict operators with the permissions of \
+         their tokens",
+    ),
+    row(
+        MASTER,
+        Unsupported,
+        "pillar_dirs top_dirs",
+        "masters load these modules only from `extension_modules`; move them there",
+    ),
     row(MASTER, Unsupported, "runner_returns", "the results of runners are sent as events"),
     row(MASTER, Unsupported, "queue_dirs sqlite_queue_dir", "queues are not available"),
     row(

@@ -172,6 +172,65 @@ fn a_host_that_needs_what_masters_do_not_publish_is_refused() {
 }
 
 #[test]
+fn a_host_is_refused_for_a_file_that_only_salt_hides() {
+    let files = "
+-- ops/top.sls
+base: {'*': [a]}
+-- ops/a.sls
+/x: {file.recurse: [source: 'salt://lib']}
+-- ops/lib/b.key
+-- grains.yaml
+web-1: {}";
+    let sandbox = MinionSandbox::new("", files);
+    sandbox.assert_shell("ln -s b.key ops/lib/link", 0, &[]);
+
+    for (keys, reason) in [
+        ("file_ignore_regex: ['key$']", Some("masters serve lib/b.key, which Salt hides")),
+        ("fileserver_ignoresymlinks: true", Some("masters serve lib/link, which Salt hides")),
+        ("file_ignore_regex: ['swp$']", None),
+        ("file_ignore_regex: ['key$']\nfile_ignore_glob: ['*.key', '*/link']", None),
+    ] {
+        sandbox.write(&format!(
+            "\n-- etc/master\nfile_roots: {{base: [TMP/ops]}}\npillar_roots: {{}}\n{keys}"
+        ));
+
+        // The key itself is lost in every case, so the overall answer is "Not yet".
+        let expected = reason.unwrap_or("every host will behave as it does under Salt");
+        sandbox.assert_shell(ASSESS, 1, &[expected]);
+    }
+}
+
+#[test]
+fn a_file_that_the_master_ignores_counts_for_no_host() {
+    let files = "
+-- etc/master
+file_roots: {base: [TMP/ops]}
+pillar_roots: {}
+file_ignore_glob: ['*/skip.sls']
+-- ops/top.sls
+base: {'*': ['d.*']}
+-- ops/d/a.sls
+a: test.nop
+-- ops/d/skip.sls
+b: {cmd.run: [unles: 'true']}
+-- grains.yaml
+web-1: {}";
+
+    MinionSandbox::new("", files).assert_shell(ASSESS, 0, &[YES]);
+}
+
+#[test]
+fn the_startup_states_count_for_a_host() {
+    let sandbox = MinionSandbox::new("", MIXED_TREE);
+    sandbox.write("\n-- ops/boot.sls\na: {cmd.run: [unles: 'true']}");
+    sandbox.assert_shell(ASSESS, 0, &["Not reached", YES]);
+
+    sandbox.write("\n-- etc/minion\nstartup_states: sls\nsls_list: [boot]");
+
+    sandbox.assert_shell(ASSESS, 1, &["on web-1\n    boot.sls:1: ", NO]);
+}
+
+#[test]
 fn assess_names_the_package_that_it_lacks() {
     let sandbox = MinionSandbox::new("", MIXED_TREE);
 

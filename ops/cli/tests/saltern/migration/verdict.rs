@@ -113,6 +113,15 @@ fn a_state_that_fails_only_in_salt_is_a_no() {
 }
 
 #[test]
+fn a_mine_function_that_is_not_built_in_is_a_no() {
+    let files =
+        |name: &str| format!("a: test.nop\n-- pillar/a.sls\nmine_functions: {{{name}: []}}");
+
+    assess(&files("lvm.vgdisplay"), "{}", NO, &["built-in functions, and not lvm.vgdisplay"]);
+    assess(&files("network.ip_addrs"), "{}", YES, &[]);
+}
+
+#[test]
 fn a_mine_target_by_pillar_is_a_no() {
     let reason = "only jobs can be targeted by pillar";
     for arguments in [

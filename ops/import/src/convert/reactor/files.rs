@@ -67,6 +67,10 @@ impl MasterConverter<'_> {
                     | "salt/wheel/<jid>/new"
                     | "salt/wheel/<jid>/ret",
                 ) => "runner and wheel functions that only read send no events",
+                Some("salt/presence/change") if rule.tag.starts_with("salt/presence/") => {
+                    "Salt's master reports each host that moves to the cluster as lost; remove the \
+                     rule there before the first host moves"
+                }
                 Some("salt/cloud/<name>/created") => {
                     "`created` may be sent before the machine's minion has enrolled"
                 }
@@ -162,8 +166,9 @@ impl MasterConverter<'_> {
                     (template::line_at(source, offset), Class::Unsupported, text.into())
                 }
                 None => {
-                    let text = "the import runs no Python; unlike in Salt, the file does not run \
-                                for events that it has caused, unless its rule is `recursive`";
+                    let text = "the import runs no Python; unlike in Salt, a call is skipped for \
+                                an event to which a call with its ID and function has led, unless \
+                                its rule is `recursive`";
                     (1, Class::Unchecked, text.into())
                 }
             };

@@ -154,7 +154,7 @@ fn differences_of_reaction_files_are_named() {
         ("a: {local.a.b: [tgt: {{ salt['cmd.run']('id') }}]}", Unchecked, "runs no function"),
         ("include: [b]", Unsupported, "cannot use `include`"),
         ("#!mako|yaml\n", Unsupported, "cannot render a reaction file"),
-        ("#!py\n", Unchecked, "does not run for events that it has caused"),
+        ("#!py\n", Unchecked, "a call is skipped for an event"),
         ("{% endif %}", Unsupported, "a push needs --force"),
     ] {
         check("a", [source, ""], &[(class, 1, text)]);
