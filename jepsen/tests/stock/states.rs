@@ -355,7 +355,7 @@ async fn a_stock_minion_keeps_the_modules_that_the_master_has_left_out() -> anyh
     let options = RealClusterOptions { masters: 1, master_extra, ..RealClusterOptions::default() };
     let mut fleet = StockFleet::start_with(options).await?;
     let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
-    let sync = "saltern files update && salt -t 120 web saltutil.sync_modules";
+    let sync = "saltern files update && salt web saltutil.sync_modules";
     fleet.shell.run(&format!(
         r#"set -e; cd {tree}; mkdir _modules
         echo 'def hello(): return 1' >_modules/greet.py; {sync}"#

@@ -39,7 +39,7 @@ async fn the_bridge_does_not_skip_a_source_that_was_left_out() -> anyhow::Result
     ))?;
 
     // The file `README.md` is left out too, but it does not stop the run.
-    shell.check_output("salt -t 120 minion-1 state.apply app", 1, &["own is not published"])?;
+    shell.check_output("salt minion-1 state.apply app", 1, &["own is not published"])?;
 
     shell.run("test -e $LAB/copy/b && test ! -e $LAB/copy/a").map(drop)
 }
