@@ -69,8 +69,8 @@ struct Tally {
 
 impl Tally {
     fn add(&mut self, name: &Value, salt: &Value, ours: &Value) {
-        match difference(&without_timestamps(salt), &without_supervisord(without_timestamps(ours)))
-        {
+        let normalise = |answer| without_supervisord(without_timestamps(answer));
+        match difference(&normalise(salt), &normalise(ours)) {
             None if is_refusal(salt) => self.refused_by_both += 1,
             None => self.equal += 1,
             Some(_)
@@ -167,9 +167,9 @@ fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
 
     // Use a separate question for each SLS, because Salt carries a template's changes to the pillar
     // over to the next SLS.
-    let low_questions: Vec<Value> =
+    let mut low_questions: Vec<Value> =
         names.iter().map(|name| question(json!({"do": "lowstate", "runs": [[name]]}))).collect();
-    let salt_lows = ask_salt(&low_questions);
+    let mut salt_lows = ask_salt(&low_questions);
 
     // Collect one question for each distinct Jinja template that Salt's low states use.
     let mut templates = Vec::new();
@@ -194,12 +194,32 @@ fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
         }
     }
 
+    ask_3006_where_refused(&mut low_questions, &mut salt_lows);
+
     let renders = [question(json!({"do": "render", "sls": names}))];
     [
         ("rendered", tally(&renders, &ask_salt(&renders), "sls", "data")),
         ("low state", tally(&low_questions, &salt_lows, "runs", "lows")),
         ("templates", tally(&templates, &ask_salt(&templates), "sources", "texts")),
     ]
+}
+
+/// Changes the questions for a low state that Salt 3008 has refused to questions for Salt 3006, and
+/// replaces their `answers`. Saltern must accept what either release accepts.
+fn ask_3006_where_refused(questions: &mut [Value], answers: &mut [Value]) {
+    let mut refused = Vec::new();
+    let mut repeated = Vec::new();
+    for (question, answer) in questions.iter_mut().zip(answers) {
+        if is_refusal(&answer["lows"][0]) {
+            question["options"]["salt_compatibility"] = 3006.into();
+            repeated.push(question.clone());
+            refused.push(answer);
+        }
+    }
+
+    for (answer, of_3006) in refused.into_iter().zip(ask_release(3006, &repeated)) {
+        *answer = of_3006;
+    }
 }
 
 /// Runs `questions`, which are JSON requests such as "render these SLS files", in our engine and
