@@ -161,7 +161,7 @@ impl MixedFleet {
         let mut own_run = self.stock.command("salt-call").arg("state.apply").spawn()?;
         self.fleet.shell.retry("grep own $LAB/web/runs")?;
 
-        let earlier = "$(saltern files log | awk '$1 ~ /^[0-9]/ { print $1 }' | tail -1)";
+        let earlier = "$(saltern files log | awk 'END { print $1 }')";
         let plan = format!("saltern plan web -t 120 --at {earlier}");
         self.check(&plan, 1, &["is running states of its own"])?;
         self.run("rm web/gate")?;
