@@ -70,5 +70,11 @@ saltern files push --pillar /srv/pillar
 saltern config set auto_accept true
 pinned=$(saltern cluster status -o json | grep -oP '"ca_fingerprint": *"\K[^"]+')
 systemd-run /opt/saltern-minion run --id web --master 127.0.0.1 --ca-fingerprint "$pinned"
+
+# The remote that has never been read fails the pillar, until it is removed.
+timeout 120 sh -c 'until saltern pillar show web 2>&1 | grep "never been published"; do sleep 1; done'
+sed -i '/^git_pillar:/,$d' /etc/saltern/master.yaml
+systemctl restart saltern-master
+
 # A value is masked once gpg has decrypted it.
 timeout 120 sh -c 'until saltern pillar show web | grep -F "(secret)"; do sleep 1; done'
