@@ -98,7 +98,7 @@ fn a_misspelt_safeguard_is_refused() {
         ("cmd.run", json!({"create": "/a"}), "'creates'"),
         ("cmd.run", json!({"onchange": []}), "'onchanges'"),
         ("cmd.run", json!({"on_failure": ["a"]}), "'onfail'"),
-        ("file.managed", json!({"template": "jinja", "create": "/a"}), "'creates'"),
+        ("file.managed", json!({"template": "jinja", "Creates": "/a"}), "'creates'"),
         ("cmd.run", json!({"dry-run": true}), "a request for a dry run"),
         ("cmd.script", json!({"template": "jinja", "run_as": "a"}), "'runas'"),
         ("file.absent", json!({"test": true}), "a request for a dry run"),
