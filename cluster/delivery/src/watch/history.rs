@@ -51,7 +51,8 @@ pub struct HistoryFacts {
     pub behind: Option<JobId>,
     /// The given-up state run because of which a stock minion cannot be sent this job.
     pub given_up_run: Option<JobId>,
-    /// The job that a stock minion must finish first, because a plan has to run alone.
+    /// The job that a stock minion must finish before it is sent this one. One of the two belongs
+    /// to a plan, and the other could get its revisions if they overlapped (ADR 139).
     pub conflicting_run: Option<JobId>,
     /// Whether the job is offered to no further minion, because its rule is paused.
     pub is_held_by_pause: bool,

@@ -25,7 +25,7 @@ pub(super) struct Subject<'a> {
     pub minion: Minion,
     /// The grains that the host has in Salt, as far as they are known.
     pub salt_grains: Map,
-    /// Whether the operator has given any of them, and thus also the custom ones.
+    /// Whether the operator has supplied the host's grains, which then include its custom grains.
     pub has_given_grains: bool,
     /// Whether the host and its masters may use stock Salt.
     pub has_bridge: bool,

@@ -31,10 +31,10 @@ pub struct AssessmentRequest {
     /// The grains that each minion has in Salt, by its id. This machine supplies the others.
     /// A minion that did not return its grains has `None`.
     pub minions: BTreeMap<String, Option<Map>>,
-    /// The configuration of the masters and the findings about Salt's, if the roots are those of a
-    /// whole installation. All environments are then assessed.
+    /// The masters' configuration, with the findings about Salt's configuration. It is set if a
+    /// whole installation is assessed, with all of its environments.
     pub installation: Option<ServedTrees>,
-    /// Whether the minions have masters.
+    /// Whether the hosts get their states from masters, rather than from their own directories.
     pub has_masters: bool,
     /// The major release of the installation's Salt. With `None`, the minions' grains tell it.
     pub salt_release: Option<u64>,

@@ -223,7 +223,7 @@ fn differences_page_lists_exactly_the_unsupported_flags() {
     }
 }
 
-/// Returns the command line `line` of `program`, completed with `defaults`. It has to parse.
+/// Returns the command `line` with flags added for `defaults`. Panics if `program` rejects it.
 fn completed(program: SaltCommand, line: &str, defaults: &saltern_wire::Value) -> String {
     let words: Vec<OsString> = line.split(' ').map(Into::into).collect();
     let defaults = defaults.as_object().expect("a mapping");

@@ -127,7 +127,9 @@ impl Guard {
         map_children(value, &mut receive).unwrap_or_else(|| value.clone())
     }
 
-    /// Gives the marks of the string `original` to `copy`, which minijinja has made and keeps.
+    /// Marks the same parts of `copy` as foreign as are marked in the equal string `original`.
+    ///
+    /// A string loses its marks when minijinja copies it, as for the name of an attribute.
     pub(crate) fn mark_like(&self, copy: &Value, original: &Value) {
         if let Some(MarkedText { parts, .. }) = self.marked_text(original)
             && let Some(text) = copy.to_str()

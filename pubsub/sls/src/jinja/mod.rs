@@ -91,7 +91,7 @@ fn current_renderer() -> Option<Renderer> {
     RENDERINGS.with_borrow(|renderings| renderings.last().map(|(renderer, _)| renderer.clone()))
 }
 
-/// Fails if `value` is undefined, unless the template would be allowed to print it.
+/// Fails for an undefined `value` exactly if `{{ value }}` would, so not with `allow_undefined`.
 fn require_defined(state: &mut State<'_, '_>, value: &Value) -> Result<(), minijinja::Error> {
     if value.is_undefined() { state.format(value.clone()).map(drop) } else { Ok(()) }
 }
