@@ -535,11 +535,7 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     let cluster = allow_drills(&mut test_cluster).await?;
 
     // With this bug, a master that is cut off acknowledges returns that it cannot commit. Crashing
-    // that master then loses them.
-    let leader = move_leadership_to_minions_master(&test_cluster).await?;
-    ensure!(has_planted_bug(&test_cluster, leader, bug)?, "the planted bug is off");
-
-    // Combine two scenarios: isolate the leader, and crash it while it is isolated.
+    // that master then loses them. So isolate the leader, and crash it while it is isolated.
     let mut lossy = shortened_scenario("minority-isolated")?;
     lossy.id = "returns-dropped".into();
 
@@ -556,7 +552,20 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     lossy.actions[1].at_ms = Some(1_200);
     lossy.actions[1].for_ms = Some(500);
 
-    let (output, report) = run_drill(&test_cluster, &lossy, &cluster, &[])?;
+    // The bug loses a return only if one reaches the leader between the cut and the crash. On a
+    // busy machine none may, and the drill is right to pass. A drill that cannot detect a loss
+    // passes every time.
+    let mut attempts_left = 5;
+    let (output, report) = loop {
+        let leader = move_leadership_to_minions_master(&test_cluster).await?;
+        ensure!(has_planted_bug(&test_cluster, leader, bug)?, "the planted bug is off");
+
+        let (output, report) = run_drill(&test_cluster, &lossy, &cluster, &[])?;
+        attempts_left -= 1;
+        if !output.status.success() || attempts_left == 0 {
+            break (output, report);
+        }
+    };
     assert_eq!(output.status.code(), Some(1), "{}", describe_output(&output));
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
 
