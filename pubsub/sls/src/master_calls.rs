@@ -33,8 +33,8 @@ pub const NO_HOST_ACCESS: &str = "templates are not allowed to access the master
                                   ext_pillar or a runner, or set `pillar_host_access: true` on all \
                                   masters";
 
-/// The starts of the names of the runners that pillar templates may call. The others read jobs or
-/// pillars, which the author of a pillar may not be allowed to see.
+/// The name prefixes of the runner and wheel functions that pillar templates may call. The others
+/// read jobs or pillars, which the author of a pillar may not be allowed to see.
 const RUNNERS_FOR_PILLAR: [&str; 4] = ["manage.", "test.", "cache.grains", "key.list"];
 
 /// The arguments of the commands in templates. The last two only decide what Salt logs.
@@ -53,7 +53,7 @@ const COMMAND_ARGUMENTS: [&str; 9] = [
 /// The number of those arguments that may be passed by position.
 const POSITIONAL_MAX: usize = 3;
 
-/// The other keywords that Salt's commands read.
+/// The keywords that Salt's `cmd.*` functions obey, but that masters do not support.
 const UNSUPPORTED_ARGUMENTS: &str = "\
     bg clean_env encoded_cmd group hide_output log_callback output_encoding password pillar
     pillar_override pillarenv prepend_path raise_err redirect_stderr reset_system_locale rstrip
@@ -84,7 +84,8 @@ pub(crate) fn is_command(function: &str) -> bool {
     function.starts_with("cmd.") && HOST_FUNCTIONS.contains(&function)
 }
 
-/// Returns whether Salt's commands ignore the keyword `name`, and whether that is safe.
+/// Returns whether a master may drop the keyword `name` from a `cmd.*` call. That is so if Salt
+/// ignores it too, unless it is at most one typing mistake away from one of the [`SAFEGUARDS`].
 pub(crate) fn is_ignored_by_commands(name: &str) -> bool {
     let mut read = UNSUPPORTED_ARGUMENTS.split_whitespace().chain(COMMAND_ARGUMENTS);
     let resembles = |known: &&str| strsim::osa_distance(&name.to_lowercase(), known) <= 1;
@@ -120,8 +121,8 @@ pub fn check_command(
     }
 }
 
-/// Fails if `call` uses a feature of `mine.get` that masters lack. `first` is the index of that
-/// function's first positional argument.
+/// Fails if `call` uses a feature of `mine.get` that masters lack. `first` is the position of the
+/// target among the arguments: 0 for `mine.get`, and 1 for `saltutil.runner('mine.get', …)`.
 pub fn check_mine_get(call: &Invocation, first: usize) -> Result<(), Error> {
     let argument =
         |index: usize, name: &str| call.arguments.get(first + index).or(call.keywords.get(name));

@@ -49,13 +49,24 @@ pub(crate) fn fixed() -> Value {
     from_json(&FIXED_VALUES, false)
 }
 
-/// Returns the value of the option `name` if the minion does not set it, and if Salt's default
-/// also describes Saltern.
+/// Returns the names for which [`default_of`] has a value.
+pub(crate) fn fixed_names() -> impl Iterator<Item = &'static str> {
+    FIXED_VALUES.as_object().into_iter().flatten().map(|(name, _)| name.as_str())
+}
+
+/// Returns the names for which [`unused_default_of`] has a value.
+pub(crate) fn unused_names() -> impl Iterator<Item = &'static str> {
+    UNUSED_VALUES.as_object().into_iter().flatten().map(|(name, _)| name.as_str())
+}
+
+/// Returns Salt's default for the option `name`, if that value also describes how Saltern behaves.
+/// Returns `None` for any other option.
 pub(crate) fn default_of(name: &str) -> Option<Value> {
     FIXED_VALUES.get(name).map(|value| from_json(value, false))
 }
 
-/// Returns the default that `version` has for the option `name`, if Saltern does not use it.
+/// Returns the default in Salt `version` for an option that has no effect in Saltern, such as
+/// `zmq_monitor`. Returns `None` for any other option.
 pub(crate) fn unused_default_of(name: &str, version: SaltVersion) -> Option<Value> {
     match (name, version) {
         ("gpg_decrypt_must_succeed" | "zmq_monitor", SaltVersion::V3006) => Some(false.into()),

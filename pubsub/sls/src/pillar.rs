@@ -69,7 +69,8 @@ impl MergedPillar {
         self.sources.extend(over.sources);
     }
 
-    /// Nests the data under `key`, the option of an include, which is a path such as `a:b`.
+    /// Applies the option `key` of an include: `a:b` turns the data into `{a: {b: data}}`. Does
+    /// nothing if the key or the data is empty.
     fn under(mut self, key: Option<Value>) -> Self {
         let Some(key) = key.filter(|key| key.is_true() && self.data.is_true()) else { return self };
         let keys: Vec<String> = python_str(&key).split(':').map(str::to_owned).collect();
@@ -226,8 +227,8 @@ struct PillarLoader<'a> {
     strategy: MergeStrategy,
     /// The environments and names of the SLS files that the top file lists with `ignore_missing`.
     optional: HashSet<(String, String)>,
-    /// The own data of the files rendered so far, by environment and SLS name. As in Salt, a file
-    /// that is included again comes without its includes, which also stops cycles.
+    /// The data of each file rendered so far, without that of its includes, by environment and SLS
+    /// name. As in Salt, a file that is included again yields only this, which also stops cycles.
     rendered: HashMap<(String, String), MergedPillar>,
 }
 
@@ -307,7 +308,8 @@ impl PillarLoader<'_> {
         let mut defaults = inherited.clone();
         let mut parts = Vec::new();
         for include in document.list("include")?.iter().flat_map(items) {
-            // As in Salt, the defaults last until the next include that has options.
+            // As in Salt, the `defaults` of one include also apply to the following ones, up to the
+            // next include that has options of its own.
             let (name, options) = self.parse_include(include, &location)?;
             if !options.is_undefined() {
                 defaults = get(&options, "defaults").unwrap_or_default();
@@ -359,7 +361,7 @@ impl PillarLoader<'_> {
             )));
         }
 
-        // Only the author may decide that an include has options.
+        // The name of an option must not be foreign, or a minion could add `key` or `defaults`.
         for (option, _) in pairs(&options) {
             let checked = self.renderer.guard().forbid(&option, Harm::ReservedKey);
             checked.map_err(|refusal| Error::from(refusal).at(location))?;
@@ -378,8 +380,9 @@ impl PillarLoader<'_> {
 
     /// Returns the SLS files that the include `name` in the file `path` stands for, in order.
     ///
-    /// Salt searches twice, and merges all that it finds: first from the top of the tree, without
-    /// any leading dots, and then for the name as it is meant. Further dots do not go up.
+    /// Salt searches twice, and merges all that it finds. For `.users` in `web/init.sls`, it first
+    /// looks for `users` at the top of the tree, and then for `web.users`. Unlike in state files,
+    /// `..` does not lead to the parent directory.
     fn included_names(
         &self,
         environment: &str,
@@ -394,7 +397,8 @@ impl PillarLoader<'_> {
             Some(_) | None => written.strip_prefix('.').unwrap_or(&written).to_owned(),
         };
 
-        // Merging a single file again changes nothing, unless its includes have overridden it.
+        // Both searches find the same file. Merging it twice changes nothing, unless
+        // `pillar_includes_override_sls` has let its includes override it in between.
         if from_top == meant && !is_glob(&meant) && !self.includes_win() {
             return Ok(vec![meant]);
         }

@@ -53,8 +53,9 @@ impl dyn Tree {
         Ok(None)
     }
 
-    /// Does the same as [`Tree::list`], but fails if the content of the directory `dir` is not
-    /// known, because a path above or below it was left out. An empty `dir` requires nothing.
+    /// Lists `environment` like [`Tree::list`], for a caller that needs the complete content of
+    /// `dir`. Fails if the master could not publish `dir`, a directory above it, or a path below it
+    /// that may be a directory (see [`LeftOut`]). An empty `dir` is not checked.
     pub(crate) fn list_with_all_of(&self, environment: &str, dir: &str) -> io::Result<Vec<String>> {
         let paths = self.list(environment)?;
         let dir = format!("{}/", dir.trim_matches('/'));
@@ -89,8 +90,9 @@ impl dyn Tree {
     }
 }
 
-/// Returns whether the glob `pattern` matches the SLS `name`. If that name stands for the content
-/// of a directory that was not published, returns whether the glob could match anything there.
+/// Returns whether the glob `pattern` matches the SLS `name`. A name such as `web.*` stands for the
+/// unknown content of a directory that was not published ([`LeftOut::UNKNOWN_CONTENT`]). It matches
+/// if the glob could match any SLS in that directory.
 fn may_match(pattern: &str, name: &str) -> bool {
     let unknown = LeftOut::UNKNOWN_CONTENT.trim_end_matches(".sls");
     let Some(dir) = name.strip_suffix(unknown) else { return fnmatch(pattern, name) };

@@ -112,6 +112,7 @@ pub mod catalog;
 pub mod cli_defaults;
 pub mod cloud;
 pub mod codec;
+pub mod conditions;
 pub mod config;
 mod credentials;
 pub mod crypto;

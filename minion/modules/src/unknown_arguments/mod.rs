@@ -1,9 +1,9 @@
 //! Finds the arguments that a state receives through `**kwargs` and never reads.
 //!
 //! Salt drops such arguments silently, and existing trees contain some. The state therefore still
-//! runs, with a warning. It fails instead if the argument is a misspelt safeguard, because it would
-//! then do more than its author meant. A state without `**kwargs` fails for any unknown argument,
-//! as in Salt.
+//! runs, with a warning. It fails instead if the argument is a misspelt *safeguard*, such as
+//! `unles` for `unless`, because it would then do more than its author meant. A state without
+//! `**kwargs` fails for any unknown argument, as in Salt.
 //!
 //! **Invariant.** A message names an argument, but never shows its value, which may be a secret.
 
@@ -27,8 +27,8 @@ pub(crate) const LIMITS: &[Limit] = &[Limit::check(misspelt_safeguard)
     .of_states(&["*"])
     .never_bridged("correct its name or remove it, because it is not safe to ignore")];
 
-/// Common mistakes that are not misspellings. Each has the start of the function's name, the
-/// arguments, and the advice.
+/// Common mistakes that are not misspellings, as (prefix of the function's name, arguments
+/// separated by spaces, advice).
 const ADVICE: &[(&str, &str, &str)] = &[
     ("cmd.", "user", "Use 'runas' to run the command as another user"),
     ("file.managed", "file_mode", "Use 'mode'"),
@@ -39,16 +39,16 @@ const ADVICE: &[(&str, &str, &str)] = &[
     ("service.running", "restart", "Remove it, because 'watch' restarts the service"),
 ];
 
-/// Arguments that Salt obeys, and without which a state still does its own work. Each has the start
-/// of the states' names, the argument, and the consequence.
+/// The arguments that Salt obeys and Saltern ignores with a warning, because the state's main
+/// effect does not depend on them. Each row is (prefixes of state names, argument, consequence).
 const OMITTED: &[(&str, &str, &str)] = &[
     ("file. pkg. service.", "beacon", "no beacon is added. Use beacon.present"),
     ("environ.", "update_minion", "only this run gets the variables. Use /etc/environment"),
     ("module.", "returner", "only the job has the result. Pass --return to the state run"),
 ];
 
-/// The starts of the execution functions that take `**kwargs` only in Salt, and of which it is
-/// known what Salt reads from them.
+/// The name prefixes of the execution functions that accept `**kwargs` in Salt but not in Saltern.
+/// Only functions for which we know every keyword that Salt reads are listed.
 const LENIENT_FUNCTIONS: &str = "cmd.retcode cmd.run cmd.shell file.remove pkg.file_list pkg.hold \
                                  pkg.latest_version pkg.list_pkgs pkg.owner pkg.unhold \
                                  pkg.version service.disable service.enable";
@@ -119,7 +119,8 @@ fn misspelt_safeguard(query: &Query<'_>) -> Option<String> {
         catalog::by_name(parameters, name).filter(|found| found.form == ParameterKind::Keywords)?;
         let meant = safeguards::meant_by(function, parameters, args, name)?;
 
-        // Salt passes this argument on to zypper, and another limit covers it.
+        // On SUSE, `dryrun` is not a misspelling: Salt passes it to zypper. A separate check
+        // reports that this is not built in.
         let is_for_zypper = name == "dryrun"
             && function == "pkg.uptodate"
             && query.grain("os_family").is_some_and(|family| family == "Suse");

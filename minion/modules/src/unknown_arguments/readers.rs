@@ -1,13 +1,14 @@
 //! Knows what each state does with the arguments in its `**kwargs`.
 //!
-//! An argument counts as read if Salt reads it on any system, because a tree may serve several.
-//! A limit covers it if Salt would obey it on this host and the built-in function does not.
+//! An argument counts as read if Salt reads it on any operating system, because one tree may serve
+//! several. If Salt would obey it on this host and the built-in function does not, the function's
+//! limits (see `crate::limit`) report that, and not this module.
 
 use crate::argument_names::has_word;
 use crate::limit::COMMAND_ARGUMENTS;
 use crate::{Args, beacon_states, module_arguments, pkg, schedule};
 
-/// The fate of an argument in `**kwargs`.
+/// The way in which a state function uses an argument in its `**kwargs`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Use {
     /// The function knows the argument by its name.
@@ -18,7 +19,8 @@ pub(super) enum Use {
     Ignored,
 }
 
-/// The undeclared arguments that are read, by the starts of the states' names.
+/// The arguments that states read from `**kwargs`, as (prefixes of state names, arguments). Both
+/// are separated by spaces, and the empty prefix matches every state.
 const READ: &[(&str, &str)] = &[
     // The engine reads these, mostly for the commands of `onlyif` and `unless`.
     ("", "cwd env onfail_stop prepend_path provider shell success_retcodes timeout"),
@@ -78,7 +80,7 @@ const READ: &[(&str, &str)] = &[
     ("virtualenv.", "pip symlinks"),
 ];
 
-/// The states that take the arguments of another state, each with that state.
+/// Pairs of states in which the first also accepts the arguments of the second.
 const DELEGATES: &[(&str, &str)] = &[
     ("file.recurse", "file.managed"),
     ("pkg.downloaded", "pkg.installed"),
@@ -93,7 +95,7 @@ const RUNNING: &str = "cmd. pip.installed pkg.downloaded pkg.installed pkg.lates
 const RENDERING: &str =
     "cmd.script cmd.wait_script cron.file debconf.set_file file.managed file.patch file.recurse";
 
-/// The states whose further arguments are data.
+/// The states that accept any argument and pass it on, as event data or as an option of iptables.
 const FORWARDING: &str = "event. iptables.append iptables.delete iptables.insert";
 
 /// Returns what `state` does with the undeclared argument `name` among its `args`.

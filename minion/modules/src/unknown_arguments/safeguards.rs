@@ -1,18 +1,16 @@
 //! Recognises misspelt safeguards. A safeguard is an argument that limits a deletion, or that sets
 //! a condition, a user or a dry run.
 //!
-//! A template's variable can have any name, so there only names count that no author would choose
-//! for a variable: `unles` does, but `users` and `dry_run` do not.
+//! Some states pass unknown arguments to a template as variables, which can have any name. In those
+//! states, an argument counts as misspelt only if it is an unlikely name for a variable: `unles`
+//! counts, but `users` and `dry_run` do not.
 
 use super::readers::{self, Use};
 use crate::Args;
 use crate::argument_names::{requests_dry_run, resembles};
 use saltern_wire::Value;
 use saltern_wire::catalog::{self, Parameter};
-
-/// The global arguments and requisites that decide whether a state runs.
-const CONDITIONS: &str = "onlyif unless onchanges onchanges_any onchanges_in onfail onfail_all \
-                          onfail_any onfail_in prereq prereq_in";
+use saltern_wire::conditions::{REVERSE_TRIGGER_REQUISITES, own_conditions};
 
 /// An argument that its function does not declare.
 struct Undeclared<'a> {
@@ -39,7 +37,7 @@ pub fn condition_meant_by(name: &str, value: &Value) -> Option<&'static str> {
 }
 
 fn misspelt_condition(name: &str) -> Option<&'static str> {
-    CONDITIONS.split(' ').find(|known| resembles(name, known))
+    own_conditions().chain(REVERSE_TRIGGER_REQUISITES).find(|known| resembles(name, known))
 }
 
 /// Describes the safeguard that the undeclared argument `name` of `function` was probably meant to
@@ -104,8 +102,9 @@ impl Undeclared<'_> {
         ])
     }
 
-    /// Returns the limit of the deletion by `function` that this argument resembles. A limit also
-    /// counts in a shorter or a longer form, such as `exclude` or `exclude_pattern`.
+    /// Returns the argument that restricts what `function` deletes, if this argument resembles one.
+    /// Shorter and longer forms count too, such as `exclude` or `exclude_pattern` for
+    /// `exclude_pat`.
     fn limit(&self, function: &str) -> Option<&'static str> {
         let name = self.name;
         deletion_limits(function, self.args).iter().copied().find(|known| {
@@ -116,13 +115,16 @@ impl Undeclared<'_> {
         })
     }
 
-    /// Returns the first name among `candidates` that is possible, and resembles this argument.
+    /// Returns the first name in `candidates` that this argument resembles. Names that are paired
+    /// with `false` are skipped.
     fn first_resembled(&self, candidates: &[(&'static str, bool)]) -> Option<&'static str> {
         let possible = candidates.iter().filter(|(_, is_possible)| *is_possible);
         possible.map(|(known, _)| *known).find(|known| resembles(self.name, known))
     }
 
-    /// Returns whether this may be a global argument. Among variables, only a command has those.
+    /// Returns whether this may be a misspelling of a global argument such as `creates` or `runas`.
+    /// If the function passes it on, that is assumed only for functions that declare `runas`, such
+    /// as `cmd.script`.
     fn may_be_global(&self) -> bool {
         !self.is_variable || self.declares("runas")
     }

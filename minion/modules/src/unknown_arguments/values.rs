@@ -1,4 +1,5 @@
-//! Finds the mistakes in arguments that a state knows, and with which it still runs.
+//! Finds mistakes in the use of known arguments that cause only a warning, such as `timeout` for a
+//! background command.
 
 use crate::{Args, beacon_states, hosts, lxc, pip, python};
 use saltern_wire::Value;

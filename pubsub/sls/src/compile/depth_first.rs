@@ -20,8 +20,8 @@ pub(super) struct Traversal {
     pub cycles: Vec<Vec<StepKey>>,
 }
 
-/// Visits `roots` in turn. `awaited` has the steps that each step waits for, in the order in which
-/// they are visited.
+/// Searches from each of `roots` in turn, and puts every step after the steps that it waits for.
+/// `awaited` maps a step to those steps, in the order in which the search must visit them.
 pub(super) fn traverse(
     roots: impl Iterator<Item = StepKey>,
     awaited: &BTreeMap<StepKey, Vec<StepKey>>,

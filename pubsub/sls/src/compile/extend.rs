@@ -44,7 +44,8 @@ impl High {
 
         // Merge the items of each module, adding the module if the declaration lacks it.
         for (module, body) in &extension.bodies {
-            // Salt finds the declaration by the first module alone, and loses the others.
+            // Requisites such as `pkg: x` and `file: x` end up in one extension of `x`. Salt finds
+            // the declaration by the first module alone, and drops a module that it lacks.
             if same_module && !self.declarations[index].bodies.contains_key(module) {
                 self.warnings.add(body.location.error(format!(
                     "the requisite '{module}: {target}' is ignored, because '{target}' refers to a \

@@ -312,8 +312,9 @@ fn parse_declaration(
 
     entries.retain(|(key, _)| !python_str(key).starts_with("__"));
 
-    // Salt refuses `module.function` after another state of the same module. In an extension, and
-    // in the other order, one of the two states replaces the other instead.
+    // One ID may declare two states of the same module. Salt refuses that if the later one is
+    // written as `module.function:`. Otherwise, and always under `extend`, one of the two states
+    // replaces the other.
     let is_in_extension = keys.len() > 1;
     let module_of = |key: &Value| python_str(key).split('.').next().map(str::to_owned);
     let may_replace = is_in_extension

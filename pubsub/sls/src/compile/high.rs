@@ -229,8 +229,8 @@ impl StateBody {
         self.items.iter().flat_map(pairs).map(|(name, value)| (python_str(&name), value))
     }
 
-    /// Returns the arguments that have a dash of their own. Salt looks only at these when it checks
-    /// or extends a state.
+    /// Returns the first key and value of each list item. Salt looks only at these when it checks
+    /// or extends a state. For the item `- {user: root, mode: 644}`, that is only `user`.
     pub(super) fn leading_arguments(&self) -> impl Iterator<Item = (String, Value)> {
         let first_entries = self.items.iter().filter_map(|item| pairs(item).into_iter().next());
         first_entries.map(|(name, value)| (python_str(&name), value))
@@ -261,8 +261,9 @@ impl StateBody {
                      pkg.installed"
                 )));
             }
-            // This is usually a condition that is not indented enough, so its state would run
-            // without it. The text is not quoted, because a command may contain a password.
+            // A "function" with a space is usually the command of an `onlyif` or `unless` that is
+            // not indented enough, so the state would run without its condition. The error does not
+            // quote the text, because a command may contain a password.
             [function] if function.trim().contains(' ') => {
                 return Err(self.location.error(format!(
                     "the function of '{module}' in state '{id}' has a space; check whether an \
@@ -290,8 +291,8 @@ impl StateBody {
     }
 }
 
-/// Returns whether `key`, which stands in the place of a state module, is one of the requisites
-/// that Salt 3006 ignores there.
+/// Returns whether `key` is a requisite that Salt 3006 ignores if it is written directly under a
+/// state's ID, where a state module such as `pkg` belongs.
 pub(super) fn is_misplaced_requisite(key: &str) -> bool {
     ["require", "watch"].contains(&key)
 }

@@ -9,7 +9,8 @@ use crate::data::{Value, ValueKind, get, items, pairs, python_str};
 use crate::warnings::Warnings;
 use std::collections::HashMap;
 
-/// Adds a warning for each part of `body`, a state of the ID `id`, that has no effect.
+/// Adds a warning for each argument or item in `body` that has no effect. `id` is the state's ID,
+/// which the warnings name.
 pub(super) fn warn(id: &str, body: &StateBody, warnings: &Warnings) {
     let warn = |mistake: String| {
         warnings.add(body.location.error(format!("state '{id}': {mistake}")));
@@ -38,8 +39,8 @@ pub(super) fn warn(id: &str, body: &StateBody, warnings: &Warnings) {
     }
 }
 
-/// Explains why `value` of the global argument `name`, or a part of it, has no effect. Returns
-/// `None` if it has one.
+/// Returns a warning if Salt ignores all or part of the argument `name: value`, as it does with
+/// `order: soon`. Returns `None` otherwise. Only arguments that any state may have are checked.
 fn reason_to_ignore(name: &str, value: &Value) -> Option<String> {
     let kind = value.kind();
     let is_condition = |entry: &Value| entry.as_str().is_some() || get(entry, "fun").is_some();

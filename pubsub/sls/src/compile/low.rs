@@ -91,8 +91,9 @@ pub struct State {
     pub is_one_of_names: bool,
     /// Whether the state's module reacts to `watch`.
     pub(super) reacts_to_watch: bool,
-    /// The reason why the compiler has given up this state, such as a requisite that refers to no
-    /// state. In its turn, the state fails with this comment, and makes no call.
+    /// The mistake that the compiler has found in this state, such as a requisite that refers to no
+    /// state. The run does not call such a state's function, but fails the state with this text as
+    /// its comment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defect: Option<String>,
 }
@@ -100,7 +101,8 @@ pub struct State {
 /// The low state: the compiled states of one run, and the order in which they run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Low {
-    /// The warnings of the rendering, if its caller stores them with the states.
+    /// The warnings from rendering the SLS files. The compiler leaves this empty, and a caller that
+    /// saves the states may fill it in.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     pub(crate) states: Vec<Arc<State>>,
@@ -256,7 +258,8 @@ impl Low {
         self.listeners.iter().map(|(listener, _)| &*self.states[*listener])
     }
 
-    /// Returns each state that `fails`, and each state that such a failure may keep from running.
+    /// Returns the states for which `fails` is true, and the states that depend on one of them,
+    /// directly or indirectly. A dependency through `onfail` does not count.
     pub fn stopped_by(&self, fails: impl Fn(&State) -> bool) -> Vec<&State> {
         let needs_success =
             |kind| !matches!(kind, Requisite::Onfail | Requisite::OnfailAny | Requisite::OnfailAll);

@@ -8,8 +8,8 @@
 //!
 //! **Invariants.** In a [`Low`], every requisite is resolved, there are no cycles, and each state
 //! comes after all states that it depends on. Each stage reports all of its errors, not only the
-//! first. Only what both Salt 3006 and 3008 refuse is an error. Any other mistake is a warning, and
-//! at worst the [defect](State::defect) of one state (ADR 136).
+//! first. A mistake is an error only if both Salt 3006 and 3008 refuse the whole run for it. Any
+//! other mistake is a warning, and at worst [fails one state](State::defect) (ADR 136).
 
 mod checked_pillar;
 mod depth_first;

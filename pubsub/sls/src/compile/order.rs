@@ -39,8 +39,10 @@ pub(crate) struct Step {
     pub is_dry_run: bool,
     /// The indices of the states that this step waits for, each with the kind of requisite.
     pub dependencies: BTreeSet<(Requisite, usize)>,
-    /// Whether this dry run takes place even if a requisite has failed, and counts a reaction to
-    /// `watch` as a change. Salt 3006 does so if the state's requisites have not all run yet.
+    /// Whether this is a dry run for `prereq` that runs even if its requisites would skip it, for
+    /// example because one has failed. It also predicts a change if a watched state has changed.
+    /// Salt 3006 behaves like this if some of the state's requisites have not run yet when the dry
+    /// run is due.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unconditional: bool,
 }
@@ -53,7 +55,8 @@ pub(crate) struct MissingListenTarget {
     pub state: usize,
     pub module: String,
     pub target: String,
-    /// Whether the item fails only if that state has made changes, as one of `listen_in` does.
+    /// Whether the run reports the failure only if `state` has made changes. This is true for
+    /// `listen_in`, and false for `listen`.
     pub needs_changes: bool,
 }
 
@@ -88,7 +91,8 @@ impl Low {
         let mut graph = RequisiteGraph::new(states, high);
         collect_errors((0..graph.states.len()).map(|state| graph.add_requisites(state)))?;
 
-        // A state with a defect waits for nothing, but it still owes its reactions.
+        // Collect the reactions first, because `break_cycles` removes the dependencies of each
+        // state with a defect. A change in a state that it watches must still be noted.
         let mut reactions = reaction::of_steps(graph.steps.values());
         let traversal = graph.break_cycles();
         let steps = match high.salt_version {
@@ -104,8 +108,9 @@ impl Low {
         collect_errors(each_once.into_iter().map(|state| graph.add_listeners(*state)))?;
         reactions.extend(reaction::of_listeners(&graph.listeners));
 
-        // A reaction to `listen` ignores its state's defect, and would run without the safeguard.
-        // It stays owed instead.
+        // The `mod_watch` for `listen` runs even if its state has a defect, so it would run without
+        // the misplaced safeguard. Leave it out of this run. It is still in `reactions`, so it
+        // remains due for a later run.
         graph.listeners.retain(|(listener, _)| !unguarded.contains(listener));
 
         let RequisiteGraph { states, listeners, missing_listen_targets, .. } = graph;
@@ -135,7 +140,8 @@ struct RequisiteGraph<'a> {
     steps: BTreeMap<StepKey, Step>,
     /// For each step, the steps that wait for it, in the order of their declarations.
     dependents: BTreeMap<StepKey, Vec<(Requisite, StepKey)>>,
-    /// For each state, the steps that its own requisites name, in the order of their items.
+    /// For each state, the indices of the states that its requisites refer to, in the order of
+    /// their items.
     requisites: Vec<Vec<(Requisite, usize)>>,
     /// The indices of the states, sorted by `order` alone.
     by_order: Vec<usize>,
@@ -226,7 +232,8 @@ impl<'a> RequisiteGraph<'a> {
         self.index.get(&(module.clone(), target.clone())).cloned().unwrap_or_default()
     }
 
-    /// Sorts the indices of the `states` that a requisite matches, as the release of Salt does.
+    /// Puts the indices of the `states` that one requisite matches into Salt's order. Salt 3006
+    /// sorts them by `order`, and Salt 3008 leaves them as they are.
     fn in_order(&self, mut states: Vec<usize>) -> Vec<usize> {
         if self.high.salt_version == SaltVersion::V3006 {
             states.sort_by_key(|state| self.positions[*state]);
@@ -234,8 +241,8 @@ impl<'a> RequisiteGraph<'a> {
         states
     }
 
-    /// Returns whether a state runs although its requisite `reference` matches no state. It does if
-    /// that names an SLS of the run, or since Salt 3008 any glob of SLS names.
+    /// Returns whether it is harmless that a requisite matches no state. That is so for `sls: NAME`
+    /// if the SLS was rendered but has no states, and since Salt 3008 for `sls:` with any glob.
     fn may_match_nothing(&self, StateReference { module, target }: &StateReference) -> bool {
         module == "sls"
             && (self.high.rendered_sls.iter().any(|(_, sls)| fnmatch(target, sls))
@@ -331,7 +338,7 @@ impl<'a> RequisiteGraph<'a> {
                     continue;
                 };
 
-                // Salt takes no glob here, and neither `sls:` nor `id:`.
+                // Unlike other requisites, `listen` matches no glob, `sls:` or `id:` in Salt.
                 let is_bare_id = item.as_str().is_some();
                 let is_valid = is_bare_id || !matches!(reference.module.as_str(), "sls" | "id");
                 let others =
@@ -394,8 +401,9 @@ impl<'a> RequisiteGraph<'a> {
         own.chain(step.awaited_steps()).collect()
     }
 
-    /// Gives a defect to the state that closes each cycle, and lets all states with a defect wait
-    /// for nothing. Returns the search that has found the cycles.
+    /// Sets [`State::defect`] on the last state of each cycle, and then removes the dependencies of
+    /// all states with a defect. Returns the result of the depth-first search for the cycles, which
+    /// includes the order of the steps in Salt 3006.
     fn break_cycles(&mut self) -> depth_first::Traversal {
         let intact = self.steps.values().filter(|step| self.states[step.state].defect.is_none());
         let awaited = intact.map(|step| (step.key(), self.awaited_in_order(step))).collect();

@@ -48,7 +48,8 @@ pub(super) fn of_steps<'a>(steps: impl Iterator<Item = &'a Step>) -> BTreeSet<Re
     reactions
 }
 
-/// Returns the reactions of `listeners`, each of which has the listening state first.
+/// Returns a reaction for each of `listeners`. A pair has the index of the listening state, and
+/// then that of the state that it listens to.
 pub(super) fn of_listeners(listeners: &[(usize, usize)]) -> impl Iterator<Item = Reaction> {
     listeners.iter().map(|&(reactor, source)| Reaction {
         source,

@@ -24,7 +24,8 @@ pub(crate) enum Requisite {
 }
 
 impl Requisite {
-    /// Returns the requisite as which this one acts for a state that does not react to `watch`.
+    /// Turns `watch` into `require`, and `watch_any` into `require_any`. They act like that for a
+    /// state whose module has no `mod_watch`. Other requisites are returned unchanged.
     pub(super) fn without_watch(self) -> Self {
         if self == Self::Watch {
             Self::Require
@@ -59,8 +60,8 @@ pub(super) const REVERSIBLE_REQUISITES: [&str; 5] =
 /// only when their state is due.
 pub(super) const CHECKED_REQUISITES: [&str; 4] = ["require", "watch", "prereq", "onchanges"];
 
-/// Returns whether the compiler turns the argument `name` into an extension, as it does with
-/// `require_in` and `use`.
+/// Returns whether the compiler implements the argument `name` as an implicit `extend`. For
+/// example, `a: require_in: [b]` extends `b` with `require: [a]`.
 pub(super) fn implies_extension(name: &str) -> bool {
     ["use", "use_in"].contains(&name)
         || name.strip_suffix("_in").is_some_and(|name| REVERSIBLE_REQUISITES.contains(&name))

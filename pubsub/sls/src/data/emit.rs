@@ -6,7 +6,7 @@
 //! anchors.
 
 use super::python::{JsonStyle, format_number, json_dumps, sorted_pairs};
-use super::values::{Map, identity, pairs, template_error};
+use super::values::{Map, identity, listed_pairs, pairs, template_error};
 use super::yaml::resolve_scalar;
 use libyaml_safer::{Emitter, Encoding, Event, MappingStyle, ScalarStyle, SequenceStyle};
 use minijinja::Error;
@@ -272,9 +272,9 @@ impl YamlWriter<'_> {
 
                 // If the keys cannot be compared with each other, they keep their order.
                 let entries = if sorted {
-                    sorted_pairs(value).unwrap_or_else(|_| pairs(value))
+                    sorted_pairs(value).unwrap_or_else(|_| listed_pairs(value))
                 } else {
-                    pairs(value)
+                    listed_pairs(value)
                 };
                 let is_flow =
                     self.uses_flow_style(entries.iter().flat_map(|(key, value)| [key, value]));

@@ -11,6 +11,7 @@
 pub(crate) mod configparser;
 mod emit;
 mod merge;
+pub(crate) mod objects;
 mod pack;
 pub(crate) mod python;
 pub(crate) mod saved;
@@ -25,7 +26,7 @@ pub(crate) use merge::{MergeStrategy, merge, merge_in_place};
 pub use minijinja::value::{Value, ValueKind};
 pub use pack::{MARKS_KEY, pack, unpack, unpack_to_json, without_marks};
 pub use python::python_str;
-pub(crate) use sequences::{Generator, Range};
+pub(crate) use sequences::{Generator, Range, Sources};
 pub(crate) use values::{List, Map, get, iterate, template_error, to_mutable, tuple};
 pub use values::{deep_copy, pairs};
 pub use yaml::{YamlError, load};

@@ -1,6 +1,6 @@
 //! Formats values as Python prints them, and as its `json` module writes them.
 
-use super::values::{List, Map, pairs, sort, template_error};
+use super::values::{List, Map, listed, listed_pairs, sort, template_error};
 use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
 use saltern_wire::value::quoted;
@@ -86,7 +86,7 @@ fn format_repr(value: &Value, for_yaml: bool) -> String {
             };
             format!(
                 "{{{}}}",
-                pairs(value).into_iter().map(format_entry).collect::<Vec<_>>().join(", ")
+                listed_pairs(value).into_iter().map(format_entry).collect::<Vec<_>>().join(", ")
             )
         }
         ValueKind::Seq if value.downcast_object_ref::<super::Range>().is_some() => {
@@ -149,7 +149,8 @@ pub struct JsonStyle<'a> {
     /// The number of spaces for each level of indentation, with one item on each line. `None`
     /// writes everything on one line.
     pub indent: Option<usize>,
-    /// The texts between items and after keys, unless they are the usual ones.
+    /// Python's `separators`: the text between items and the text after a key, such as
+    /// `(",", ":")`. `None` selects Python's defaults.
     pub separators: Option<(&'a str, &'a str)>,
 }
 
@@ -181,7 +182,7 @@ fn write_json(
             out.push_str(&json_string(value.as_str().unwrap_or_default(), style.ascii))
         }
         ValueKind::Map => {
-            let entries = if style.sort_keys { sorted_pairs(value)? } else { pairs(value) };
+            let entries = if style.sort_keys { sorted_pairs(value)? } else { listed_pairs(value) };
             write_items(out, ['{', '}'], entries, style, depth, |out, (key, value)| {
                 // JSON keys are strings, so Python converts the other scalars.
                 let key = match key.kind() {
@@ -249,6 +250,7 @@ fn write_items<T>(
 
 /// Returns the entries of a map, sorted by key. Fails if the keys cannot be compared.
 pub(crate) fn sorted_pairs(map: &Value) -> Result<Vec<(Value, Value)>, Error> {
+    let map = listed(map);
     let mut keys: Vec<Value> = map.try_iter()?.collect();
     sort(&mut keys, Value::clone, false)?;
     keys.into_iter().map(|key| map.get_item(&key).map(|value| (key, value))).collect()

@@ -1,6 +1,6 @@
 //! Python's sequences other than lists and tuples: ranges and generators.
 
-use super::values::{Checkpoint, List, integer, pairs, template_error};
+use super::values::{Checkpoint, List, integer, template_error};
 use crate::error::SourceLocation;
 use crate::warnings::Warnings;
 use minijinja::Error;
@@ -12,10 +12,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The maximum length of a range, as in Jinja2's sandbox.
 const RANGE_ITEMS_MAX: usize = 100_000;
 
-/// The maximum number of inputs that a generator watches. Each is checked for each item, and a real
-/// chain of filters has only a few.
-const SOURCES_MAX: usize = 32;
-
 /// The result of `range()`.
 #[derive(Debug)]
 pub(crate) struct Range {
@@ -24,23 +20,35 @@ pub(crate) struct Range {
     step: i128,
 }
 
-/// The result of a filter such as `select`. It is always true, and yields each item only once.
-/// Authors rarely intend either, so both cause a warning.
+/// The result of a filter such as `select` or `map`. Like a Python generator, it counts as true
+/// even if it is empty, and a second loop over it finds no items. Authors rarely intend either, so
+/// both cause a warning.
 ///
-/// Only [`Generator::read`] uses items up. Other code, such as the guard, sees a list of the rest.
+/// Only [`Generator::read`] consumes items. To all other code, a generator looks like a list of its
+/// remaining items.
 ///
-/// Python computes each item when it is read, whereas these are computed at once. A change of the
-/// filter's inputs in between therefore causes a warning too.
+/// Python computes each item when it is read, whereas this type computes all items when the filter
+/// is called. If the template changes the filter's input between the call and the read, the results
+/// may differ, so that causes a warning too.
 #[derive(Debug)]
 pub(crate) struct Generator {
     items: Vec<Value>,
     /// The lists and maps from which the items were computed.
-    sources: Vec<Checkpoint>,
+    sources: Sources,
     /// The number of items that have been asked for.
     position: AtomicUsize,
     filter: &'static str,
     warnings: Warnings,
     location: SourceLocation,
+}
+
+/// The lists and maps that Python would read while a generator yields its items.
+#[derive(Debug, Default)]
+pub(crate) struct Sources {
+    /// Those on which any item may depend.
+    pub shared: Vec<Checkpoint>,
+    /// Those that are read to find each item, and lastly to find that there is no further one.
+    pub by_item: Vec<Vec<Checkpoint>>,
 }
 
 impl Range {
@@ -93,7 +101,7 @@ impl Generator {
     /// Creates the result of `filter`, which was called at `location`.
     pub(crate) fn value(
         items: Vec<Value>,
-        sources: Vec<Checkpoint>,
+        sources: Sources,
         filter: &'static str,
         (warnings, location): (Warnings, SourceLocation),
     ) -> Value {
@@ -107,24 +115,14 @@ impl Generator {
         })
     }
 
-    /// Returns the lists and maps on which the result of a filter with `inputs` depends.
-    pub(crate) fn sources_in<'a>(inputs: impl Iterator<Item = &'a Value>) -> Vec<Checkpoint> {
-        let mut sources = Vec::new();
-        for input in inputs {
-            if let Some(generator) = input.downcast_object_ref::<Self>() {
-                sources.extend(generator.sources.iter().cloned());
-            } else if input.is_kwargs() {
-                sources.extend(pairs(input).iter().filter_map(|(_, value)| Checkpoint::of(value)));
-            } else {
-                sources.extend(Checkpoint::of(input));
-            }
-        }
-        sources.truncate(SOURCES_MAX);
-        sources
+    /// Returns the sources of the items that have not been read yet.
+    pub(crate) fn remaining_sources(&self) -> Sources {
+        let by_item = self.sources.by_item.iter().skip(self.position.load(Ordering::Relaxed));
+        Sources { shared: self.sources.shared.clone(), by_item: by_item.cloned().collect() }
     }
 
-    /// Uses `value` up and returns its items as a list, if it is a generator. Any other value is
-    /// unchanged.
+    /// Consumes the remaining items of the generator `value`, and returns them as a list. Any other
+    /// value is returned unchanged.
     pub(crate) fn exhaust(value: &Value) -> Value {
         match value.downcast_object::<Self>() {
             Some(generator) => List::value(generator.read().collect()),
@@ -145,10 +143,12 @@ impl Generator {
             self.warn("is read twice and, as in Salt, yields each item only once");
         }
         std::iter::from_fn(move || {
-            if self.sources.iter().any(Checkpoint::has_changed) {
-                self.warn("ignores a later change of its list or argument, whereas Salt sees it");
+            let position = self.position.fetch_add(1, Ordering::Relaxed);
+            let own = self.sources.by_item.get(position).into_iter().flatten();
+            if self.sources.shared.iter().chain(own).any(Checkpoint::has_changed) {
+                self.warn("ignores a later change of its items or arguments, whereas Salt sees it");
             }
-            self.items.get(self.position.fetch_add(1, Ordering::Relaxed)).cloned()
+            self.items.get(position).cloned()
         })
     }
 

@@ -4,6 +4,7 @@
 //! `update`. A change must be visible through every variable that refers to the same object. These
 //! objects are therefore shared, and are copied only where Python would copy them.
 
+use super::objects::has_own_behaviour;
 use super::sequences::{Generator, Range};
 use indexmap::IndexMap;
 use minijinja::value::{
@@ -11,26 +12,47 @@ use minijinja::value::{
 };
 use minijinja::{Error, ErrorKind, State};
 use parking_lot::{Mutex, RwLock};
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::atomic::{self, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// The helper filter that lists the items of a value which a method is about to store. The renderer
-/// provides it, because only the renderer knows which values are foreign.
+/// The name of the internal filter through which methods such as `list.extend` iterate over their
+/// argument. The renderer registers it, because the characters of a foreign string must stay marked
+/// as foreign (see [`crate::guard`]), and this module does not know the marks.
 pub(crate) const TAKE_ITEMS: &str = "__take_items";
+
+/// The maximum number of values that one search of nested data visits. The search uses no fuel, and
+/// shared lists can nest an exponential number of values.
+pub(crate) const SEARCHED_VALUES_MAX: usize = 200_000;
+
+thread_local! {
+    /// The number of changes that this thread has made to any value.
+    static CHANGES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Records a change of a list, a map, a namespace or a cycler.
+pub(crate) fn note_change() {
+    CHANGES.set(CHANGES.get().wrapping_add(1));
+}
 
 /// Creates the template error for a mistake at which Python would raise an exception.
 pub(crate) fn template_error(message: impl Into<String>) -> Error {
     crate::Error::new(crate::ErrorKind::Other, message).into_jinja()
 }
 
-/// A function that returns the value of a missing key, or `None` if the key stays missing. It fails
-/// if templates must not read the key.
-type Fallback = fn(&str) -> Option<Result<Value, Error>>;
-
-/// A function that is told which key a template reads. It gets `None` if all values are read.
-type ReadHook = fn(Option<&str>);
+/// The source of the entries that templates find in a map although it does not store them.
+#[derive(Debug)]
+pub(crate) struct Fallback {
+    /// A function that returns the value of a missing key, or `None` if the key stays missing. It
+    /// fails if templates must not read the key.
+    pub value_of: fn(&str) -> Option<Result<Value, Error>>,
+    /// A function that returns the known entries to a template that goes through the whole map.
+    pub list: fn() -> Vec<(Value, Value)>,
+    /// A function that is told which key is read. It gets `None` if all values are read.
+    pub on_read: fn(Option<&str>),
+}
 
 /// A shared, mutable map that behaves like a Python `dict`.
 #[derive(Debug, Default)]
@@ -39,9 +61,8 @@ pub struct Map {
     /// Whether the map acts as Python's `OrderedDict` instead of a `dict`. The `yaml` filter sorts
     /// only the keys of a `dict`.
     ordered: bool,
-    /// The function that gives a template the value of a key that the map lacks, and the function
-    /// that is told of reads. Only `opts` has them.
-    fallback: Option<(Fallback, ReadHook)>,
+    /// The source of further entries. Only `opts` and its copies have one.
+    fallback: Option<&'static Fallback>,
     /// The keys that have been used, if the map is being watched.
     used: OnceLock<Box<Mutex<KeysUsed>>>,
     version: Version,
@@ -63,10 +84,11 @@ pub struct List {
     /// The name of the Python view type, such as `dict_keys`, if the list came from a map's
     /// `keys()`, `values()` or `items()`. Python prints this name around the items.
     pub(super) view: Option<&'static str>,
-    /// The map of a view, whose changes the items follow. It is weak because a map may hold a view
-    /// of its own keys.
+    /// The map that this list is a view of, if any. As in Python, a view shows later changes of its
+    /// map. The reference is weak because a map may hold a view of its own keys.
     viewed: Weak<Map>,
-    /// For a view, this is the version of the map from which the items were taken.
+    /// The number of changes to this list. A view instead stores the version that its map had when
+    /// `items` was last filled.
     version: Version,
 }
 
@@ -74,11 +96,14 @@ pub struct List {
 #[derive(Debug, Default)]
 struct Version(AtomicUsize);
 
-/// A list or map, and its version at some moment.
+/// A reference to a list or map together with its [`Version`] at one moment, for finding out later
+/// whether it has changed.
 #[derive(Debug, Clone)]
 pub(crate) enum Checkpoint {
     List(Weak<List>, usize),
     Map(Weak<Map>, usize),
+    /// All values of this thread. This stands in for data that cannot be watched by itself.
+    Everything(usize),
 }
 
 impl Version {
@@ -92,12 +117,13 @@ impl Version {
 
     fn advance(&self) {
         self.0.fetch_add(1, atomic::Ordering::Relaxed);
+        note_change();
     }
 }
 
 impl Checkpoint {
     /// Records the version of `value`. Returns `None` if it is not a mutable list or map.
-    pub(super) fn of(value: &Value) -> Option<Self> {
+    pub(crate) fn of(value: &Value) -> Option<Self> {
         let of_map = |map: Arc<Map>| Self::Map(Arc::downgrade(&map), map.version.get());
         match value.downcast_object::<List>() {
             Some(list) if list.is_view() => list.viewed.upgrade().map(of_map),
@@ -106,11 +132,17 @@ impl Checkpoint {
         }
     }
 
+    /// Returns a checkpoint for which a change of any value counts.
+    pub(crate) fn of_everything() -> Self {
+        Self::Everything(CHANGES.get())
+    }
+
     /// Returns whether the list or map has changed since. Changes within its items do not count.
     pub(super) fn has_changed(&self) -> bool {
         match self {
             Self::List(list, then) => list.upgrade().is_some_and(|now| now.version.get() != *then),
             Self::Map(map, then) => map.upgrade().is_some_and(|now| now.version.get() != *then),
+            Self::Everything(then) => CHANGES.get() != *then,
         }
     }
 }
@@ -122,11 +154,10 @@ impl Map {
         Value::from_object(Self { entries: RwLock::new(entries), ordered, ..Self::default() })
     }
 
-    /// Copies the map `source` into one in which templates also find the keys that `fallback` has a
-    /// value for, and whose reads are reported to `on_read`.
-    pub(crate) fn with_fallback(source: &Value, fallback: Fallback, on_read: ReadHook) -> Value {
+    /// Copies the map `source` into one in which templates also find the entries of `fallback`.
+    pub(crate) fn with_fallback(source: &Value, fallback: &'static Fallback) -> Value {
         let entries = RwLock::new(pairs(source).into_iter().collect());
-        Value::from_object(Self { entries, fallback: Some((fallback, on_read)), ..Self::default() })
+        Value::from_object(Self { entries, fallback: Some(fallback), ..Self::default() })
     }
 
     /// Creates a map of `entries` that were copied from `original`, and gives it the same fallback.
@@ -143,13 +174,34 @@ impl Map {
     /// Returns the value that a template reads for `key`. Fails if the fallback does.
     pub(crate) fn read(&self, key: &Value) -> Option<Result<Value, Error>> {
         self.report_read(Some(key));
-        self.get(key).map(Ok).or_else(|| self.fallback?.0(key.as_str()?))
+        self.get(key).map(Ok).or_else(|| (self.fallback?.value_of)(key.as_str()?))
+    }
+
+    /// Stores the fallback's value for `key` unless the map has one. Fails if the fallback does.
+    fn store_fallback(&self, key: &Value) -> Result<(), Error> {
+        if self.fallback.is_some()
+            && let Some(value) = self.read(key).transpose()?
+        {
+            self.with_entries(|entries| entries.insert(key.clone(), value));
+        }
+        Ok(())
+    }
+
+    /// Returns this map, or a copy that also has the entries which its fallback lists.
+    fn listed(self: &Arc<Self>) -> Arc<Self> {
+        let Some(fallback) = self.fallback else { return Arc::clone(self) };
+
+        let mut entries = self.entries();
+        for (key, value) in (fallback.list)() {
+            entries.entry(key).or_insert(value);
+        }
+        Arc::new(Self { entries: RwLock::new(entries), ordered: self.ordered, ..Self::default() })
     }
 
     /// Reports a read of `key`, or with `None` of all values, if this map is `opts`.
     pub(crate) fn report_read(&self, key: Option<&Value>) {
-        if let Some((_, on_read)) = self.fallback {
-            on_read(key.and_then(Value::as_str));
+        if let Some(fallback) = self.fallback {
+            (fallback.on_read)(key.and_then(Value::as_str));
         }
     }
 
@@ -270,9 +322,11 @@ impl List {
         &self.items
     }
 
-    /// Returns the items for a loop, which sees what its body does to the list or the viewed map.
+    /// Returns an iterator for a `for` loop. It reads each item only when it is needed, so the loop
+    /// sees the changes that its body makes to the list, or to the values of a view's map.
     ///
-    /// A loop over a view keeps the keys that it began with. Python fails if they change.
+    /// A loop over a view visits the keys that the map had at its start. Python would raise an
+    /// error if the body added or removed a key.
     pub(crate) fn read(self: Arc<Self>) -> Box<dyn Iterator<Item = Value> + Send + Sync> {
         let Some(map) = self.viewed.upgrade() else {
             return Box::new((0_usize..).map_while(move |index| self.get_value(&index.into())));
@@ -359,7 +413,7 @@ pub(crate) fn entries_of(
     let mut entries = Vec::new();
     for source in sources {
         if source.kind() == ValueKind::Map {
-            entries.extend(pairs(source));
+            entries.extend(listed_pairs(source));
             continue;
         }
         for pair in take_items(source)? {
@@ -440,6 +494,54 @@ pub fn pairs(map: &Value) -> Vec<(Value, Value)> {
     .collect()
 }
 
+/// Returns whether `value` is `opts` or a copy of it.
+pub(crate) fn has_fallback(value: &Value) -> bool {
+    value.downcast_object_ref::<Map>().is_some_and(|map| map.fallback.is_some())
+}
+
+/// Returns `value` for a template that goes through all of it. `opts` becomes a copy with the known
+/// defaults, and causes a warning. Any other value is unchanged.
+pub(crate) fn listed(value: &Value) -> Value {
+    match value.downcast_object::<Map>() {
+        Some(map) => Value::from_dyn_object(map.listed()),
+        None => value.clone(),
+    }
+}
+
+/// Returns the pairs of [`listed`]. Code that only carries or inspects a map uses [`pairs`].
+pub(crate) fn listed_pairs(map: &Value) -> Vec<(Value, Value)> {
+    pairs(&listed(map))
+}
+
+/// Returns the objects at any depth of `value`, including itself, without recording a read.
+///
+/// Each value within a list or map uses one unit of `budget`. Returns `None` if that is not enough.
+pub(crate) fn objects_in(value: &Value, budget: &mut usize) -> Option<Vec<Value>> {
+    let mut objects = Vec::from_iter(value.as_object().map(|_| value.clone()));
+    let mut searched = 0;
+    while let Some(object) = objects.get(searched) {
+        let children: Vec<Value> = if let Some(map) = object.downcast_object_ref::<Map>() {
+            map.entries.read().values().cloned().collect()
+        } else if object.is_kwargs() {
+            pairs(object).into_iter().map(|(_, child)| child).collect()
+        } else if object.kind() == ValueKind::Seq && object.downcast_object_ref::<Range>().is_none()
+        {
+            iterate(object).unwrap_or_default()
+        } else {
+            Vec::new()
+        };
+
+        let rest = budget.checked_sub(children.len());
+        *budget = rest.unwrap_or(0);
+        if rest.is_none() {
+            break;
+        }
+        objects.extend(children.into_iter().filter(|child| child.as_object().is_some()));
+        searched += 1;
+    }
+    (searched == objects.len()).then_some(objects)
+}
+
 /// Returns `value` with minijinja's immutable lists and maps replaced by mutable ones, recursively.
 /// Lists and maps that are already mutable are shared, not copied.
 pub fn to_mutable(value: &Value) -> Value {
@@ -449,13 +551,7 @@ pub fn to_mutable(value: &Value) -> Value {
     }
 
     match object.repr() {
-        // These objects look like maps or lists, but a copy would lose their behaviour.
-        _ if ["::Module", "::Namespace", "::Salt", "::Generator", "::Range", "::Group"]
-            .iter()
-            .any(|name| object.type_name().ends_with(name)) =>
-        {
-            value.clone()
-        }
+        _ if has_own_behaviour(value) => value.clone(),
         ObjectRepr::Map => Map::value(
             pairs(value).into_iter().map(|(key, value)| (key, to_mutable(&value))).collect(),
             false,
@@ -537,9 +633,9 @@ impl Object for Map {
                 let found = self.read(&key).transpose()?;
                 Ok(found.or_else(|| default.first().map(to_mutable)).unwrap_or(none))
             }
-            "items" => Ok(List::view("dict_items", self)),
-            "keys" => Ok(List::view("dict_keys", self)),
-            "values" => Ok(List::view("dict_values", self)),
+            "items" => Ok(List::view("dict_items", &self.listed())),
+            "keys" => Ok(List::view("dict_keys", &self.listed())),
+            "values" => Ok(List::view("dict_values", &self.listed())),
             "copy" => Ok(Self::copy_of(&this, self.entries(), self.ordered)),
             "fromkeys" => {
                 let (keys, value): (Value, Option<Value>) = from_args(args)?;
@@ -557,6 +653,7 @@ impl Object for Map {
             }
             "pop" => {
                 let (key, mut default): (Value, Rest<Value>) = from_args(args)?;
+                self.store_fallback(&key)?;
                 self.with_entries(|entries| entries.shift_remove(&key))
                     .or(default.pop())
                     .ok_or_else(|| template_error(format!("KeyError: {key:?}")))
@@ -584,6 +681,7 @@ impl Object for Map {
                 let (key, default): (Value, Option<Value>) = from_args(args)?;
                 let default = default.map_or(none, |value| to_mutable(&value));
                 check_acyclic(&this, &default)?;
+                self.store_fallback(&key)?;
                 Ok(self.with_entries(|entries| entries.entry(key).or_insert(default).clone()))
             }
             "clear" => {

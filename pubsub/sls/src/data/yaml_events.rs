@@ -9,8 +9,9 @@ use libyaml_safer::{Encoding, EventData, Parser, ScalarStyle, Scanner, TokenData
 use std::borrow::Cow;
 use std::io::BufReader;
 
-/// The line breaks of which one is appended to a text without a final `\n`. Unlike that, they can
-/// be recognised at the end of a block scalar.
+/// Two Unicode line breaks. [`prepare`] appends one to a text without a final `\n`, so that the
+/// text cannot end within a block scalar. Unlike an added `\n`, such a character can be recognised
+/// at the end of the scalar's value, and removed again.
 const RARE_BREAKS: [char; 2] = ['\u{2028}', '\u{2029}'];
 
 /// A text that is safe to parse.
@@ -83,8 +84,9 @@ fn commas_after_tags(text: &str) -> Result<Vec<usize>, YamlError> {
         return Ok(candidates);
     }
 
-    // A space before a comma may change a string, but not where tokens begin and end. So scan a
-    // copy with a space before each candidate, and keep those at which a tag ends.
+    // Only the scanner can tell a tag from text such as `"hi!,"`, but it panics on `!tag,`. So scan
+    // a copy with a space before each candidate, and keep those at which a tag ends. The spaces may
+    // change strings in the copy, but not how it splits into tokens.
     let (trial, spaces) = trial_text(text, &candidates);
     let mut scanner = Scanner::new();
     scanner.set_input(BufReader::new(trial.as_bytes()));

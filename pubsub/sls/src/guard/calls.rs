@@ -399,7 +399,9 @@ impl Guard {
                 let function = call.take(0, "fun").unwrap_or_default();
                 self.check_inner_call(&function, call.clone())?;
 
-                // Ignored keywords such as `arg` and `kwargs` must not hide the real arguments.
+                // The check above also takes arguments from keywords such as `arg` and `kwargs`,
+                // which a condition ignores, and which could mask a dangerous value. So check again
+                // with the positional arguments that the function really gets.
                 call.function = python_str(&function);
                 call.positional =
                     call.keywords.shift_remove("args").iter().flat_map(items).collect();
@@ -545,7 +547,9 @@ impl Guard {
                 };
                 call.keywords.shift_remove("name");
 
-                // The arguments that these states ignore must not hide the real ones.
+                // The last check below accepts arguments in every form, so a keyword that this
+                // state ignores could mask a dangerous value. First check the call with only the
+                // keywords that the state really passes on.
                 if call.function.starts_with("module.") {
                     let ignored = ["arg", "kwarg", "job_args", "job_kwargs"];
                     let mut real = call.clone();

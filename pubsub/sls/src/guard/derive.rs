@@ -5,8 +5,9 @@
 //! not depend on the foreign text, and so is the author's. If the two results cannot be compared,
 //! all new strings count as foreign.
 
-use super::walk::{children, is_collection, is_module, map_like, replace};
+use super::walk::{children, is_collection, map_like, replace};
 use super::{Guard, Part, Source, is_negative, is_plain};
+use crate::data::objects::is_module;
 use crate::data::{Value, ValueKind, deep_copy, iterate, list_of, map_of, pairs, python_str};
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use indexmap::IndexMap;
@@ -75,7 +76,9 @@ impl Guard {
         self.mark_all(&list_of(iterate(&value).unwrap_or_default()), &|_| source.clone())
     }
 
-    /// Returns whether `attribute` is foreign, and [`Self::derive`] cannot see it within `object`.
+    /// Returns whether `attribute` is foreign, and was read from an `object` that is neither a list
+    /// nor a map, such as an imported template. [`Self::derive`] does not look inside such objects,
+    /// so it would not mark a result that is computed from the attribute.
     pub(crate) fn is_hidden_in(&self, attribute: &Value, object: &Value) -> bool {
         object.as_object().is_some()
             && !is_collection(object)
@@ -141,8 +144,9 @@ impl Guard {
         replace(result, &mut mark).unwrap_or_else(|| result.clone())
     }
 
-    /// Returns `input` with placeholders. The name of a keyword stays if it is a field of the
-    /// author's format `pattern`, which has to find it.
+    /// Returns `input` with placeholders for its foreign text. A keyword keeps its name if the
+    /// format string `pattern` refers to it, as in `{name}`, because formatting would otherwise
+    /// fail.
     fn conceal_input(&self, input: &Value, pattern: &str) -> Value {
         if !input.is_kwargs() {
             return self.conceal(input);

@@ -1,5 +1,6 @@
 //! Visits and replaces the values within lists and maps.
 
+use crate::data::objects::is_part_of_template;
 use crate::data::{List, Map, Value, ValueKind, items, pairs, python_str, tuple};
 use indexmap::IndexMap;
 use minijinja::value::Kwargs;
@@ -7,15 +8,9 @@ use minijinja::value::Kwargs;
 /// Returns whether `value` is a list or a map of data. minijinja's macros, loops and imported
 /// templates look like maps too.
 pub(super) fn is_collection(value: &Value) -> bool {
-    let is_internal =
-        |name: &str| ["::Macro", "::Module", "::Loop"].iter().any(|end| name.ends_with(end));
     matches!(value.kind(), ValueKind::Map | ValueKind::Seq | ValueKind::Iterable)
-        && value.as_object().is_some_and(|object| !is_internal(object.type_name()))
-}
-
-/// Returns whether `value` is an imported template, which prints as its output.
-pub(super) fn is_module(value: &Value) -> bool {
-    value.as_object().is_some_and(|object| object.type_name().ends_with("::Module"))
+        && value.as_object().is_some()
+        && !is_part_of_template(value)
 }
 
 /// Returns the items of a list, or the keys and values of a map. Any other value has none.

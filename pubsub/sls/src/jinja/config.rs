@@ -4,8 +4,8 @@
 use super::Minion;
 use super::arguments::Arguments;
 use crate::data::{
-    Value, ValueKind, fnmatch, from_json, get, items, list_of, lookup_path, map_of, merge_in_place,
-    pairs, python_str, template_error, to_mutable,
+    Map, Value, ValueKind, fnmatch, from_json, get, items, list_of, lookup_path, map_of,
+    merge_in_place, pairs, python_str, template_error, to_mutable,
 };
 use crate::options;
 use saltern_wire::Value as Json;
@@ -126,7 +126,8 @@ pub(super) fn merge(minion: &Minion, arguments: &Arguments) -> Result {
 
 /// Implements `config.items`.
 pub(super) fn all_options(minion: &Minion) -> Value {
-    map_of([&options::fixed(), &minion.options].into_iter().flat_map(pairs))
+    let entries = [&options::fixed(), &minion.options].into_iter().flat_map(pairs).collect();
+    Map::copy_of(&minion.options, entries, /* ordered */ false)
 }
 
 /// Implements `config.dot_vals`, which returns the options whose names begin with a prefix and a
@@ -185,7 +186,8 @@ fn sources(minion: &Minion, omitted: [bool; 4], key: &str) -> Result<Vec<Value>>
 fn options_with(minion: &Minion, key: &str) -> Result {
     match key {
         _ if OWN_OPTIONS.contains(&key) => return Ok(map_of::<&str>([])),
-        // A rendering finds these through its renderer, which a direct call does not have.
+        // A template gets `opts['grains']` and `opts['pillar']` from the current renderer. There is
+        // none if the function is called outside a template.
         "grains" | "pillar" if super::current_renderer().is_none() => {
             return Ok(map_of([
                 ("grains", minion.grains.clone()),

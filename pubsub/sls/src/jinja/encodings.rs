@@ -7,7 +7,8 @@ use minijinja::Error;
 enum Encoding {
     Utf8,
     Utf16LittleEndian,
-    /// One byte for each character up to this code.
+    /// An encoding with one byte per character, and its highest code: 127 for ASCII, or 255 for
+    /// Latin-1.
     SingleByte(u8),
 }
 
@@ -69,7 +70,8 @@ fn encoding(arguments: &Arguments) -> Result<Encoding, Error> {
     }
 }
 
-/// Returns `converted`, or else what the argument `errors` asks for: nothing, or `substitute`.
+/// Returns `converted` if the character could be converted. Otherwise obeys Python's argument
+/// `errors`: `ignore` gives `None`, `replace` gives `substitute`, and any other value fails.
 fn or_substitute<T>(
     converted: Option<T>,
     substitute: T,

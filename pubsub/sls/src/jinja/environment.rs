@@ -84,7 +84,7 @@ impl JinjaSettings {
     pub(super) fn build(&self, tree: Arc<dyn Tree>) -> Environment<'static> {
         let mut jinja = Environment::new();
 
-        // The rewrite has already removed all whitespace that must go.
+        // `rewrite` has already applied the whitespace options, so minijinja must remove nothing.
         let mut syntax = SyntaxConfig::builder();
         syntax.keep_trailing_newline(true);
         jinja.set_syntax(syntax.build().unwrap_or_default());

@@ -113,11 +113,13 @@ impl Renderer {
         Ok(Document::foreign(sls.path, sls.source, guard.mark_copies(&inputs, &data)))
     }
 
-    /// Returns whether `sls` is a state file, and `pipe` names a renderer that neither Salt nor the
-    /// tree has.
+    /// Returns whether `sls` may be treated as empty, as Salt treats a file with an unknown
+    /// renderer. That requires a state file whose own `pipe`, such as `jinja|ymal`, names a
+    /// renderer that Salt does not ship, in a tree without `_renderers`.
     ///
-    /// A pillar or a top file must not lose its content, because its renderer may be elsewhere. The
-    /// same holds for the setting `renderer`, which applies to all files.
+    /// Pillar files and top files never count as empty, because their renderer may be installed
+    /// outside the tree, and their data would be lost. Neither does a file whose pipe comes from
+    /// the setting `renderer`, because a mistake there would empty every file.
     fn is_empty_in_salt(&self, pipe: &str, sls: SlsSource<'_>) -> bool {
         let is_known = |step: &str| {
             SALT_RENDERERS.split(' ').any(|name| step.split_whitespace().next() == Some(name))

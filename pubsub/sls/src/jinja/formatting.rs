@@ -15,7 +15,7 @@ type Result<T = String> = std::result::Result<T, Error>;
 /// The maximum width and precision of a field. Rust's own formatting panics above 65,535.
 const WIDTH_MAX: usize = 60_000;
 
-/// The way in which one value is written.
+/// The format specification of one field, such as `>8.2f` in `{:>8.2f}`, or `05d` in `%05d`.
 #[derive(Default)]
 struct Layout {
     fill: Option<char>,
@@ -115,7 +115,7 @@ impl Fields<'_> {
                 continue;
             }
 
-            // The layout of a field may have fields itself, but theirs may not.
+            // Find the closing brace. Fields may nest one level deep, as in `{:{width}}`.
             let mut depth = 0;
             let end = rest.find(|c| {
                 depth += i32::from(c == '{') - i32::from(c == '}');
@@ -179,7 +179,8 @@ impl Fields<'_> {
 }
 
 impl Layout {
-    /// Removes the layout of a field for `%` from `text`. `next` gives the value for a `*`.
+    /// Parses the specification after a `%`, such as `-8.2f`, and advances `text` past it. `next`
+    /// returns the next value to format, which a `*` takes as the width or precision.
     fn from_percent(text: &mut &str, next: &mut dyn FnMut() -> Result<Value>) -> Result<Self> {
         let flags: String = std::iter::from_fn(|| take(text, "-+ #0")).collect();
         let mut number = |text: &mut &str| match take(text, "*") {
@@ -289,7 +290,8 @@ impl Layout {
         Ok(self.pad(&head, &digits, if self.pads_with_zeros { '=' } else { '>' }))
     }
 
-    /// Writes `number`, which is not negative, in a `notation` in lower case.
+    /// Formats `number`, which is not negative, without padding. `notation` is the field's type in
+    /// lower case, such as `e`, `f` or `g`.
     fn float_digits(&self, number: f64, notation: Option<char>) -> String {
         if !number.is_finite() || (notation.is_none() && self.precision.is_none()) {
             return format_number(&number.into());
@@ -322,7 +324,8 @@ impl Layout {
         digits + &suffix
     }
 
-    /// Puts the separator into the integer part of `digits`, which follow `head_length` characters.
+    /// Inserts the separator into the integer part of `digits`, as in `1,234.5`. `head_length` is
+    /// the length of the sign and prefix, which count towards the width when padding with zeros.
     fn group(&self, digits: String, head_length: usize, is_decimal: bool) -> String {
         let Some(separator) = self.separator else { return digits };
         let end = digits.find(|c: char| is_decimal && !c.is_ascii_digit()).unwrap_or(digits.len());
@@ -342,7 +345,8 @@ impl Layout {
         reversed.into_iter().rev().chain(rest.chars()).collect()
     }
 
-    /// Pads a sign or prefix `head` and a `body` to the width.
+    /// Joins `head`, which is a sign or a prefix such as `0x`, and `body`, and pads them to the
+    /// field's width.
     fn pad(&self, head: &str, body: &str, default_align: char) -> String {
         let margin = self.width.saturating_sub(head.len() + body.chars().count());
         let fill = self.fill.unwrap_or(if self.pads_with_zeros { '0' } else { ' ' }).to_string();

@@ -45,8 +45,8 @@ pub(super) fn find_built_in(name: &str) -> Option<BuiltInFn> {
     implementation(name).filter(|_| catalog::find(name).is_some())
 }
 
-/// Returns `arguments` without the keywords that Salt's `function` takes and never reads, and warns
-/// about each.
+/// Removes the unknown keywords from `arguments`, with a warning for each, if `function` is one
+/// that accepts and ignores any keyword in Salt, such as `pillar.items`.
 pub(super) fn without_ignored(function: &str, mut arguments: Arguments) -> Arguments {
     if matches!(function, "grains.item" | "pillar.data" | "pillar.item" | "pillar.items") {
         let parameters = catalog::parameters_of(function).unwrap_or(catalog::ANYTHING);

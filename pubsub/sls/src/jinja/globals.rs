@@ -6,8 +6,8 @@ use super::macros::Macro;
 use super::salt::Salt;
 use super::tracking::{active_guard, take_items};
 use super::{filters, members, rewrite, warn};
-use crate::data::values::{check_acyclic, entries_of};
-use crate::data::{Map, Range, Value, iterate, template_error, to_mutable};
+use crate::data::values::{check_acyclic, entries_of, has_fallback, listed, note_change};
+use crate::data::{Map, Range, Value, iterate, map_of, pairs, template_error, to_mutable};
 use crate::tree::BASE;
 use minijinja::value::{Kwargs, Object, ObjectRepr, Rest, ValueOrKwargs, from_args};
 use minijinja::{Environment, Error, ErrorKind, State};
@@ -60,9 +60,11 @@ impl Object for RootContext {
 /// Jinja. The `rewrite::*` constants are the names of those helpers.
 pub(super) fn register(jinja: &mut Environment<'_>) {
     jinja.add_filter(rewrite::MUTABLE, |value: Value| to_mutable(&value));
+    jinja.add_filter(rewrite::KEYWORDS, |value: Value| listed(&value));
     jinja.add_filter(rewrite::MACRO, Macro::wrap);
     jinja.add_filter(rewrite::MEMBER, members::prepare);
     jinja.add_filter(rewrite::ACYCLIC, |value: Value, namespace: Value| {
+        note_change();
         check_acyclic(&namespace, &value).map(|()| value)
     });
     jinja.add_function(rewrite::LOAD, filters::parse_content);
@@ -95,8 +97,13 @@ pub(super) fn register(jinja: &mut Environment<'_>) {
     for (name, ordered) in [("dict", false), ("odict", true)] {
         jinja.add_function(name, move |mut values: Rest<Value>, named: Kwargs| {
             values.push(named.into());
-            entries_of(&values, take_items)
-                .map(|entries| Map::copy_of(&values[0], entries, ordered))
+
+            // A copy of `opts` keeps the fallback, and so needs no list of the defaults.
+            let original = values[0].clone();
+            if has_fallback(&original) {
+                values[0] = map_of(pairs(&original));
+            }
+            entries_of(&values, take_items).map(|entries| Map::copy_of(&original, entries, ordered))
         });
     }
 }
@@ -109,7 +116,8 @@ fn namespace(Rest(mut values): Rest<Value>, named: Kwargs) -> Result<Value, Erro
     let (attributes,): (Option<ValueOrKwargs>,) = from_args(&arguments)?;
     let namespace = minijinja::functions::namespace(attributes)?;
 
-    // minijinja has copied the names, and a template can list them.
+    // minijinja has copied the attributes' names, and a copy of a foreign string has no mark. Mark
+    // them again, because a template can iterate over the names.
     if let Some(guard) = active_guard() {
         for name in iterate(&namespace)? {
             if let Some((original, _)) = entries.get_key_value(&name) {
@@ -120,7 +128,8 @@ fn namespace(Rest(mut values): Rest<Value>, named: Kwargs) -> Result<Value, Erro
     Ok(namespace)
 }
 
-/// Implements `joiner`, whose result returns a separator at each call but the first.
+/// Implements `joiner`. It creates a function that returns an empty string at its first call, and
+/// the separator at every later one.
 fn joiner(Rest(mut values): Rest<Value>, named: Kwargs) -> Value {
     values.push(named.into());
     let separator = Arguments::from_values(&values).get(0, "sep").unwrap_or_else(|| ", ".into());
@@ -153,6 +162,7 @@ impl Object for Cycler {
         name: &str,
         _: &[Value],
     ) -> Result<Value, Error> {
+        note_change();
         match name {
             "next" => {
                 let index = self.position.fetch_add(1, Ordering::Relaxed) % self.items.len();

@@ -1,21 +1,20 @@
 //! Finds and loads the templates that another one imports, includes or extends.
 //!
 //! Salt keeps one `tpldir` for a whole rendering, and changes it whenever it loads a template by
-//! its full path. A relative name starts from that directory, which need not be the importer's.
-//! This module does the same, but also tries the importer's directory where Salt would find
-//! nothing.
+//! its full path. A relative name starts from that directory, which need not be the importer's:
+//! after `a/init.sls` has imported `b/map.jinja`, its `./x.jinja` means `b/x.jinja`. This module
+//! does the same, but falls back on the importer's directory if that file does not exist.
 
 use super::globals::ROOT_CONTEXT_VARIABLE;
 use super::rewrite::{self, INHERITED, Rewritten, Syntax};
 use super::{normalize_line_breaks, warn};
+use crate::data::objects::Module;
 use crate::data::{Value, items, pairs, python_str, template_error, tuple};
 use crate::error::SourceLocation;
 use crate::tree::Tree;
 use minijinja::tests::is_sameas;
-use minijinja::value::{Enumerator, Object};
 use minijinja::{Environment, Error, ErrorKind, State};
 use std::collections::{BTreeMap, HashMap};
-use std::fmt;
 use std::sync::Arc;
 
 /// The suffix that marks the name of a template that is imported without context.
@@ -25,10 +24,9 @@ pub(super) const ISOLATED_MARK: char = '#';
 const LOCATION: &str = "__sls_location";
 /// The helper function that returns a new value for [`INHERITED`].
 const VISIBLE: &str = "__sls_visible";
-/// The variables that a template without context gets anew.
+/// The variables that tell a template its own path. They are set again for each template that is
+/// loaded without context.
 pub(super) const LOCATION_VARIABLES: [&str; 3] = ["tplfile", "tpldir", "tpldot"];
-/// The variable in which a loaded template lists its variables that cannot be imported.
-const PRIVATE: &str = "private__";
 
 /// The imports of one rendering.
 #[derive(Default)]
@@ -37,14 +35,10 @@ struct Imports {
     file: String,
     /// The current value of `tpldir`. It is `None` until the first import of a managed file.
     directory: Option<String>,
-    /// The path that each name has led to.
+    /// The path in the tree for each template name that has been resolved, such as `./map.jinja`.
     paths: HashMap<String, String>,
     modules: HashMap<String, Value>,
 }
-
-/// An imported template, which prints as its output. Other modules recognize this type by its name.
-#[derive(Debug)]
-struct Module(Value);
 
 /// Makes `jinja` load its templates from `environment` of `tree`, and registers the helpers.
 pub(super) fn register(
@@ -117,13 +111,14 @@ pub(super) fn location_variables(
 
 /// Returns the statements to put before a loaded template.
 ///
-/// minijinja always lets a template see the variables of the one that includes it. Without context,
-/// each variable is therefore reset to the value that the outermost template was given. With
-/// context, the template gets back the variables that a macro on the way has dropped.
+/// minijinja always lets a template see the variables of the one that includes it. For a template
+/// without context, the statements therefore reset each variable to the value that the outermost
+/// template was given. For one with context, they restore the variables that were lost because the
+/// import is inside a macro (see [`INHERITED`]).
 fn prelude(template: &Rewritten<'_>, has_context: bool) -> String {
     let all = template.variables.iter().chain(&LOCATION_VARIABLES);
     let private: Vec<_> = all.filter(|name| !template.exports.contains(*name)).collect();
-    let mut code = format!("{{% set {PRIVATE} = {private:?} %}}");
+    let mut code = format!("{{% set {} = {private:?} %}}", Module::PRIVATE);
 
     if has_context {
         let update = format!("{{% set {INHERITED} = {VISIBLE}() %}}");
@@ -175,8 +170,8 @@ fn imports<'s>(state: &'s mut State<'_, '_>) -> &'s mut Imports {
     })
 }
 
-/// Returns the loader's name for the first of `names` that exists, or else for the last one.
-/// `names` is a string or a list.
+/// Returns the path of the first template among `names` that exists, or else that of the last one.
+/// `names` is a string or a list. Without context, the path ends with [`ISOLATED_MARK`].
 fn choose_template(
     state: &mut State<'_, '_>,
     names: Value,
@@ -253,30 +248,5 @@ impl Imports {
     fn move_to(&mut self, path: &str) {
         self.file = path.into();
         self.directory = Some(directory_of(path).into());
-    }
-}
-
-impl Object for Module {
-    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        let is_private = self.0.get_attr(PRIVATE).ok()?.try_iter().ok()?.any(|name| name == *key);
-        self.0.get_item(key).ok().filter(|value| !is_private && !value.is_undefined())
-    }
-
-    fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::NonEnumerable
-    }
-
-    fn call_method(
-        self: &Arc<Self>,
-        state: &mut State<'_, '_>,
-        name: &str,
-        values: &[Value],
-    ) -> Result<Value, Error> {
-        let missing = || template_error(format!("the imported template has no macro named {name}"));
-        self.get_value(&name.into()).ok_or_else(missing)?.call(state, values)
-    }
-
-    fn render(self: &Arc<Self>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
     }
 }

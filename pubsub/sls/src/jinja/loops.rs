@@ -1,9 +1,11 @@
 //! The helpers of `for` loops, and the variable `loop`.
 //!
-//! As in Python, a loop takes an item only when it needs it. It therefore sees what its body does
-//! to the list, and to the variables in its condition.
+//! As in Python, a loop takes each item only when it needs it. If the body appends to the list, the
+//! loop visits the new items. If the body changes a value that the condition in
+//! `{% for x in list if condition %}` reads, the later items are tested with the new value.
 
 use super::{require_defined, rewrite, tracking};
+use crate::data::values::listed;
 use crate::data::{Generator, List, Value, iterate, list_of, template_error};
 use crate::guard::Guard;
 use minijinja::value::{Kwargs, Object, ObjectRepr};
@@ -19,7 +21,8 @@ type Items = Box<dyn Iterator<Item = Value> + Send + Sync>;
 struct Loop {
     /// The items that have not been tested yet.
     items: Mutex<Items>,
-    /// A macro that prints something for each item that meets the loop's condition.
+    /// The loop's `if` condition, as a macro that takes an item. The macro's output is empty unless
+    /// the item meets the condition.
     test: Option<Value>,
     level: Option<Arc<Level>>,
     progress: Mutex<Progress>,
@@ -27,7 +30,7 @@ struct Loop {
 
 #[derive(Default)]
 struct Progress {
-    /// The number of the pass, counted from 1.
+    /// The number of the current iteration, counted from 1.
     index: usize,
     previous: Option<Value>,
     current: Option<Value>,
@@ -65,7 +68,8 @@ pub(super) fn register(jinja: &mut Environment<'_>) {
     );
 }
 
-/// Returns how many later items the attribute `name` of `loop` depends on, or `None` for no items.
+/// Returns how many items a loop must read ahead to know `loop.<name>`: one for `last`, and all for
+/// `length`. Returns `None` for an attribute such as `index`, which needs none.
 pub(super) fn lookahead_of(name: &str) -> Option<usize> {
     match name {
         "last" | "nextitem" => Some(1),
@@ -74,8 +78,8 @@ pub(super) fn lookahead_of(name: &str) -> Option<usize> {
     }
 }
 
-/// Finds the later items on which the attribute `name` depends, if `subject` is the variable
-/// `loop`. Fails if the loop's condition does.
+/// Reads ahead as far as `loop.<name>` requires, if `subject` is the variable `loop`. Fails if
+/// evaluating the loop's condition fails.
 pub(super) fn prepare_lookup(
     state: &mut State<'_, '_>,
     subject: &Value,
@@ -85,7 +89,8 @@ pub(super) fn prepare_lookup(
     variable.look_ahead(state, lookahead_of(name).unwrap_or(0))
 }
 
-/// Returns the items of `value`. Those of a foreign string are foreign.
+/// Returns an iterator over the items of `value`. The characters of a foreign string are marked as
+/// foreign too.
 fn items_of(state: &mut State<'_, '_>, value: Value) -> Result<Items, Error> {
     require_defined(state, &value)?;
     Ok(if value.is_undefined() {
@@ -95,11 +100,12 @@ fn items_of(state: &mut State<'_, '_>, value: Value) -> Result<Items, Error> {
     } else if let Some(generator) = value.downcast_object::<Generator>() {
         Box::new(generator.read())
     } else {
-        Box::new(iterate(&tracking::with_guard(value, Guard::characters))?.into_iter())
+        Box::new(iterate(&tracking::with_guard(listed(&value), Guard::characters))?.into_iter())
     })
 }
 
-/// Implements [`rewrite::LOOP`]. `test` and `level` may be none.
+/// Implements [`rewrite::LOOP`]. `test` is the macro for the loop's condition, and `level` is the
+/// [`Level`] of a recursive loop. Each is Jinja's `none` if the loop has no such thing.
 fn start(
     state: &mut State<'_, '_>,
     items: Value,
@@ -116,7 +122,8 @@ fn start(
 }
 
 impl Loop {
-    /// Finds the next `count` items, or as many as there are. Fails if the condition does.
+    /// Reads items until `ahead` has `count` that meet the loop's condition, or there are no more.
+    /// Fails if evaluating the condition fails.
     fn look_ahead(&self, state: &mut State<'_, '_>, count: usize) -> Result<(), Error> {
         while self.progress.lock().ahead.len() < count {
             let Some(item) = self.next_untested() else { break };
@@ -129,8 +136,8 @@ impl Loop {
         Ok(())
     }
 
-    /// Does the same as [`Self::look_ahead`] without testing a condition, which needs a [`State`].
-    /// Returns whether that was enough.
+    /// Reads ahead like [`Self::look_ahead`], for a caller that has no [`State`]. Returns `false`
+    /// if that would require evaluating the loop's condition, which is impossible without one.
     fn try_look_ahead(&self, count: usize) -> bool {
         while self.progress.lock().ahead.len() < count {
             if self.test.is_some() {
@@ -148,7 +155,7 @@ impl Loop {
         item
     }
 
-    /// Begins the next pass, and returns whether it has an item.
+    /// Moves to the next item that meets the condition. Returns `false` at the end of the loop.
     fn advance(&self, state: &mut State<'_, '_>) -> Result<bool, Error> {
         self.look_ahead(state, 1)?;
         let mut progress = self.progress.lock();
@@ -180,8 +187,9 @@ impl Object for Loop {
         ObjectRepr::Plain
     }
 
-    /// Returns an attribute. Most lookups have called [`prepare_lookup`], but a subscript such as
-    /// `loop[name]` has not.
+    /// Returns an attribute of `loop`. For `loop.last`, [`prepare_lookup`] has already read ahead.
+    /// For a computed name, as in `loop[name]`, it has not, so the lookup may fail in a loop with a
+    /// condition.
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let name = key.as_str()?;
         if !self.try_look_ahead(lookahead_of(name).unwrap_or(0)) {

@@ -43,7 +43,8 @@ impl Macro {
 
     /// Returns one value for each parameter of the rewritten macro. Fails for a surplus argument.
     fn bind(&self, values: &[Value]) -> Result<Vec<Value>, Error> {
-        // The names of the keywords stay values, because a copy of a foreign name has no mark.
+        // Keep the keywords' names as `Value`s. The guard recognizes a foreign string by its
+        // address, so a copy in a `String` would lose its mark.
         let mut positional = values.to_vec();
         let mut keywords = pairs(&positional.pop_if(|last| last.is_kwargs()).unwrap_or_default());
         for (name, value) in &mut keywords {

@@ -1,16 +1,26 @@
 //! The keys of Salt's master, as the templates that a master renders see them in `opts` and through
 //! `config.get`.
 //!
-//! Each key either has its value, or reading it is an error. A template's own default would be
-//! another result than Salt's.
+//! Reading a key that Salt's master has either gives its value or fails. The key is never just
+//! undefined, because `opts.get('key', 'default')` would then silently give another result than in
+//! Salt.
 
-use super::{Renderer, current_renderer, warn};
+use super::{Renderer, current_renderer, record_option, rewrite, warn};
+use crate::data::values::{Fallback, SEARCHED_VALUES_MAX, has_fallback, listed, objects_in};
 use crate::data::{Value, from_json, map_of, template_error};
 use crate::options;
 use saltern_wire::id::MASTER_ID;
 
-/// The keys of Salt's master that have no value unless the host provides one. The keys that are
-/// unused on a minion have none either.
+/// The source of the options that `opts` does not store.
+pub(super) static FALLBACK: Fallback =
+    Fallback { value_of: default_of, list: known_defaults, on_read: record_option };
+
+/// The warning for a template that uses all of `opts`.
+const INCOMPLETE: &str =
+    "opts is used as a whole, but has fewer options than in Salt; read each option by its name";
+
+/// The keys of Salt's master that a template cannot read unless [`super::Host::master_option`]
+/// provides a value. The same goes for the keys that [`options::unused_default_of`] knows.
 const WITHOUT_VALUE: &str = "\
     __fs_update allow_minion_key_revoke archive_jobs auth_events auth_events_pend_autosign_grains
     auth_mode autoreject_file autosign_file autosign_grains_dir azurefs_update_interval cachedir
@@ -77,6 +87,50 @@ pub(super) fn default_of(name: &str) -> Option<Result<Value, minijinja::Error>> 
         return Some(provided.map_err(crate::Error::into_jinja));
     }
     default_on_master(&renderer, name)
+}
+
+/// Returns the input at `position` of `filter`, where 0 is the filtered value. If the filter may go
+/// through all of it, it is [`listed`].
+pub(super) fn filter_input(filter: &str, position: usize, input: &Value) -> Value {
+    let uses_only_keys = match filter {
+        "attr" | "d" | "default" | "is_iter" | "is_list" | "method_call" | "to_bool"
+        | "traverse" => true,
+        // These list a map only if they print it.
+        "format" | rewrite::PERCENT => true,
+        "map" | "reject" | "rejectattr" | "select" | "selectattr" => position > 0,
+        _ => position == 0 && filter.ends_with("_dict_key_value"),
+    };
+    if uses_only_keys { input.clone() } else { listed(input) }
+}
+
+/// Warns if the `arguments` of an execution function contain `opts`.
+pub(super) fn warn_if_passed(arguments: &[Value]) {
+    let mut budget = SEARCHED_VALUES_MAX;
+    let mut objects = arguments.iter().filter_map(|value| objects_in(value, &mut budget)).flatten();
+    if objects.any(|object| has_fallback(&object)) {
+        warn(INCOMPLETE);
+    }
+}
+
+/// Returns the known defaults to a template that goes through all of `opts`, and warns that Salt
+/// has more options.
+fn known_defaults() -> Vec<(Value, Value)> {
+    let Some(renderer) = current_renderer() else { return Vec::new() };
+    warn(INCOMPLETE);
+
+    let mut defaults = Vec::new();
+    for name in options::fixed_names() {
+        defaults.extend(default_of(name).and_then(Result::ok).map(|value| (name, value)));
+    }
+
+    // On a master, the unused options have no value.
+    if !renderer.is_on_master() {
+        let version = renderer.salt_version();
+        for name in options::unused_names() {
+            defaults.extend(options::unused_default_of(name, version).map(|value| (name, value)));
+        }
+    }
+    defaults.into_iter().map(|(name, value)| (Value::from(name), value)).collect()
 }
 
 /// Does the work of [`default_of`] on a master whose host does not provide the option.

@@ -20,9 +20,9 @@ const MINION_ID: &str = "minion_id";
 /// A path of the master's host that lies in `pillar_roots`.
 struct RootedPath {
     environment: String,
-    /// The directories of the environment.
+    /// All directories that `pillar_roots` lists for the environment.
     roots: Vec<String>,
-    /// The position of the one that contains the path.
+    /// The index in `roots` of the directory that contains the path.
     index: usize,
     /// The path inside that directory.
     path: String,
@@ -77,7 +77,8 @@ impl RootedPath {
         found.into_iter().min_by_key(|rooted| rooted.path.len())
     }
 
-    /// Returns whether the root at `index` has this path, given that the environment has it.
+    /// Returns whether this path comes from the directory `self.roots[index]`. This does not test
+    /// that the path exists: with a single root, the answer is always `true`.
     fn is_in_root(&self, renderer: &Renderer, index: usize) -> Result<bool, Error> {
         if self.roots.len() == 1 {
             return Ok(true);
@@ -103,7 +104,8 @@ impl RootedPath {
         Ok(paths.contains(&format!("{}/", self.path)) && self.is_in_root(renderer, self.index)?)
     }
 
-    /// Returns the file's text, or `None` if the tree lacks it or has that of another root.
+    /// Returns the file's text from the published tree. Returns `None` if its root lacks the file,
+    /// or if an earlier root has the same path, because the tree then holds that root's file.
     fn text(&self, renderer: &Renderer) -> Result<Option<String>, Error> {
         for index in 0..=self.index {
             if self.is_in_root(renderer, index)? != (index == self.index) {
@@ -130,7 +132,8 @@ pub(super) fn read_roots(
         return Ok(None);
     };
 
-    // A minion must not choose which pillar file is printed for it.
+    // Do not read a path that a minion has influenced, for example through a grain. It could name
+    // another minion's pillar file.
     let written = arguments.get(0, "path").unwrap_or_default();
     let is_foreign = renderer.guard().source_in(&written).is_some();
     Ok(match function {

@@ -44,8 +44,9 @@ pub(super) fn is_method(name: &str) -> bool {
     METHODS.contains(name)
 }
 
-/// Returns a value in which minijinja finds under `name` what Jinja2 finds in `subject`.
-/// `is_attribute` tells a dot from brackets.
+/// Returns the value in which minijinja must look up `name` to get Jinja2's result for `subject`.
+/// That is the map `{name: method}` if Jinja2 finds a method, and otherwise `subject` itself.
+/// `is_attribute` is true for `subject.name`, and false for `subject['name']`.
 pub(super) fn prepare(
     state: &mut State<'_, '_>,
     subject: Value,
@@ -94,8 +95,9 @@ impl Object for BoundMethod {
         self.subject.call_method(state, &self.name, values)
     }
 
-    /// Writes one plain word. The sender of a foreign value can choose its type, and must not get
-    /// Python's angle brackets into a command that way.
+    /// Writes `built-in-method-NAME` instead of Python's `<built-in method …>`. The sender of a
+    /// foreign value chooses its type, and so could make `data.title` a method. In a command, the
+    /// angle brackets would then be redirections.
     fn render(self: &Arc<Self>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         warn(format!("the method {} is printed, and not called; add `()`", self.name));
         write!(f, "built-in-method-{}", self.name)

@@ -4,7 +4,7 @@
 use super::arguments::Arguments;
 use super::filters::{cached_regex, escape_html};
 use super::{encodings, formatting, tracking};
-use crate::data::values::identity;
+use crate::data::values::{identity, listed};
 use crate::data::{
     Value, ValueKind, get, items, iterate, list_of, map_of, pairs, python_str, template_error,
     to_mutable, tuple,
@@ -30,7 +30,8 @@ pub(super) fn call_python_method(
             formatting::format(state, value, &[], &arguments.required(0, "mapping")?)
         }
         (ValueKind::String, _) => {
-            // A safe string stays safe, and escapes a replacement.
+            // As in Jinja2, a string that is marked as safe for HTML keeps that mark, so the text
+            // that `replace` inserts must be escaped.
             if value.is_safe()
                 && method == "replace"
                 && let Some(new) = arguments.positional.get_mut(1)
@@ -46,7 +47,8 @@ pub(super) fn call_python_method(
             list_of(items(value)).call_method(state, method, values)
         }
         _ => {
-            // One of minijinja's own lists or maps gets the methods of ours.
+            // minijinja's own lists and maps lack Python's methods, so call the method on a copy
+            // that has this crate's type.
             let mutable = to_mutable(value);
             if identity(&mutable) != identity(value) {
                 return mutable.call_method(state, method, values);
@@ -122,7 +124,7 @@ fn call_string_method(string: &str, method: &str, arguments: &Arguments) -> Resu
             string.chars().map(swap).collect::<String>().into()
         }
         "join" => {
-            let parts = iterate(&arguments.required(0, "iterable")?)?;
+            let parts = iterate(&listed(&arguments.required(0, "iterable")?))?;
             let parts: Option<Vec<&str>> = parts.iter().map(Value::as_str).collect();
             parts
                 .ok_or_else(|| {
@@ -229,7 +231,8 @@ fn translation_table(arguments: &Arguments) -> Result<Value, Error> {
         None => key,
     };
 
-    // The guard does not follow numbers, from which `translate` would make the text again.
+    // The table holds character codes, and the guard cannot mark those as foreign. `translate`
+    // would turn them back into foreign text without a mark.
     let guard = tracking::active_guard().unwrap_or_default();
     if arguments.positional.iter().any(|value| guard.source_in(value).is_some()) {
         return Err(template_error("maketrans() does not accept a foreign value; use replace()"));

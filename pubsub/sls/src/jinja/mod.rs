@@ -25,6 +25,7 @@ mod functions;
 mod globals;
 mod header;
 mod imports;
+mod laziness;
 mod loops;
 mod macros;
 mod master_options;
@@ -91,7 +92,8 @@ fn current_renderer() -> Option<Renderer> {
     RENDERINGS.with_borrow(|renderings| renderings.last().map(|(renderer, _)| renderer.clone()))
 }
 
-/// Fails for an undefined `value` exactly if `{{ value }}` would, so not with `allow_undefined`.
+/// Fails with the same error as `{{ value }}` if `value` is undefined. Never fails if the option
+/// `allow_undefined` is set.
 fn require_defined(state: &mut State<'_, '_>, value: &Value) -> Result<(), minijinja::Error> {
     if value.is_undefined() { state.format(value.clone()).map(drop) } else { Ok(()) }
 }
@@ -129,8 +131,9 @@ fn record_option(name: Option<&str>) {
 pub trait Host: Send + Sync {
     /// Returns whether the host has an execution function of this name.
     fn has_function(&self, function: &str) -> bool;
-    /// Returns the text that follows the name of a missing `function` in its error, or `None` if
-    /// the advice is to enable the bridge.
+    /// Returns the end of the error message for a `function` that this host lacks. The text follows
+    /// "the execution function 'NAME'". `None` selects the usual advice to enable the bridge to
+    /// stock Salt.
     fn advice_for_missing_function(&self, _function: &str) -> Option<String> {
         None
     }
@@ -193,8 +196,9 @@ pub trait Host: Send + Sync {
     fn master_option(&self, _name: &str) -> Option<Result<Json, Error>> {
         None
     }
-    /// Returns whether `root`, one of several `pillar_roots` of `environment`, has `path`. It is
-    /// asked only about what the environment has.
+    /// Returns whether the directory `root`, one of several `pillar_roots` of `environment`,
+    /// contains `path`. Callers use this to tell which root a path of the published environment
+    /// came from.
     ///
     /// Fails if the files cannot be read.
     fn pillar_root_has(&self, _environment: &str, _root: &str, _path: &str) -> Result<bool, Error> {
@@ -319,7 +323,7 @@ impl Renderer {
             [&minion.grains, &pillar, &pillar, &minion.options].map(deep_copy);
         version_grains::adjust(&grains, &options);
         version_grains::restore_tuple(&grains, &options);
-        let options = data::Map::with_fallback(&options, master_options::default_of, record_option);
+        let options = data::Map::with_fallback(&options, &master_options::FALLBACK);
         let minion = Minion { grains, pillar, options };
         Self(Arc::new(RendererInner {
             tree,

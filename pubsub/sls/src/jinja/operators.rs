@@ -32,7 +32,8 @@ pub(super) fn add(state: &mut State<'_, '_>, left: Value, right: Value) -> Resul
 
     match (left.kind(), right.kind()) {
         (ValueKind::String, ValueKind::String) => {
-            // A safe string, which includes the result of `json` or `yaml`, escapes the other one.
+            // As in Jinja2, if one string is marked as safe for HTML, the other is escaped. The
+            // filters `json` and `yaml` return such strings.
             let is_safe = left.is_safe() || right.is_safe();
             let mut text = String::new();
             for part in [left, right] {
@@ -99,14 +100,15 @@ pub(super) fn holds(
     operator: &str,
     right: &Value,
 ) -> Result<bool, Error> {
-    // A long list or string takes more than one step.
+    // Charge fuel by size, so that the limit on steps also bounds searches in large values.
     let size = match right.kind() {
         ValueKind::Seq => right.len().unwrap_or(0) / 4,
         _ => right.as_str().map_or(0, |text| text.len() / 64),
     };
     state.consume_fuel(size as u64)?;
 
-    // A grain or the result of a function may be a list here, and a tuple in Salt.
+    // Let lists and tuples be ordered against each other, although Python refuses that. A value
+    // that is a tuple in Salt, such as a grain or a function's result, may be a list here.
     let order = || match (left.kind(), right.kind()) {
         (ValueKind::Seq, ValueKind::Seq) => compare(&tuple(items(left)), &tuple(items(right))),
         _ => compare(left, right),
@@ -153,7 +155,7 @@ fn compare_chain(
     for [operator, right] in chain.as_chunks::<2>().0 {
         let operator = operator.as_str().unwrap_or_default();
 
-        // A search in an empty list never looks at the value.
+        // `x in []` is no error for an undefined `x`, because Python never looks at `x`.
         if !(operator.ends_with("in") && is_list(right) && !right.is_true()) {
             require_defined(state, left)?;
         }

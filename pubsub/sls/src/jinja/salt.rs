@@ -6,7 +6,7 @@
 use super::Renderer;
 use super::arguments::Arguments;
 use super::functions::{self, CallScope};
-use super::master_pillar;
+use super::{master_options, master_pillar};
 use crate::data::{Value, from_json, template_error};
 use crate::error::Feature;
 use crate::guard::{Call, Harm, Refusal, Source, SourceKind};
@@ -52,9 +52,6 @@ fn keeps_marks(function: &str) -> bool {
 }
 
 /// The `salt` object of a template, or a module or function that was looked up in it.
-///
-/// The conversion of values to mutable maps recognizes this type by its name, so the name must not
-/// change.
 #[derive(Clone)]
 pub(super) struct Salt {
     renderer: Renderer,
@@ -95,6 +92,7 @@ impl Salt {
 
         let result = self.dispatch(function, values)?;
         if derives_result_from_arguments(function) {
+            master_options::warn_if_passed(values);
             super::secrets::track_derived(None, values, &result);
         }
 

@@ -37,14 +37,16 @@ pub(super) fn register(jinja: &mut Environment<'static>) {
     jinja.set_unknown_method_callback(|state, value, method, values| {
         super::require_defined(state, value)?;
 
-        // minijinja goes on to call a macro that the map holds, whose generators must stay unread.
+        // `map.name(…)` may call a macro that is stored in the map, which minijinja tries after
+        // this error. Return before the code below consumes the generators among the arguments.
         let is_method_of_maps = method == rewrite::SLICE || MAP_METHODS.contains(&method);
         if value.kind() == ValueKind::Map && !is_method_of_maps {
             return Err(minijinja::ErrorKind::UnknownMethod.into());
         }
 
-        // The subject may be a character from a subscript. A separator is usually the author's, so
-        // the rewrite marks one that is not.
+        // In `text[0].upper()`, the subject may be a character of a foreign string, so mark it if
+        // it could be one. That would wrongly mark the author's `','` in `','.join(…)`, so for
+        // `join` the rewrite marks the subject, and only if it is a subscript.
         let subject = match method {
             "join" => value.clone(),
             _ => tracking::with_guard(value.clone(), Guard::subscripted),

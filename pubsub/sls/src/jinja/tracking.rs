@@ -4,9 +4,10 @@
 //! helpers: filters, operators, subscripts, macros and blocks. A new filter is therefore followed
 //! without any code of its own.
 
-use super::{current_renderer, rewrite, warning};
+use super::laziness::LazyInputs;
+use super::{current_renderer, master_options, rewrite, warning};
 use crate::data::python::printed;
-use crate::data::values::TAKE_ITEMS;
+use crate::data::values::{TAKE_ITEMS, listed};
 use crate::data::{
     Generator, Value, ValueKind, items, iterate, list_of, python_str, template_error,
 };
@@ -17,11 +18,12 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, State};
 /// The filters that parse a text, and mark their results themselves.
 const PARSERS: [&str; 2] = ["load_yaml", "load_json"];
 
-/// The filters that can pass their keywords on to a method which stores them, such as `update`. On
-/// the way, the names are copied without their marks.
+/// The filters that can pass their keyword arguments on to a method that stores them, such as
+/// `update`. That copies the keywords' names, so a foreign name would lose its mark.
 const FORWARDING: [&str; 2] = ["map", "method_call"];
 
-/// The filters whose lists are a [`Generator`] in Salt.
+/// The filters that return a Python generator or iterator in Salt. Their results are wrapped in a
+/// [`Generator`].
 pub(super) const GENERATORS: [&str; 16] = [
     "batch",
     "combinations",
@@ -97,16 +99,19 @@ pub(super) fn with_guard(value: Value, change: impl FnOnce(&Guard, Value) -> Val
     }
 }
 
-/// Returns the items of `value` for code that stores them, which [`derive()`] does not see. The
-/// characters of a foreign string are foreign, and a generator is used up.
+/// Returns the items of `value` for a function that stores them, such as `list.extend`. The
+/// characters of a foreign string are marked here, because [`derive()`] marks only return values. A
+/// generator is consumed.
 ///
 /// Fails if `value` is not iterable.
 pub(super) fn take_items(value: &Value) -> Result<Vec<Value>, Error> {
-    iterate(&with_guard(Generator::exhaust(value), Guard::characters))
+    iterate(&with_guard(Generator::exhaust(&listed(value)), Guard::characters))
 }
 
-/// Returns the `attribute` that a filter or a format has read from `object`. Fails if it is foreign
-/// and [`derive()`] cannot see it, because the result would have no mark.
+/// Returns `attribute`, which a filter or a format string has read from `object`.
+///
+/// Fails if the attribute is foreign, and `object` is neither a list nor a map, but for example an
+/// imported template. [`derive()`] does not look inside those, so the result would have no mark.
 pub(super) fn require_tracked(attribute: Value, object: &Value) -> Result<Value, Error> {
     if active_guard().is_some_and(|guard| guard.is_hidden_in(&attribute, object)) {
         return Err(template_error(
@@ -145,9 +150,16 @@ fn apply_filter(
     named: Kwargs,
 ) -> Result<Value, Error> {
     inputs.insert(0, subject);
+    for (position, input) in inputs.iter_mut().enumerate() {
+        *input = master_options::filter_input(name, position, input);
+    }
+
     let keywords = named.args().next().is_some().then(|| Value::from(named.clone()));
     let lazy_filter = GENERATORS.into_iter().find(|filter| *filter == name);
-    let sources = lazy_filter.map(|_| Generator::sources_in(inputs.iter().chain(&keywords)));
+    let lazy_inputs = lazy_filter.map(|filter| {
+        let arguments: Vec<Value> = inputs[1..].iter().chain(&keywords).cloned().collect();
+        LazyInputs::watch(filter, &inputs[0], &arguments)
+    });
 
     // Read generators here, because the filter itself may run twice.
     for input in &mut inputs {
@@ -179,9 +191,11 @@ fn apply_filter(
     let result = if PARSERS.contains(&name) { run(&inputs) } else { derive(name, inputs, run) }?;
 
     let is_list = matches!(result.kind(), ValueKind::Seq | ValueKind::Iterable);
-    Ok(match lazy_filter.zip(sources).filter(|_| is_list) {
-        Some((filter, sources)) => {
-            Generator::value(items(&result), sources, filter, warning::destination())
+    Ok(match lazy_filter.zip(lazy_inputs).filter(|_| is_list) {
+        Some((filter, lazy_inputs)) => {
+            let results = items(&result);
+            let sources = lazy_inputs.into_sources(&results);
+            Generator::value(results, sources, filter, warning::destination())
         }
         None => result,
     })

@@ -23,7 +23,8 @@ pub(super) fn destination() -> (Warnings, SourceLocation) {
     })
 }
 
-/// Returns whether a tag with `word` may cause a warning. `is_called` says that a bracket follows.
+/// Returns whether evaluating a tag that contains the name `word` may cause a warning. `is_called`
+/// is whether `(` follows the name.
 pub(super) fn is_possible(word: &str, is_called: bool) -> bool {
     if members::is_method(word) {
         return !is_called;

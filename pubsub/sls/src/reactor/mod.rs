@@ -109,8 +109,8 @@ impl Trigger<'_> {
         map_of(event.into_iter().chain(further))
     }
 
-    /// Returns the sentence of a start event, with only the minion's id marked. Returns `None` for
-    /// any other event, and if the sentence is not the one that a minion's program composes.
+    /// Returns the text `Minion ID started at TIME` of a start event, with only the id marked as
+    /// foreign. Returns `None` for any other event or text, and if the event's data is trusted.
     fn start_sentence(self, guard: &Guard) -> Option<Value> {
         const BEFORE_ID: &str = "Minion ";
 

@@ -82,7 +82,8 @@ impl StepReplay<'_> {
             };
 
             if !entries.is_empty() {
-                // Salt fails the state when it reaches an empty command. In a shell, that succeeds.
+                // Salt fails the state when it reaches an empty command, whereas a shell would
+                // report a success. So run only the commands before the first empty one.
                 let is_empty =
                     |entry: &Value| entry.as_str().is_some_and(|line| line.trim().is_empty());
                 let end = entries.iter().position(is_empty).unwrap_or(entries.len());

@@ -24,15 +24,17 @@ impl Run {
         self.time_before = elapsed;
     }
 
-    /// Fails the current state with `comment`, instead of answering its pending call. Neither
-    /// `retry`, `check_cmd` nor a reaction to `watch` follows, and a reaction that is due stays
-    /// owed. `now` is a time as for [`Run::next`].
+    /// Fails the current state with `comment`. Call this instead of reporting the outcome of the
+    /// state's pending call. `now` is a time as for [`Run::next`].
+    ///
+    /// The state makes no further calls for `retry`, `check_cmd` or `mod_watch`. If it had to react
+    /// to a change, that reaction remains due for a later run.
     pub fn give_up(&mut self, now: Duration, comment: String) {
         let Some(step) = self.low.steps.get(self.step) else { return };
         let now = self.time_before + now;
         let started = self.started.unwrap_or(now);
 
-        // The replay halts at the pending call, and has collected the commands before it.
+        // Replay the step up to its pending call, to collect the commands that it has run so far.
         let mut replay = StepReplay::new(self, step);
         drop(replay.perform());
 

@@ -198,8 +198,9 @@ impl Run {
         awaited.collect()
     }
 
-    /// Returns whether a state that its requisites have skipped with `report` counts as having run.
-    /// Salt 3006 excepts only the states that `onfail` or `onchanges` has skipped.
+    /// Returns whether a state that was skipped with `report` because of its requisites still
+    /// counts as having run. In Salt 3006 it does, unless `onfail` or `onchanges` skipped it. In
+    /// Salt 3008 it never does.
     fn counts_as_run(&self, report: &StateResult) -> bool {
         self.low.salt_version == SaltVersion::V3006
             && (report.is_failure() || report.comment.starts_with(NO_CHANGES_PREDICTED))

@@ -38,6 +38,8 @@ fn a_tolerated_mistake_has_one_warning_with_its_file_and_line() {
         ("\na: {{ {'b': pillar.keys()}|yaml }}", "a.sls:2: the filter yaml writes the result of"),
         ("\na: {{ pillar.password.lower }}", "a.sls:2: the method lower is printed"),
         ("\na: {{ salt['config.get']('pki_dir') }}", "a.sls:2: Salt's option 'pki_dir'"),
+        ("\n{% for name in opts %}{% endfor %}", "a.sls:2: opts is used as a whole"),
+        ("\n{% do salt['slsutil.merge']({}, {'a': opts}) %}", "a.sls:2: opts is used as a whole"),
         ("{% import 'lib' as lib %}", "lib:3: Salt's option 'sock_dir'"),
         ("\na: {{ tplpath }}", "a.sls:2: tplpath is a path in Salt's cache"),
         (
@@ -63,6 +65,95 @@ fn a_correct_template_has_no_warning() {
     let source = "{% include './part' %}{% if []|select|map('int')|list %}{% endif %}\
                   a: {{ [{'update': 0}['update'], {}.items is defined, opts.hash_type] }}";
     assert_eq!(warnings_of(source), [""; 0]);
+}
+
+#[test]
+fn a_use_of_all_options_has_the_known_defaults_and_one_warning() {
+    for expression in [
+        "opts|json",
+        "{'nested': opts}|yaml",
+        "opts ~ ''",
+        "opts|list",
+        "opts.items()|list",
+        "opts.copy().keys()|list",
+        "[opts]|map('list')|list",
+        "' '.join(opts)",
+        "dict(**opts)",
+        "merged.update(opts) or merged",
+        "salt['config.items']()|list",
+    ] {
+        let source = format!("{{% set merged = {{}} %}}\n{{{{ {expression} }}}}");
+        let renderer = renderer(&[]);
+        let text = renderer.render_text(BASE, &source, &Value::UNDEFINED).expect(expression);
+
+        assert!(text.contains("hash_type") && text.contains("sock_dir"), "{expression}: {text}");
+        assert_eq!(renderer.warnings().take().len(), 1, "{expression}");
+    }
+}
+
+#[test]
+fn pop_and_setdefault_find_the_default_of_an_option() {
+    let source = "{{ opts.copy().pop('hash_type') }} {{ opts.setdefault('hash_type', 'md5') }}";
+    let text = renderer(&[]).render_text(BASE, source, &Value::UNDEFINED);
+    assert_eq!(text.unwrap(), "sha256 sha256");
+}
+
+#[test]
+fn options_that_are_only_looked_up_or_handed_on_cause_no_warning() {
+    let source = "{% import 'part' as part with context %}{% include 'part' %}\
+        {% set held = namespace(all=[opts]) %}{% do opts.update(own=1) %}\
+        {% if opts and opts is mapping and opts is iterable and 'id' in opts %}{% endif %}\
+        {% do opts.get('__cli'), opts|traverse('__master_opts__:__cli', ''), opts|default({}) %}\
+        {% do dict(opts).hash_type, opts.copy().id, ['id']|select('in', opts)|list %}\
+        {% do salt['config.get']('hash_type'), salt['config.option']('id'), '%(id)s' % opts %}";
+    assert_eq!(warnings_of(source), [""; 0]);
+}
+
+/// Returns the warnings of `source`, which can use the maps `a` and `b`, and their list `all`.
+fn warnings_with_items(source: &str) -> Vec<String> {
+    let items = "{% set a = {'on': 1, 'tags': [1]} %}{% set b = {'on': 1, 'tags': [2]} %}\
+                 {% set all = [a, b] %}";
+    warnings_of(&format!("{items}{source}"))
+}
+
+/// In Jinja2, each of these generators yields other items than it does with `| list`.
+#[test]
+fn a_change_within_an_item_that_a_generator_has_yet_to_read_causes_a_warning() {
+    for (generator, change) in [
+        ("all|map(attribute='on')", "do b.update(on=0)"),
+        ("all|selectattr('on')", "do b.update(on=0)"),
+        ("all|rejectattr('tags')", "do b.tags.clear()"),
+        ("all|selectattr('on')|map(attribute='tags')|map('length')", "do b.update(on=0)"),
+        ("all|selectattr('on')|batch(1)", "do b.update(on=0)"),
+        ("all|map('string')", "do b.tags.append(3)"),
+        ("[[2]]|select('in', [b.tags])", "do b.tags.clear()"),
+        ("[n]|map(attribute='on')", "set n.on = 0"),
+        ("[c]|map(attribute='current')", "do c.next()"),
+    ] {
+        let warnings = warnings_with_items(&format!(
+            "{{% set n = namespace(on=1) %}}{{% set c = cycler(1, 2) %}}\n\
+             {{% set g = {generator} %}}\n{{% {change} %}}{{% do g|list %}}"
+        ));
+        let is_expected = |one: &str| one.starts_with("a.sls:2:") && one.contains("a later change");
+        assert!(matches!(&warnings[..], [one] if is_expected(one)), "{generator}: {warnings:?}");
+    }
+}
+
+/// In Jinja2, each of these loops gets the same items as it does with `| list`.
+#[test]
+fn a_change_that_does_not_affect_a_generator_causes_no_warning() {
+    for (generator, change) in [
+        ("all|selectattr('on')", "item.update(on=0)"),
+        ("all|selectattr('on')|map(attribute='tags')", "item.append(3), b.tags.append(4)"),
+        ("all|batch(1)", "b.update(on=0)"),
+        ("['a', 'b']|select('in', named)", "named[item].clear()"),
+    ] {
+        let warnings = warnings_with_items(&format!(
+            "{{% set named = {{'a': a, 'b': b}} %}}\
+             {{% for item in {generator} %}}{{% do {change} %}}{{% endfor %}}"
+        ));
+        assert_eq!(warnings, [""; 0], "{generator}");
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@ use saltern_modules::Host;
 use saltern_sls::compile::State;
 use saltern_sls::run::FinishedState;
 use saltern_system::disk::SystemDisk;
+use saltern_wire::conditions::TRIGGER_REQUISITES;
 use saltern_wire::io::Disk;
 use saltern_wire::plan::ChangeCause;
 use saltern_wire::{Decoder, JobId};
@@ -33,10 +34,6 @@ const RESOURCES_MAX: usize = 20_000;
 
 /// The maximum number of recorded plan and deployment jobs. The oldest job is dropped first.
 const JOBS_MAX: usize = 256;
-
-/// The requisites that make a state run only because of another state's outcome.
-const TRIGGER_REQUISITES: [&str; 6] =
-    ["onchanges", "onchanges_any", "onfail", "onfail_any", "onfail_all", "prereq"];
 
 /// The record of the states, plans and deployments that were applied to this host.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use crate::data::{
     List, Map, Value, ValueKind, iterate, list_of, python_str, template_error, to_mutable, tuple,
 };
 use crate::jinja::arguments::KEYWORD_ONLY;
-use crate::jinja::{loops, members, operators, require_defined, tracking};
+use crate::jinja::{loops, master_options, members, operators, require_defined, tracking};
 use minijinja::value::{Enumerator, Kwargs, Object, ObjectRepr, Rest};
 use minijinja::{Environment, State};
 use std::sync::Arc;
@@ -22,8 +22,7 @@ type ItemsFilter = fn(&mut State<'_, '_>, Vec<Value>, &Arguments) -> Result;
 /// The maximum size of a batch and the maximum number of slices, which can be filled with copies.
 const COUNT_MAX: usize = 1_000_000;
 
-/// An item of the result of `groupby`: the pair of `grouper` and `list`. The conversion to mutable
-/// lists recognizes this type by its name.
+/// An item of the result of `groupby`: the pair of `grouper` and `list`.
 #[derive(Debug)]
 struct Group([Value; 2]);
 
@@ -71,8 +70,9 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 }
 
-/// Returns the value in `item` at a `path` such as `users.0.name`. It is undefined if it is
-/// missing. Fails if it comes from a foreign value that would lose its mark.
+/// Returns the value in `item` at a `path` such as `users.0.name`, or an undefined value if there
+/// is none. Fails if the guard would lose track of a foreign value on the way (see
+/// [`tracking::require_tracked`]).
 pub(super) fn attribute_of(item: &Value, path: &Value) -> Result {
     let Some(path) = path.as_str() else { return Ok(compared_attribute_of(item, path)) };
     path.split('.').try_fold(item.clone(), |outer, key| {
@@ -80,7 +80,8 @@ pub(super) fn attribute_of(item: &Value, path: &Value) -> Result {
     })
 }
 
-/// Returns the same as [`attribute_of`], for a filter that only compares or tests the value.
+/// Looks up `path` like [`attribute_of`], but without the check for foreign values. Use it only if
+/// the value is compared or tested, and does not become part of the filter's result.
 pub(super) fn compared_attribute_of(item: &Value, path: &Value) -> Value {
     match path.as_str() {
         Some(path) => path.split('.').fold(item.clone(), |outer, key| item_of(&outer, key)),
@@ -91,7 +92,8 @@ pub(super) fn compared_attribute_of(item: &Value, path: &Value) -> Value {
 
 /// Returns `container[key]`, where a `key` of digits is a number. It is undefined if it is missing.
 pub(in crate::jinja) fn item_of(container: &Value, key: &str) -> Value {
-    // Only a written subscript tells the guard who has chosen a function of `salt`.
+    // Filters and format strings must not look up functions in `salt`. The guard can check whether
+    // a function's name is foreign only if the template writes `salt[name]`.
     if container.downcast_object_ref::<crate::jinja::salt::Salt>().is_some() {
         return Value::UNDEFINED;
     }
@@ -142,7 +144,8 @@ fn slice(state: &mut State<'_, '_>, items: Vec<Value>, arguments: &Arguments) ->
     let fill = arguments.given(1, "fill_with");
     state.consume_fuel(count as u64)?;
 
-    // The first slices share the surplus items, and all others get the filler.
+    // If the items do not divide evenly, the first `surplus` slices get one item more. The other
+    // slices end with `fill_with`, if it is given.
     let surplus = items.len() % count;
     let start = |index: usize| index * (items.len() / count) + index.min(surplus);
     Ok(list_of((0..count).map(|index| {
@@ -188,6 +191,7 @@ fn map(state: &mut State<'_, '_>, items: Vec<Value>, arguments: &Arguments) -> R
     let options = arguments.forward(1);
     let mut results = Vec::new();
     for item in items {
+        let item = master_options::filter_input(&filter, 0, &item);
         let result = state.apply_filter(&filter, &[&[item], &options[..]].concat())?;
         state.consume_fuel(1 + result.as_str().map_or(0, str::len) as u64 / 64)?;
         results.push(to_mutable(&result));
@@ -195,8 +199,12 @@ fn map(state: &mut State<'_, '_>, items: Vec<Value>, arguments: &Arguments) -> R
     Ok(List::value(results))
 }
 
-/// Returns the items for which a test gives `wanted`. The arguments are the path of an attribute if
-/// `has_path` is set, and then optionally the name of the test and its arguments.
+/// Implements `select`, `reject`, `selectattr` and `rejectattr`: returns the items for which a
+/// Jinja test has the result `wanted`.
+///
+/// With `has_path`, the first argument is the attribute to test, as in
+/// `selectattr('port', 'gt', 80)`. The name of the test and its arguments follow. Without a test,
+/// the truth of the value decides.
 fn select(
     state: &mut State<'_, '_>,
     items: Vec<Value>,

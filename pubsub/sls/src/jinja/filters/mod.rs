@@ -43,7 +43,7 @@ type Result<T = Value> = std::result::Result<T, Error>;
 /// the filter's arguments.
 type FilterFn = dyn Fn(&mut State<'_, '_>, Value, &Arguments) -> Result + Send + Sync;
 
-/// The filters whose result is safe for HTML if their input is.
+/// The filters that keep Jinja's `safe` mark, which exempts a string from HTML escaping.
 const KEEP_SAFETY: [&str; 8] =
     ["capitalize", "center", "indent", "lower", "string", "trim", "truncate", "upper"];
 
@@ -201,8 +201,7 @@ fn add_data_filters(environment: &mut Environment<'_>) {
     for (name, format) in [("load_yaml", "yaml"), ("load_json", "json")] {
         environment.add_filter(name, move |state: &mut State<'_, '_>, value: Value| {
             // An imported template stands for its output.
-            let is_template =
-                value.as_object().is_some_and(|object| object.type_name().ends_with("::Module"));
+            let is_template = crate::data::objects::is_module(&value);
 
             if value.is_undefined() {
                 parse_content(format, state.format(value)?.into())

@@ -5,7 +5,8 @@
 
 use super::{Result, add_filter};
 use crate::data::python::repr;
-use crate::data::{List, Map, Value, ValueKind, items, list_of, pairs, template_error, tuple};
+use crate::data::values::listed_pairs;
+use crate::data::{List, Map, Value, ValueKind, items, list_of, template_error, tuple};
 use crate::jinja::methods::split_lines;
 use crate::jinja::secrets::track_derived;
 use minijinja::Environment;
@@ -56,7 +57,7 @@ impl Collection {
         if value.kind() == ValueKind::Map {
             // Python orders keys of different types by the names of the types, which gives the
             // same order as minijinja for none, numbers and strings.
-            let mut entries = pairs(value);
+            let mut entries = listed_pairs(value);
             if sort_keys {
                 entries.sort_by(|(a, _), (b, _)| a.cmp(b));
             }
@@ -158,7 +159,7 @@ fn is_ordered(value: &Value) -> bool {
 
 /// Returns the entries of `map` as a list of tuples.
 fn entry_list(map: &Value) -> Value {
-    list_of(pairs(map).into_iter().map(|(key, value)| tuple([key, value])))
+    list_of(listed_pairs(map).into_iter().map(|(key, value)| tuple([key, value])))
 }
 
 /// Writes `text` as adjacent string literals, one on each line. It is split after line breaks, and

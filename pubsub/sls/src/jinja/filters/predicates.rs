@@ -1,6 +1,7 @@
 //! Jinja's tests, as in `x is number`, where minijinja does not follow Python's types.
 
 use super::{Arguments, Result};
+use crate::data::objects;
 use crate::data::values::is_list;
 use crate::data::{Generator, List, Value, ValueKind, iterate, python_str};
 use crate::jinja::methods::is_in_case;
@@ -22,8 +23,9 @@ const COMPARISONS: [&[&str]; 7] = [
 
 /// Registers the tests.
 pub(super) fn register(environment: &mut Environment<'_>) {
-    // An undefined value is no error here. Jinja2 would not reach it in `selectattr(…) | first` if
-    // an earlier item matches.
+    // Unlike the operators, these tests do not reject an undefined left side in advance. In
+    // `selectattr(…) | first`, Jinja2 stops at the first match, whereas this crate also tests the
+    // later items, which may lack the attribute.
     for names in COMPARISONS {
         let compare =
             move |state: &mut State<'_, '_>, left: Value, rest: Rest<Value>, named: Kwargs| {
@@ -81,8 +83,8 @@ fn is_iterable(state: &mut State<'_, '_>, value: &Value) -> bool {
     value.as_bytes().is_some() || (!has_only_attributes(value) && iterate(value).is_ok())
 }
 
-/// Returns whether `value` is a map only for minijinja.
+/// Returns whether `value` is a namespace or an imported template. minijinja treats these as maps,
+/// but in Jinja2 they only have attributes.
 fn has_only_attributes(value: &Value) -> bool {
-    let name = value.as_object().map_or("", |object| object.type_name());
-    name.ends_with("::Namespace") || name.ends_with("::Module")
+    objects::is_namespace(value) || objects::is_module(value)
 }

@@ -25,7 +25,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         Ok(strip(&python_str(&value), "strip", arguments).into())
     });
 
-    // Unlike for the method `title`, only some characters begin a new word.
+    // The filter `title` begins a new word only after whitespace or one of `-({[<`. The method
+    // `str.title` does so after any character that is not a letter.
     add_filter(environment, &["title"], |value, _| {
         let is_boundary = |c: char| c.is_whitespace() || "-({[<".contains(c);
         Ok(python_str(&value)
@@ -139,7 +140,8 @@ fn format(state: &mut State<'_, '_>, value: Value, arguments: &Arguments) -> Res
     formatting::percent(state, &value, &operand)
 }
 
-/// Implements `striptags`. Fails for an entity that only the full table of HTML has.
+/// Implements `striptags`. Fails for a named HTML entity that minijinja cannot decode, because
+/// Jinja2 knows all of them, and might give another result.
 fn strip_tags(html: &str) -> Result {
     // A `<` that is never closed is text.
     let (tagged, rest) = html.split_at(html.rfind('>').map_or(0, |end| end + 1));

@@ -1,18 +1,18 @@
 //! Rewrites expressions. The functions are ordered from the weakest operator to the strongest.
 //!
-//! Each function from [`Parser::sum`] on returns an expression that a filter can follow without
-//! brackets.
+//! Each function consumes the tokens of one construct, and returns its source text for minijinja.
+//! [`Parser::sum`] and the functions after it return text to which the caller can append `|filter`
+//! without adding parentheses.
 
 use super::{
-    ADD, Access, COMPARE, FILTER, ITEM, MEMBER, MUTABLE, OPERAND, PERCENT, Parser, RESTORE, Result,
-    SECRET, SLICE, TEXT_OPERAND, TokenKind, UNPACK, literals,
+    ADD, Access, COMPARE, FILTER, ITEM, KEYWORDS, MEMBER, MUTABLE, OPERAND, PERCENT, Parser,
+    RESTORE, Result, SECRET, SLICE, TEXT_OPERAND, TokenKind, UNPACK, literals,
 };
 use crate::data::python::json_string;
 use crate::jinja::members;
 
 impl Parser<'_> {
-    /// Reads one `item`, or a tuple of them that has no brackets of its own. The result is in
-    /// brackets.
+    /// Reads `a` or `a, b`, where `item` reads each element. Returns the result in parentheses.
     pub(super) fn tuple(&mut self, item: fn(&mut Self) -> Result) -> Result {
         let mut code = item(self)?;
         while self.skip(",") {
@@ -131,14 +131,14 @@ impl Parser<'_> {
         }
     }
 
-    /// Reads a filter from its name on. The result begins with `|`.
+    /// Reads a filter after its `|`, such as `join(',')`. The result begins with `|`.
     pub(super) fn filter(&mut self) -> Result {
         let breaks = self.line_breaks();
         let name = self.dotted_name()?;
         Ok(format!("|{breaks}{FILTER}('{name}',{})", self.arguments()?))
     }
 
-    /// Reads a test from after `is`. A single argument needs no brackets.
+    /// Reads a test after its `is`. A single argument needs no parentheses, as in `divisibleby 3`.
     fn test(&mut self) -> Result {
         let negation = if self.skip("not") { "not " } else { "" };
         let name = self.dotted_name()?;
@@ -234,8 +234,11 @@ impl Parser<'_> {
         })
     }
 
-    /// Adds the filter to a `subscript` that may have taken a character from a string, if it ends
-    /// its operand or is the separator of `join`. The other methods check their subject themselves.
+    /// Applies the filter [`ITEM`] to a `subscript` such as `a[0]`, which may have taken a
+    /// character from a foreign string.
+    ///
+    /// The filter is left out if a further lookup or call follows, because a method marks its own
+    /// subject. The exception is `join`, as in `a[0].join(b)`, which does not.
     fn with_item_hook(&self, subscript: String) -> String {
         match self.peek(0).symbol() {
             "." | "[" if self.peek(1).text.trim_matches(['"', '\'']) == "join" => {
@@ -256,11 +259,12 @@ impl Parser<'_> {
             if parser.skip("*") {
                 return Ok(format!("*({})|{UNPACK}", parser.expression()?));
             }
+            if parser.skip("**") {
+                return Ok(format!("**({})|{KEYWORDS}", parser.expression()?));
+            }
 
             let mut prefix = String::new();
-            if parser.is_at("**") {
-                prefix += parser.advance().text;
-            } else if parser.peek(1).symbol() == "=" {
+            if parser.peek(1).symbol() == "=" {
                 prefix.extend([parser.name()?, parser.advance().text]);
             }
             Ok(prefix + &parser.expression()?)

@@ -174,7 +174,8 @@ impl<'a> Lexer<'a, '_> {
         starts.find(|start| kind != TagKind::LineStatement || self.begins_line(*start))
     }
 
-    /// Reads the text before the tag at `start`, and the tag's delimiter `open` with its sign.
+    /// Makes a token of the text before the tag at `start`, without the whitespace that the tag
+    /// strips. Then skips the delimiter `open`, and a `-` or `+` after it.
     fn open_tag(&mut self, start: usize, kind: TagKind, open: &str) {
         let text = &self.source[self.offset..start];
         let inside = &self.source[start + open.len()..];
@@ -246,8 +247,8 @@ impl<'a> Lexer<'a, '_> {
         Some(())
     }
 
-    /// Reads the tokens of a tag. `after_end` returns the text after the tag if the tag ends at the
-    /// start of its argument.
+    /// Reads the tokens of a tag, up to its end. `after_end` gets the remaining source before each
+    /// token. It returns the text after the tag if the tag ends there, and otherwise `None`.
     fn read_tokens(
         &mut self,
         start: TokenKind,
@@ -321,8 +322,11 @@ fn is_blank(character: char) -> bool {
     character.is_whitespace() && character != '\n'
 }
 
-/// Returns the text after the delimiter `close` and the whitespace that it removes, if `text`
-/// begins with it or its sign. If `trims` is set, a delimiter without a sign removes a line break.
+/// Returns the rest of `text` if it begins with the delimiter `close`, such as `%}`, or with `-%}`
+/// or `+%}`. Returns `None` otherwise.
+///
+/// `-%}` also removes all whitespace after it. A plain `%}` removes one line break if `trims` is
+/// set.
 fn after_delimiter<'a>(text: &'a str, close: &str, trims: bool) -> Option<&'a str> {
     let after_sign = |sign: char| text.strip_prefix(sign)?.strip_prefix(close);
     after_sign('+').or_else(|| after_sign('-').map(str::trim_start)).or_else(|| {
@@ -331,7 +335,8 @@ fn after_delimiter<'a>(text: &'a str, close: &str, trims: bool) -> Option<&'a st
     })
 }
 
-/// Returns the text after a tag, if `inside` begins with the word `keyword` and the tag's end.
+/// Returns the text after a tag that consists only of `keyword`, such as `{% raw %}`, or `None` for
+/// any other tag. `inside` is the source after the opening delimiter.
 fn after_keyword<'a>(inside: &'a str, keyword: &str, close: &str, trims: bool) -> Option<&'a str> {
     after_delimiter(inside.trim_start().strip_prefix(keyword)?.trim_start(), close, trims)
 }
@@ -342,7 +347,8 @@ fn after_line(text: &str) -> Option<&str> {
     text[..length].rfind('\n').map(|end| &text[end + 1..])
 }
 
-/// Returns the text after the number at the start of `text`, which is an integer if `is_index`.
+/// Returns the text after the number at the start of `text`. With `is_index`, the number is a
+/// subscript, like the `0` in `a.0.1`, and so has no fraction or exponent.
 fn after_number(text: &str, is_index: bool) -> &str {
     fn after_digits(text: &str) -> Option<&str> {
         let rest = text.strip_prefix(|c: char| c.is_ascii_digit())?;

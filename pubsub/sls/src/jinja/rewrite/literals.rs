@@ -32,7 +32,8 @@ pub(super) fn unescape(literal: &str) -> Result<String, &'static str> {
             }
             'N' => return Err("the escape \\N{…} is not supported; write the character itself"),
             _ if letter.is_ascii() => text.extend(['\\', letter]),
-            // Jinja2 escapes such a letter first, and the two backslashes then become one.
+            // Jinja2 replaces `é` with `\xe9` before it reads escapes. `\é` thus becomes `\\xe9`,
+            // which stands for the four characters `\xe9`.
             _ => text += &escape_non_ascii(&letter.to_string()),
         }
     }

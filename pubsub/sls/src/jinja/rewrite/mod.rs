@@ -30,12 +30,16 @@ use std::collections::BTreeSet;
 pub(super) const MUTABLE: &str = "__mutable";
 /// The helper filter that returns the items for a loop which does not use `loop`.
 pub(super) const ITERABLE: &str = "__iterable";
-/// The helper filter that creates the variable `loop`, and repeats it without end.
+/// The helper filter that creates the variable `loop`, and returns an endless iterator that yields
+/// it. The rewritten loop asks that variable for each item, and ends with `break`.
 pub(super) const LOOP: &str = "__loop";
 /// The helper function that runs the outermost level of a recursive loop.
 pub(super) const RECURSIVE: &str = "__sls_recursive";
-/// The helper filter that returns the items of a value for several variables or arguments.
+/// The helper filter that returns the items of `value` for `{% set a, b = value %}` and
+/// `f(*value)`.
 pub(super) const UNPACK: &str = "__unpack";
+/// The helper filter that returns the map whose entries `**` passes as keywords.
+pub(super) const KEYWORDS: &str = "__keywords";
 /// The helper filter that rejects an assignment that would make a namespace contain itself.
 pub(super) const ACYCLIC: &str = "__acyclic";
 /// The helper function that parses text for tags such as `import_yaml` and `load_json`.
@@ -60,9 +64,11 @@ pub(super) const MACRO: &str = "__macro";
 pub(super) const SLICE: &str = "__slice";
 /// The helper filter that applies another filter, and marks the foreign parts of its result.
 pub(super) const FILTER: &str = "__filter";
-/// The helper filter that puts placeholders into a string before `*`.
+/// The helper filter for an operand of `*`. It replaces the foreign text in a string with
+/// placeholders, which [`RESTORE`] turns back afterwards (see [`crate::guard`]).
 pub(super) const OPERAND: &str = "__operand";
-/// The helper filter that turns any value into a string with placeholders before `~`.
+/// The helper filter for an operand of `~`. It converts any value to a string, with placeholders
+/// for its foreign text.
 pub(super) const TEXT_OPERAND: &str = "__text_operand";
 /// The helper filter that turns the placeholders in an assembled string back into marked text.
 pub(super) const RESTORE: &str = "__restore";
@@ -70,16 +76,21 @@ pub(super) const RESTORE: &str = "__restore";
 pub(super) const ITEM: &str = "__item";
 /// The helper function that sets the line for warnings.
 pub(super) const AT_LINE: &str = "__sls_at_line";
-/// The function `secret`. Only a call finds it, because Salt's templates use that name freely.
+/// The internal name of the function `secret`. Only a call `secret(…)` is rewritten to it, because
+/// templates written for Salt use `secret` as an ordinary variable.
 pub(super) const SECRET: &str = "__sls_secret";
 
 /// The variable that holds an imported template while names are taken from it.
 pub(super) const MODULE: &str = "__sls_module";
-/// The variable that holds a map of the variables which a template has got from its importer. It
-/// carries them through a macro, which keeps only those that its own template mentions.
+/// The variable that holds a map of all variables that a template has got from its importer. A
+/// macro in minijinja captures only the variables that it mentions. This map lets it pass the
+/// others on to a template that it includes or imports with context.
 pub(super) const INHERITED: &str = "__sls_inherited";
-/// The parameter of each macro that tells which of the parameters before it got no argument. Those
-/// after it are the ones that the macro has without declaring them, such as `kwargs`.
+/// The extra parameter that the rewrite gives each macro. Its value is a list with one boolean for
+/// each declared parameter, which is true if the call passed no argument for it.
+///
+/// It also separates the declared parameters from implicit ones such as `kwargs`: a macro `m(a, b)`
+/// that uses `kwargs` becomes `m(a, b, __sls_missing, kwargs)`.
 pub(super) const MISSING: &str = "__sls_missing";
 
 /// The variables to which minijinja gives a meaning of its own, and their names after the rewrite.
@@ -171,7 +182,8 @@ fn renamed(name: &str) -> &str {
 }
 
 impl<'a> Parser<'a> {
-    /// Returns the token that is `distance` after the next one. The last token repeats.
+    /// Returns a token without consuming it: the next one for a `distance` of 0, and so on. Beyond
+    /// the end of the template, returns the `End` token.
     fn peek(&self, distance: usize) -> Token<'a> {
         self.tokens[(self.position + distance).min(self.tokens.len() - 1)]
     }
@@ -214,7 +226,8 @@ impl<'a> Parser<'a> {
         Ok(renamed(name))
     }
 
-    /// Reads the items of a list with `item`, and then the bracket `end`.
+    /// Reads comma-separated items up to and including the closing bracket `end`. `item` reads one
+    /// item.
     fn separated<T>(&mut self, end: &str, item: fn(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         let mut items = Vec::new();
         while !self.skip(end) {

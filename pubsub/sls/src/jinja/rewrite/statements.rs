@@ -1,7 +1,7 @@
 //! Rewrites the statements of Jinja2 and those that Salt adds.
 //!
-//! Each function for a statement begins after its keyword, and stops before the end of its last
-//! tag.
+//! The function for a statement is called once its keyword has been consumed, and leaves the last
+//! `%}` to its caller. For `{% if a %}…{% endif %}`, it reads from `a` to `endif`.
 
 use super::{
     ACYCLIC, AT_LINE, Access, IMPORTED, INHERITED, ITERABLE, LOAD, LOOP, MACRO, MISSING, MODULE,
@@ -93,7 +93,9 @@ impl<'a> Parser<'a> {
                     code += &self.nested(Self::statement)?;
                     self.end_tag()?;
 
-                    // Carry on with a jump that the statement may have begun: see `Self::jump`.
+                    // The statement has a `break` or `continue` that only sets `__sls_jump` (see
+                    // `Self::jump`). In the loop's own scope, perform the jump now. In an inner
+                    // scope, skip the rest of the scope.
                     match self.scopes.last().filter(|scope| scope.jumps > jumps_before) {
                         Some(scope) if scope.kind == ScopeKind::Loop => {
                             code += &only_if("'break' in __sls_jump", &tag!("break"));
@@ -122,7 +124,8 @@ impl<'a> Parser<'a> {
         text
     }
 
-    /// Returns a call that records the line, if the rest of this tag may cause a warning.
+    /// Returns a call of [`AT_LINE`] if the rest of this tag may cause a warning, so that the
+    /// warning names the right line.
     fn line_marker(&self) -> Option<String> {
         let pairs = self.tokens[self.position..].windows(2);
         pairs
@@ -159,8 +162,9 @@ impl<'a> Parser<'a> {
         body
     }
 
-    /// Records that the current scope has `variables`. Returns the tags to put after their
-    /// assignment, which keep those of the top level for [`Self::named_block`].
+    /// Records that the current scope defines `variables`, and returns the tags to put after their
+    /// assignment. At the top level of a template with blocks, those copy each variable to
+    /// `__sls_top_NAME`, where [`Self::named_block`] finds it. Otherwise there are none.
     fn declare(&mut self, variables: &[&'a str]) -> String {
         if let Some(scope) = self.scopes.last_mut() {
             scope.variables.extend(variables);
@@ -229,7 +233,8 @@ impl<'a> Parser<'a> {
     /// {% endfor %}
     /// ```
     ///
-    /// If the body uses `loop`, minijinja only repeats that variable, which finds the items:
+    /// If the body uses `loop`, that variable (renamed to `loop__`) does the iterating. minijinja's
+    /// own loop is endless, and only yields the variable again and again:
     ///
     /// ```text
     /// {% macro __sls_test(__sls_next) %}
@@ -257,7 +262,7 @@ impl<'a> Parser<'a> {
         let variable = renamed("loop");
         let needs_variable = self.accesses[body_start..].contains(&Access::Read(variable));
 
-        // The `else` runs unless a pass has reached the end of the body.
+        // As in Jinja2, the `else` branch runs unless an iteration has reached the end of the body.
         let mut code = String::new();
         let mut otherwise = String::new();
         if self.advance().text == "else" {
@@ -311,8 +316,9 @@ impl<'a> Parser<'a> {
 
     /// Rewrites `break` or `continue`.
     ///
-    /// minijinja does not close the scopes that a jump leaves. Such a jump is therefore only noted
-    /// in the list `__sls_jump`, and [`Self::body`] skips the rest of each scope.
+    /// minijinja's own `break` and `continue` do not close the scopes that they leave, such as a
+    /// `with` inside the loop. In such a scope, the keyword is therefore only appended to the list
+    /// `__sls_jump`. [`Self::body`] then skips the rest of each scope, and jumps in the loop's own.
     fn jump(&mut self, keyword: &str) -> Result {
         let can_be_left =
             |scope: &Scope| matches!(scope.kind, ScopeKind::Plain | ScopeKind::Autoescape);
@@ -385,7 +391,8 @@ impl<'a> Parser<'a> {
         Ok(code + &self.declare(&target.variables))
     }
 
-    /// Rewrites `with`, whose values cannot see each other, into one assignment of a tuple.
+    /// Rewrites `with a = x, b = y` to `with (a, b) = (x, y)`, because in Jinja2 `y` does not see
+    /// the new `a`.
     fn with_block(&mut self) -> Result {
         let mut targets = String::new();
         let mut values = String::new();
@@ -460,8 +467,8 @@ impl<'a> Parser<'a> {
         Ok((name, if self.skip("=") { Some(self.expression()?) } else { None }))
     }
 
-    /// Reads the body of a macro up to `end`, and returns its parameters and its body for
-    /// minijinja. The macro's accesses begin at the index `start`.
+    /// Reads the body of a macro up to the keyword `end`. Returns the source text of its parameter
+    /// list and of its body. `start` is the index in `self.accesses` at which the macro begins.
     fn macro_body(
         &mut self,
         start: usize,
@@ -485,7 +492,8 @@ impl<'a> Parser<'a> {
             }
         }
 
-        // A default may use earlier parameters, and does not replace an undefined argument.
+        // Assign the defaults in the body. In Jinja2, a default may use earlier parameters, and
+        // applies only if the argument is left out, not if its value is undefined.
         let mut code = self.closure(start);
         for (index, (name, default)) in parameters.iter().enumerate() {
             if let Some(default) = default {
@@ -493,7 +501,7 @@ impl<'a> Parser<'a> {
             }
         }
 
-        // The place of the definition decides about escaping, and not that of the call.
+        // A macro escapes HTML if `autoescape` is on where it is defined, not where it is called.
         let may_escape = self.scopes.iter().any(|scope| scope.kind == ScopeKind::Autoescape);
         code += &tag!("autoescape {may_escape} and __sls_escapes");
         Ok((names.join(","), code + &body + &tag!("endautoescape")))
