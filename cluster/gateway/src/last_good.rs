@@ -18,7 +18,7 @@ use saltern_wire::state_call::{RunMode, Selection, StateCall};
 use saltern_wire::{JobId, Value};
 use std::time::Duration;
 
-/// The longest time for which the record delays a return.
+/// The longest time that a minion's return waits for its last good revisions to be updated.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The functions that apply whole SLS files.
@@ -27,8 +27,9 @@ const FUNCTIONS: [&str; 5] = ["state.apply", "state.sls", "state.highstate", DEP
 /// The arguments with which a run or its return leaves states out.
 const PARTIAL_KEYWORDS: [&str; 3] = ["exclude", "terse", "localconfig"];
 
-/// Updates the record of `minion` with its `outcome` of the job `jid`, which must not be recorded
-/// yet. A failure is only logged, because it must not keep the return from the log.
+/// Updates the last good revisions of `minion` from its `outcome` of the job `jid`. Call this
+/// before the return is written to the log, while the job still counts as running. A failure is
+/// only logged, because the return must be stored anyway.
 pub(crate) async fn note_return(context: &Context, minion: &Minion, jid: JobId, outcome: &Outcome) {
     let result = tokio::time::timeout(REPORT_TIMEOUT, update(context, minion, jid, outcome)).await;
     if let Err(error) = result.unwrap_or(Err(CallError::Unknown)) {
@@ -63,8 +64,9 @@ async fn update(
     context.call(minion, Call::LastGood(Box::new(report))).await.map(drop)
 }
 
-/// Returns whether `call` would take an SLS of its `dry_run` back from a good run in `record`,
-/// although no operator has chosen its older `revisions` on purpose.
+/// Returns whether `call` would apply an SLS at an older revision than that of its last good run in
+/// `record`. The results in `dry_run` tell which SLS files the call applies. Returns `false` if
+/// `revisions` belong to a rollback, which goes back on purpose.
 pub(crate) fn goes_backwards(
     record: &LastGood,
     call: &Invocation,
@@ -108,7 +110,8 @@ fn note_run(
         run = run.into_highstate(keyword("saltenv").as_deref());
     }
 
-    // No run could ever clear an unknown SLS in an environment that does not have it.
+    // Outside `base`, keep only the SLS files that have had a good run in that environment. The
+    // others may not exist there, and no later run could then clear their entries.
     if environments.len() > 1 {
         for (environment, names) in &mut run.sls {
             let is_default = *environment == Environment::base();
@@ -121,7 +124,7 @@ fn note_run(
     let possible_pillar = if used_pillar.is_empty() { all_pillar } else { used_pillar };
     record.begin(&run, &possible_pillar, is_rollback(revisions));
 
-    // Further positional arguments could be any of the partial ones.
+    // A further positional argument could be one of `PARTIAL_KEYWORDS`, such as `exclude`.
     let is_plan = call.function == APPLY_PLAN;
     let is_whole = FUNCTIONS.contains(&call.function.as_str())
         && call.arguments.len() <= 1 + usize::from(is_plan)

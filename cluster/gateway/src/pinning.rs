@@ -147,7 +147,8 @@ pub(crate) fn started_last(mut jobs: Vec<RunningJob>) -> Option<RunningJob> {
         jobs.retain(|job| !job.is_killed);
     }
 
-    // Only a call such as `pillar.items` can run beside a plan, and it must not change the plan.
+    // A plan takes precedence, so that a call such as `pillar.items` beside it cannot change which
+    // pillar the plan gets. No other state run can be running at the same time.
     let is_exact = |job: &RunningJob| needs_exact_revisions(&job.call.function, &job.call.keywords);
     if jobs.iter().any(is_exact) {
         jobs.retain(is_exact);

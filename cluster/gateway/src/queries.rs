@@ -61,6 +61,8 @@ pub(crate) enum Query {
     FindOwnRun,
     /// Deletes the cached returns that are older than a day, which Salt never does by itself.
     ClearJobCache,
+    /// Replaces the pillar in the minion's memory with the current one.
+    RefreshPillar,
 }
 
 impl Query {
@@ -78,6 +80,7 @@ impl Query {
             Self::FindCachedJob(jid) => (FIND_CACHED_JOB, vec![json!(jid.to_string())]),
             Self::FindOwnRun => (IS_RUNNING, vec![json!("state.*")]),
             Self::ClearJobCache => ("saltutil.clear_job_cache", vec![json!(24)]),
+            Self::RefreshPillar => ("saltutil.refresh_pillar", Vec::new()),
         }
     }
 }
@@ -186,7 +189,8 @@ pub(crate) fn finding(function: &str, value: &Value) -> Finding {
             }
             Ok(_) | Err(_) => Finding::Failed,
         },
-        // The gateway addresses each job with a list, and the masters know when those have ended.
+        // The gateway sends every job with `tgt_type: list`, and the masters already track those
+        // jobs. Only a run with another target type counts as the minion's own.
         (IS_RUNNING, Value::Array(jobs)) if jobs.iter().all(|job| job["tgt_type"] == "list") => {
             Finding::NotFound
         }

@@ -240,10 +240,14 @@ async fn answer_minion(
             // Salt would take `False` for an empty mine, an empty tree, the default options or a
             // sent event, so make the minion raise an error. Without a reply, it would keep its run
             // lock for minutes and repeat the request.
-            if request.cmd == "_mine_get" || reads_files(&request.cmd) || is_awaited_event {
+            if request.cmd == "_dir_list" {
+                // This fails states that do not use the path at fault, so they must name it.
+                packed::error(&cause)
+            } else if request.cmd == "_mine_get" || reads_files(&request.cmd) || is_awaited_event {
                 return Some(bad_load());
+            } else {
+                refusal(&request.cmd, &cause)
             }
-            refusal(&request.cmd, &cause)
         }
         Err(CallError::NotAccepted) => return Some(bad_load()),
         Err(CallError::NoQuorum | CallError::Unknown | CallError::Busy { .. }) => return None,

@@ -1,8 +1,9 @@
 //! Builds a new revision from the files of all its sources (one commit, or layer, per source) and
 //! checks it before it is replicated to the other masters. Only files that changed are read.
 //!
-//! A file that is broken or left out is a warning, as long as it comes from a source that Salt
-//! would serve. A push, or the setting `strict`, refuses a new one (ADR 137).
+//! A file that is broken or left out causes only a warning if it comes from a configured directory
+//! or remote, which Salt would serve too. For a push, or with the setting `strict`, a new problem
+//! of this kind makes the master refuse the revision (ADR 137).
 
 use saltern_model::environment::{FILE_WARNINGS_MAX, FileWarning, HIDDEN_FILES_MAX, HiddenFile};
 use saltern_render::Pillars;
@@ -10,7 +11,7 @@ use saltern_repository::content::{ContentCheck, SLS_BYTES_MAX, pointer_error};
 use saltern_repository::layer::{self, Checked};
 use saltern_repository::manifest::{self, Role};
 use saltern_repository::{Listing, Repository, RepositoryError, TreeCache, View, overlay};
-use saltern_wire::files::{ObjectId, Source, SourceKind, TopFileRule};
+use saltern_wire::files::{LeftOut, ObjectId, Source, SourceKind, TopFileRule};
 use saltern_wire::io::Clock;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ pub(crate) struct Candidate {
     pub(crate) current: Option<ObjectId>,
     /// The warnings about the files of the current revision.
     pub(crate) known: Vec<FileWarning>,
-    /// Whether a file that is newly broken or left out refuses the revision.
+    /// Whether the revision is refused if a file is newly broken or left out.
     pub(crate) is_strict: bool,
     /// Globs of SLS files whose syntax is not checked.
     pub(crate) unchecked: Vec<String>,
@@ -197,7 +198,12 @@ impl Candidate {
         let left_out_before = current.as_ref().map(View::left_out).transpose()?;
         for (path, message) in &open(revision)?.left_out()?.0 {
             let is_new = left_out_before.is_none_or(|before| !before.0.contains_key(path));
-            findings.add(&self, path, message, is_new);
+            let mut message = message.clone();
+            // Minions read only the state tree, which is not confidential.
+            if !self.is_confidential && LeftOut::may_be_directory(path) {
+                message = format!("{message}; {}", LeftOut::EFFECT_ON_STOCK_MINIONS);
+            }
+            findings.add(&self, path, &message, is_new);
         }
 
         Ok(BuiltRevision { candidate: self, revision, to_check, findings })
@@ -206,7 +212,8 @@ impl Candidate {
     /// Compares the new listing with the previous one. Returns the files whose content must be
     /// checked, the changed ones first, and warnings for SLS files that are too large to check.
     fn files_to_check(&self, now: &Checked, before: &Listing) -> (Vec<FileToCheck>, Vec<String>) {
-        // A full list may lack some of the broken files.
+        // Unchanged files are checked again only if they were broken. If `known` has reached its
+        // limit, it may be incomplete, so every file is checked.
         let may_be_broken = |path: &str| {
             self.known.len() >= FILE_WARNINGS_MAX || self.known.iter().any(|one| one.path == path)
         };

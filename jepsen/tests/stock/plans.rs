@@ -1,10 +1,11 @@
 //! Plans, drift and rollouts in a fleet of the native minion `minion-1` and the stock minion `web`.
 
-use crate::fleet::StockFleet;
+use crate::fleet::{StockFleet, TIMEOUT};
 use crate::reports::wait_for_masters;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
+use saltern_wait::Wait;
 use saltern_wire::Value;
 use serde_json::json;
 
@@ -54,6 +55,11 @@ async fn a_mixed_fleet_is_rolled_out_and_back() -> anyhow::Result<()> {
     check_rollouts(Release::V3008).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stock_minion_does_not_keep_a_staged_pillar() -> anyhow::Result<()> {
+    check_staged_pillar(Release::V3008).await
+}
+
 /// Checks plans and drift with a minion of `release`.
 pub async fn check_plans(release: Release) -> anyhow::Result<()> {
     let mut mixed = MixedFleet::start(1, release).await?;
@@ -95,6 +101,23 @@ pub async fn check_rollouts(release: Release) -> anyhow::Result<()> {
     mixed.check("saltern rollout list -o json", 0, &["\"rolled_back\""])?;
     assert_eq!(mixed.run("xargs < web/runs")?, "one two one");
     mixed.expect_version("one")
+}
+
+/// Checks that a minion of `release` returns to the current pillar after a job with a staged one.
+pub async fn check_staged_pillar(release: Release) -> anyhow::Result<()> {
+    let mut mixed = MixedFleet::start(1, release).await?;
+    mixed.run("saltern files protect --pillar")?;
+
+    mixed.refresh_during_staged_run("one")?;
+    mixed.run("rm web/gate")?;
+    Wait::here().within(TIMEOUT).blocking_until_ok(|| mixed.expect_kept_pillar("zero"))?;
+
+    // The run ends while its master is down.
+    mixed.refresh_during_staged_run("two")?;
+    mixed.fleet.real.kill_master(0)?;
+    mixed.run("rm web/gate")?;
+    mixed.fleet.real.start_master(0)?;
+    Wait::here().within(TIMEOUT).blocking_until_ok(|| mixed.expect_kept_pillar("zero"))
 }
 
 impl MixedFleet {
@@ -200,6 +223,27 @@ impl MixedFleet {
             self.check(&start, 0, &[reason])?;
         }
         Ok(())
+    }
+
+    /// Stages the pillar of `version`, and applies it to the stock minion up to the gate. The
+    /// minion then refreshes its pillar by itself, until it has the staged one.
+    fn refresh_during_staged_run(&self, version: &str) -> anyhow::Result<()> {
+        self.push(version)?;
+        let plan = self.plan("", 0)?;
+        self.run(&format!("touch web/gate; saltern apply {plan} web -t 120 > apply.log 2>&1 &"))?;
+        self.fleet.shell.retry(&format!("grep {version} $LAB/web/runs"))?;
+
+        Wait::here().within(TIMEOUT).blocking_until_ok(|| {
+            let output = self.stock.command("salt-call").arg("saltutil.refresh_grains").output()?;
+            ensure!(output.status.success(), "{output:?}");
+            self.expect_kept_pillar(version)
+        })
+    }
+
+    /// Fails unless the pillar in the stock minion's memory is that of `version`.
+    fn expect_kept_pillar(&self, version: &str) -> anyhow::Result<()> {
+        let line = "salt web cmd.run 'echo kept-{{ pillar.version }}' template=jinja";
+        self.check(line, 0, &[&format!("kept-{version}")])
     }
 
     /// Publishes the states and the pillar of `version`.

@@ -330,12 +330,10 @@ async fn a_stock_minion_deletes_nothing_that_the_master_has_left_out() -> anyhow
     let mut fleet = StockFleet::start_with(options).await?;
     let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
     fleet.shell.run(&format!(
-        r#"set -e; cd {tree}; mkdir -p conf $LAB/outside $LAB/conf/sub
-        touch conf/a $LAB/outside/b $LAB/conf/sub/b; ln -s $LAB/outside conf/sub
+        r#"set -e; cd {tree}; mkdir conf default $LAB/conf
+        touch conf/a default/c $LAB/outside $LAB/conf/b.sls; ln -s $LAB/outside conf/b.sls
         echo "$LAB/conf: {{file.recurse: [source: 'salt://conf', clean: true]}}" >app.sls
-        echo "$LAB/other: {{file.managed: [source: 'salt://conf/a']}}" >>app.sls
-        mkdir default; touch default/c; sources="['salt://conf/sub', 'salt://default']"
-        echo "$LAB/conf/sub: {{file.recurse: [source: $sources, clean: true]}}" >>app.sls
+        echo "$LAB/other: {{file.recurse: [source: 'salt://default']}}" >>app.sls
         saltern files update"#
     ))?;
 
@@ -343,7 +341,42 @@ async fn a_stock_minion_deletes_nothing_that_the_master_has_left_out() -> anyhow
     let returned = fleet.wait_for_return(jid).await?;
 
     let exists = |path: &str| fleet.dir().join(path).exists();
-    ensure!(exists("conf/sub/b") && exists("other") && !exists("conf/a"), "{returned:?}");
+    ensure!(exists("conf/b.sls") && exists("other/c") && !exists("conf/a"), "{returned:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_stock_minion_skips_no_source_in_a_directory_that_was_left_out() -> anyhow::Result<()> {
+    check_left_out_sources(Release::V3008).await
+}
+
+/// Checks that lists of sources fail by name while a directory is left out, and that other states
+/// work.
+pub async fn check_left_out_sources(release: Release) -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    let tree = root.path().display();
+    let master_extra = format!("file_roots: {{base: [{tree}]}}\n");
+    let options = RealClusterOptions { masters: 1, master_extra, ..RealClusterOptions::default() };
+    let mut fleet = StockFleet::start_with(options).await?;
+    let _minion = fleet.add_minion("web", release, json!({})).await?;
+    let update = format!(
+        r#"set -e; cd {tree}; mkdir -p default $LAB/outside/deep $LAB/copy
+        touch default/a $LAB/outside/deep/b $LAB/copy/b; ln -s $LAB/outside own
+        dirs="['salt://own/deep', 'salt://default']"
+        files="['salt://own/deep/b', 'salt://default/a']"
+        echo "$LAB/copy: {{file.recurse: [source: $dirs, clean: true]}}" >app.sls
+        echo "$LAB/one: {{file.managed: [source: $files]}}" >>app.sls
+        echo "$LAB/other: {{file.managed: [source: 'salt://default/a']}}" >>app.sls
+        saltern files update 2>&1"#
+    );
+    fleet.shell.check_output(&update, 0, &["own is not published", "on stock minions"])?;
+
+    let jid = fleet.submit("web", "state.apply", &["app".into()]).await?;
+    let returned = format!("{:?}", fleet.wait_for_return(jid).await?);
+
+    let exists = |path: &str| fleet.dir().join(path).exists();
+    ensure!(exists("copy/b") && !exists("copy/a") && !exists("one"), "{returned}");
+    ensure!(exists("other") && returned.contains("own is not published"), "{returned}");
     Ok(())
 }
 

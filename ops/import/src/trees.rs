@@ -4,10 +4,11 @@ use saltern_repository::roots::{FindingKind, Roots};
 use saltern_salt_config::convert::{Class, Conversion, Finding, to_mapping, to_text};
 use saltern_salt_config::{SaltConfig, items};
 use saltern_wire::Value;
-use saltern_wire::files::TreeKind;
+use saltern_wire::files::{LeftOut, TreeKind};
 use std::path::PathBuf;
 
-/// Adds the findings about the trees of `conversion`, which was made from `salt`.
+/// Adds a finding to `conversion` for each file or directory in its roots that a master would
+/// refuse, leave out or warn about. `salt` is the configuration that was converted.
 pub(crate) fn check(salt: &SaltConfig, conversion: &mut Conversion) {
     let keys = Value::from(conversion.keys.clone());
     let paths = |list: &Value| -> Vec<PathBuf> {
@@ -50,7 +51,13 @@ pub(crate) fn check(salt: &SaltConfig, conversion: &mut Conversion) {
             line = syntax_error(&found.path, &content).map(|error| error.location.line);
         }
 
-        let consequence = format!("{effect}: {}", found.message);
+        let mut consequence = format!("{effect}: {}", found.message);
+        if found.tree == TreeKind::Files
+            && found.kind == FindingKind::LeftOut
+            && LeftOut::may_be_directory(&found.path)
+        {
+            consequence = format!("{consequence}; {}", LeftOut::EFFECT_ON_STOCK_MINIONS);
+        }
         conversion.findings.push(Finding {
             key: key.into(),
             class,

@@ -242,6 +242,22 @@ class LoggedErrors(logging.Handler):
                 self.first = record.getMessage()
 
 
+class LeftOutDirectory(str):
+    """A path that the masters have left out, in a list of directories. It equals each path below it.
+
+    Salt's code chooses a source by looking for its path in that list, in several places and partly
+    without the loader. It thus chooses a source that may lie here, and then fails to read it.
+    """
+
+    __hash__ = str.__hash__
+
+    def __eq__(self, other):
+        return isinstance(other, str) and f"{other}/".startswith(f"{self}/")
+
+    def __ne__(self, other):
+        return not self == other
+
+
 class Files:
     """A replacement for Salt's file server that forwards requests to the caller.
 
@@ -263,20 +279,12 @@ class Files:
         return self.environments
 
     def file_list(self, saltenv, prefix="", **_):
-        paths = [path for path in self._list(saltenv, prefix) if not path.endswith("/")]
-
-        # `*.sls` stands for the content of a path that the masters have left out. `file.recurse`,
-        # whose prefix ends with a slash, would delete that content.
-        if prefix.endswith("/"):
-            for path in paths:
-                if path.startswith(prefix.lstrip("/")) and path.endswith("/*.sls"):
-                    raise OSError(f"{os.path.dirname(path)} is not published; run `saltern doctor`")
-        return paths
+        return [path for path in self._list(saltenv, prefix) if not path.endswith("/")]
 
     def dir_list(self, saltenv, prefix="", **_):
-        # A path that was left out is listed too, or `file.recurse` would take its next source.
         paths = self._list(saltenv, prefix)
-        return [os.path.dirname(path) for path in paths if path.endswith(("/", "/*.sls"))]
+        published = [os.path.dirname(path) for path in paths if path.endswith("/")]
+        return published + [LeftOutDirectory(path) for path in self._left_out(paths)]
 
     def file_list_emptydirs(self, saltenv, prefix="", **_):
         parents = {os.path.dirname(path.rstrip("/")) for path in self._list(saltenv, prefix)}
@@ -307,7 +315,19 @@ class Files:
         return self.path(saltenv, os.path.normpath(path.lstrip("|/")))
 
     def _list(self, saltenv, prefix):
-        return [path for path in self.wire.ask("list", environment=saltenv) if path.startswith(prefix.strip("/"))]
+        paths = self.wire.ask("list", environment=saltenv)
+
+        # `file.recurse`, whose prefix ends with a slash, would delete what the list lacks.
+        if prefix.endswith("/"):
+            directory = prefix.lstrip("/")
+            for path in self._left_out(paths):
+                if f"{path}/".startswith(directory) or directory.startswith(f"{path}/"):
+                    raise OSError(f"{path} is not published; run `saltern doctor`")
+        return [path for path in paths if path.startswith(prefix.strip("/"))]
+
+    def _left_out(self, paths):
+        # `*.sls` stands for the content of a path that the masters have left out.
+        return [os.path.dirname(path) for path in paths if path.endswith("/*.sls")]
 
 
 class Salt:

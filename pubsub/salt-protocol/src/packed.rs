@@ -14,6 +14,9 @@ pub type Packed = rmpv::Value;
 /// The only key of a JSON object that stands for binary data.
 const BYTES_KEY: &str = "__bytes__";
 
+/// The type of the extension in which Salt sends a time.
+const TIME_EXTENSION: i8 = 78;
+
 /// Decodes exactly one value from an accepted minion, which may be as large as a return.
 ///
 /// Fails if the value exceeds the limits of [`Decoder::RETURN`]. Like Salt, it also fails if a list
@@ -28,6 +31,14 @@ pub fn encode(value: &Packed) -> Vec<u8> {
     let mut bytes = Vec::new();
     rmpv::encode::write_value(&mut bytes, value).expect("writing to a vector cannot fail");
     bytes
+}
+
+/// Returns a value that makes a minion raise an error which quotes `message`.
+///
+/// Salt's protocol has no reply for an error. This value is a time that Salt fails to parse.
+#[must_use]
+pub fn error(message: &str) -> Packed {
+    Packed::Ext(TIME_EXTENSION, format!("the master refuses the request: {message}").into_bytes())
 }
 
 /// Returns a map with the given text keys, in order.

@@ -19,7 +19,14 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn recent_claim(&self, jid: JobId, ordinal: Ordinal) -> Result<Option<Claim>, StoreError> {
-        let claims = self.read_checked(|live| gateway::claims(&live.kv, ordinal))?;
-        Ok(claims.into_iter().find(|claim| claim.jid == jid))
+        Ok(self.recent_claims(ordinal)?.into_iter().find(|claim| claim.jid == jid))
+    }
+
+    /// Returns the last [`crate::gateway::RECENT_CLAIMS_MAX`] claims that have won for the stock
+    /// minion `ordinal`, oldest first.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn recent_claims(&self, ordinal: Ordinal) -> Result<Vec<Claim>, StoreError> {
+        self.read_checked(|live| gateway::claims(&live.kv, ordinal))
     }
 }

@@ -85,9 +85,9 @@ impl Index {
         published.chain(left_out)
     }
 
-    /// Returns a Python file for each path that begins with `prefix`, and was left out of a
-    /// directory of custom modules such as `_grains`. A sync fails to read that file, and stops. It
-    /// would otherwise delete the minion's copies of the modules.
+    /// Returns a made-up file `PATH/*.py` for each left-out path that begins with `prefix` and may
+    /// be a directory of custom modules, such as `_grains`. A `saltutil.sync_*` fails to read that
+    /// file, and stops. It would otherwise delete the minion's copies of the modules.
     pub(super) fn unknown_modules<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = String> {
         let paths = beginning_with(&self.left_out().0, prefix).map(|(path, _)| path);
         paths
@@ -95,11 +95,26 @@ impl Index {
             .map(|path| format!("{path}/*.py"))
     }
 
-    /// Returns the directories whose paths begin with `prefix`. The paths that were left out follow
-    /// here too, because `file.recurse` of Salt 3008 chooses its source by this list alone.
-    pub(super) fn directories<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    /// Returns the directories whose paths begin with `prefix`, and then the paths that were left
+    /// out.
+    ///
+    /// Fails with `Invalid` if `prefix` is empty and a directory may have been left out. Salt
+    /// chooses a source by that list, and would skip one that lies inside such a directory.
+    pub(super) fn directories<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> Result<impl Iterator<Item = &'a str>, CallError> {
+        if prefix.is_empty()
+            && let Some(path) = self.left_out().0.keys().find(|one| LeftOut::may_be_directory(one))
+        {
+            return Err(CallError::Invalid(format!(
+                "{path} is not published; {}; run `saltern doctor` for the reason",
+                LeftOut::EFFECT_ON_STOCK_MINIONS
+            )));
+        }
+
         let left_out = beginning_with(&self.left_out().0, prefix).map(|(path, _)| path);
-        self.published_directories(prefix).chain(left_out)
+        Ok(self.published_directories(prefix).chain(left_out))
     }
 
     fn published_directories<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
@@ -136,4 +151,27 @@ fn beginning_with<'a, T>(
 ) -> impl Iterator<Item = (&'a str, &'a T)> {
     let rest = by_path.range(prefix.to_owned()..).map(|(path, value)| (path.as_str(), value));
     rest.take_while(move |(path, _)| path.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_list_of_all_directories_fails_if_one_may_be_left_out() {
+        for (path, prefix, fails) in [
+            ("own", "", true),
+            ("hosts/example.com", "", true),
+            ("own", "default", false),
+            ("web/init.sls", "", false),
+        ] {
+            let mut index = Index::default();
+            index.modes.left_out.add(path, "it cannot be read");
+
+            let error = index.directories(prefix).err();
+
+            let is_named = matches!(error, Some(CallError::Invalid(cause)) if cause.contains(path));
+            assert_eq!(is_named, fails, "{path} {prefix}");
+        }
+    }
 }

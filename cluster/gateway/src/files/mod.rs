@@ -110,8 +110,9 @@ impl FileService {
     /// Answers the request `cmd`, which is one of [`COMMANDS`].
     ///
     /// A missing file or environment gets Salt's empty answer. Fails with `Invalid` if the request
-    /// is malformed, an upload is refused or the freeze of a restore stops the request. Fails with
-    /// a temporary error if this master cannot read the revision.
+    /// is malformed, an upload is refused, the answer depends on a path that was left out, or the
+    /// freeze of a restore stops the request. Fails with a temporary error if this master cannot
+    /// read the revision.
     pub(crate) async fn handle(
         &self,
         context: &Context,
@@ -139,7 +140,7 @@ impl FileService {
                 let files = index.files(prefix).map(str::to_owned);
                 Ok(files.chain(index.unknown_modules(prefix)).collect())
             }
-            "_dir_list" => Ok(index.directories(prefix).collect()),
+            "_dir_list" => Ok(index.directories(prefix)?.collect()),
             "_file_list_emptydirs" => Ok(index.empty_directories(prefix).collect()),
             "_symlink_list" => {
                 let links = index.links(prefix).map(|(path, target)| (path.into(), target.into()));
@@ -274,7 +275,8 @@ impl FileService {
     }
 }
 
-/// Returns whether the test file that begins with `content` has a `check` section, or is invalid.
+/// Returns whether a test file may define health checks. `content` is the file's first part. To be
+/// safe, a file that is invalid, or too long to be read in one part, counts as having checks.
 fn may_have_checks(content: &[u8]) -> bool {
     let test = data::load(&String::from_utf8_lossy(content), true).map(|test| data::to_json(&test));
     let Ok(Value::Object(sections)) = test else { return true };

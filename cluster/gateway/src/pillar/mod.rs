@@ -125,6 +125,7 @@ impl PillarService {
         check_depth(overrides.values()).map_err(invalid)?;
 
         // The minion keeps a refreshed pillar, so that one must not come from a job's revisions.
+        // The minion's own refreshes cannot be recognised; `subscription::refresh` undoes them.
         let job = pinning::for_pillar(pinning::running_jobs(context, minion)?, &overrides)
             .filter(|_| request.clean_cache != Some(true));
         let native = PillarRequest {
@@ -179,6 +180,12 @@ pub(crate) async fn report_grains(
 ) -> Result<(), CallError> {
     grains.insert("id".into(), minion.id.as_str().into());
     context.call(minion, Call::Facts(grains)).await.map(drop)
+}
+
+/// Returns whether the current pillar of `minion` renders at this moment.
+pub(crate) async fn renders(context: &Context, minion: &Minion) -> bool {
+    let Ok(request) = new_request(context, &Value::Null, &Value::Null) else { return false };
+    fetch(context, minion, request, RENDER_TIMEOUT).await.is_ok()
 }
 
 /// Returns whether the `reported` grains differ from the `stored` ones in what they say about the

@@ -27,7 +27,8 @@ pub(super) struct SincePlan {
     pub is_overtaken: bool,
 }
 
-/// Returns the outcome that takes the place of `job` on `minion`, or `None` if the job is sent.
+/// Decides whether the gateway answers `job` itself instead of sending it to `minion`. Returns the
+/// outcome to record, such as a refusal, or `None` if the job must be sent.
 ///
 /// Fails if the tables cannot be read.
 pub(crate) fn answer(
@@ -39,7 +40,8 @@ pub(crate) fn answer(
     let id = if job.function == APPLY_PLAN {
         applied_plan(job)
     } else if is_rollout_check(&job.function, &job.keywords) {
-        // The host may have applied the plan with its native minion, and so have checks.
+        // Look at the rollout's plan too. The host may have applied it as a native minion, and may
+        // then have health checks that a ping must not pass.
         let workflow = job.cause.as_ref().and_then(|cause| cause.workflow());
         let rollout = workflow.and_then(|(_, id)| tables.rollout_record(id));
         rollout.map(|rollout| rollout.spec.request.plan)
@@ -75,8 +77,8 @@ pub(crate) fn answer(
     Ok(answer)
 }
 
-/// Returns the outcome that takes the place of a run of the plan `id`, or `None` if the run may
-/// start. `planned` is the minion's dry run.
+/// Decides whether a stock minion may apply the plan `id`. Returns `None` if so, and otherwise the
+/// outcome to record instead of a run. `planned` is the minion's dry run.
 pub(super) fn decide(id: PlanId, mut planned: Outcome, since: SincePlan) -> Option<Outcome> {
     let refuse = |reason: String| Some(refusal(&format!("{reason}; make a new plan")));
     match since.applied_by {
@@ -124,8 +126,9 @@ fn earlier_application(
     Ok(None)
 }
 
-/// Returns an environment of the `planned` revisions that the `revisions` of `job` lack. Unless the
-/// job names its environment, Salt would go on without the top file of the missing one.
+/// Returns an environment, as `TREE/NAME`, that is among the `planned` revisions but no longer
+/// among the `revisions` of `job`. Salt would run without that environment's top file. A tree is
+/// not checked if the job selects one environment of it with `saltenv` or `pillarenv`.
 fn lost_environment(job: &Job, planned: &Revisions, revisions: &Revisions) -> Option<String> {
     let trees = [(TreeKind::Files, "saltenv"), (TreeKind::Pillar, "pillarenv")];
     let mut unnamed = trees.into_iter().filter(|(_, key)| !job.keywords.contains_key(*key));

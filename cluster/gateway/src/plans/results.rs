@@ -125,8 +125,9 @@ pub(super) fn is_reached(sls: &str, used: &BTreeSet<String>) -> bool {
     rests.any(|rest| rest.is_empty() || rest.starts_with(['.', '/']))
 }
 
-/// Marks the results in `value` as those of a stock minion, which cannot run the `checks`. The SLS
-/// stands in for the file and the line of each state.
+/// Marks the return `value` as that of a stock minion, by listing the test files `checks` under
+/// [`STOCK_KEY`] in its first result. Also sets each state's `__source__` to its SLS, because Salt
+/// reports no file and line.
 pub(super) fn mark_as_stock(value: &mut Value, checks: &[String]) {
     for (position, (_, entry)) in results_mut(value).enumerate() {
         if position == 0 {
@@ -138,8 +139,9 @@ pub(super) fn mark_as_stock(value: &mut Value, checks: &[String]) {
     }
 }
 
-/// Gives each change of the dry run `value` its cause, and marks each failure as a fault. Salt does
-/// not say whether a failure comes from the state tree.
+/// Adds a [`ChangeCause`] to each change in the dry run `value`, and [`FAULTY_KEY`] to each
+/// failure. Every failure counts as a mistake in the state tree, because Salt does not say whether
+/// it is one.
 pub(super) fn classify(value: &mut Value) {
     for (tag, entry) in results_mut(value) {
         match StateStatus::of(entry) {
@@ -190,7 +192,8 @@ pub(super) fn warn_of_unplanned(value: &mut Value, planned: &Value) {
     }
 }
 
-/// Adds the result of the health checks to a successful `outcome`. It fails if there are `checks`.
+/// Adds the result that stands for the health checks to a successful `outcome`. If there are test
+/// files in `checks`, that result and the outcome become failures, because Salt cannot run them.
 pub(super) fn add_health(outcome: &mut Outcome, checks: &[String]) {
     let Some(states) = outcome.value.as_object_mut().filter(|_| outcome.success) else { return };
     let mut entry = json!({
@@ -211,7 +214,7 @@ pub(super) fn add_health(outcome: &mut Outcome, checks: &[String]) {
     states.insert(HEALTH_TAG.into(), entry);
 }
 
-/// Returns the message about the test files `checks`.
+/// Returns the message that a stock minion cannot run the health checks in the test files `checks`.
 pub(super) fn unrun_checks(checks: &[String]) -> String {
     format!(
         "a stock minion cannot run the health checks in {}; check the host yourself, or switch it \

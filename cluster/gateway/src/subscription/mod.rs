@@ -6,6 +6,7 @@
 
 mod pace;
 mod recovery;
+mod refresh;
 
 use crate::context::{Context, Minion, unreadable};
 use crate::keys::Keys;
@@ -156,6 +157,7 @@ async fn attach_and_publish(
     tokio::select! {
         () = subscription.publish_offers(session) => {}
         () = subscription.recover_jobs() => {}
+        () = subscription.refresh_pillar() => {}
         () = subscription.keep_house() => {}
     }
 
@@ -268,8 +270,10 @@ impl Subscription<'_> {
         Ok(())
     }
 
-    /// Returns whether `job` belongs to a plan or a rollout with other revisions than the current
-    /// ones, while the minion runs states of its own. That run would continue with the job's files.
+    /// Returns whether sending `job` now would change the files of a state run that the minion has
+    /// started itself, for example from a schedule. That is so if the job belongs to a plan or a
+    /// rollout and has other revisions than the current ones, because the gateway serves all of the
+    /// minion's requests from the job's revisions.
     ///
     /// Fails if the minion does not answer.
     async fn would_redirect_own_run(&self, job: &Job) -> Result<bool, CallError> {

@@ -33,7 +33,7 @@ use std::time::Duration;
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The time after its claim within which a job may be published again. Even three masters that all
-/// inquire publish only 72 queries in this time, besides at most 15 later jobs.
+/// inquire publish only 72 queries in this time, besides at most 15 later jobs and 6 refreshes.
 const REPUBLISH_WITHIN: Duration = Duration::from_secs(60);
 
 /// The number of jids that a minion must remember for a job to be published again.
@@ -117,7 +117,7 @@ impl Subscription<'_> {
     }
 
     /// Returns the jobs that were claimed for the minion, and that it may still be running.
-    fn claimed_jobs(&self) -> BTreeSet<JobId> {
+    pub(super) fn claimed_jobs(&self) -> BTreeSet<JobId> {
         let tables = self.services.context.tables();
         let open = tables.open_jobs_for(self.minion.ordinal).into_iter();
         let accepted = open.filter(|open| open.accepted).map(|open| open.jid);

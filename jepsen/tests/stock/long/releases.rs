@@ -38,8 +38,10 @@ for_older_releases!(jobs_run, jobs::check_jobs);
 for_older_releases!(killed_jobs_are_interrupted, jobs::check_interruptions);
 for_older_releases!(queued_jobs_are_found, silence::check_silent_jobs);
 for_older_releases!(states_are_applied, states::check);
+for_older_releases!(left_out_sources_are_not_skipped, states::check_left_out_sources);
 for_older_releases!(plans_are_applied, plans::check_plans);
 for_older_releases!(plans_are_rolled_out, plans::check_rollouts);
+for_older_releases!(staged_pillar_is_taken_back, plans::check_staged_pillar);
 
 for_all_releases!(reports_arrive, reports::check);
 for_all_releases!(promises_hold, promises::check);

@@ -1,8 +1,9 @@
 //! The paths that a source has, but that could not be published (ADR 137).
 //!
-//! **Invariant.** Such a path never passes for an absent one. A reader that finds no entry asks
-//! [`LeftOut::check`], and fails. Otherwise a pillar would lose data in silence, and `file.recurse`
-//! with `clean` would delete the file on every host.
+//! **Invariant.** Such a path is never mistaken for one that does not exist. Code that finds no
+//! entry at a path calls [`LeftOut::check`], which fails if the path was left out. Otherwise a
+//! pillar would silently lose data, and `file.recurse` with `clean` would delete the file on every
+//! host.
 
 use super::{entries_below, split_path};
 use std::collections::BTreeMap;
@@ -15,8 +16,14 @@ use std::path::Path;
 pub struct LeftOut(pub BTreeMap<String, String>);
 
 impl LeftOut {
-    /// The name that stands in a listing for the unknown content of a path that was left out.
+    /// A made-up file name for listings. If `web` was left out, it may be a directory with SLS
+    /// files, so the listing gets the entry `web/*.sls`.
     pub const UNKNOWN_CONTENT: &str = "*.sls";
+
+    /// The effect on stock minions of a path of the state tree that
+    /// [may be a directory](Self::may_be_directory).
+    pub const EFFECT_ON_STOCK_MINIONS: &str =
+        "on stock minions, every file.recurse and every list of sources fails in this environment";
 
     /// Records that `path` is left out for `reason`.
     pub fn add(&mut self, path: &str, reason: &str) {
@@ -36,7 +43,7 @@ impl LeftOut {
         self.find(path).map_or(Ok(()), |message| Err(io::Error::other(message)))
     }
 
-    /// Fails if the directory `dir` may have more content than the revision shows.
+    /// Fails if `dir`, a directory above it, or any path below it was left out.
     pub fn check_directory(&self, dir: &str) -> io::Result<()> {
         let Ok(names) = split_path(dir) else { return Ok(()) };
         match entries_below(&self.0, &names.join("/")).next() {
@@ -45,7 +52,8 @@ impl LeftOut {
         }
     }
 
-    /// Fails if the directory `dir` may have more Python modules than the revision shows.
+    /// Fails if `dir`, a directory above it, or a possible Python module or package below it was
+    /// left out.
     pub fn check_modules(&self, dir: &str) -> io::Result<()> {
         let mut below = entries_below(&self.0, dir);
         match below.find(|(path, _)| path.ends_with(".py") || Self::may_be_package(path)) {
@@ -54,15 +62,22 @@ impl LeftOut {
         }
     }
 
+    /// Returns whether `path`, which was left out, may be a directory. The record does not say, and
+    /// other extensions prove nothing: `conf.d` and `example.com` are common names of directories.
+    pub fn may_be_directory(path: &str) -> bool {
+        !path.ends_with(".sls")
+    }
+
     /// Returns whether `path`, which was left out, may be a directory with Python modules.
     pub fn may_be_package(path: &str) -> bool {
         Path::new(path).extension().is_none() && !path.contains("__pycache__")
     }
 
-    /// Returns the files to add to a listing, so that a search for SLS files finds what was left
-    /// out, and then fails to read it.
+    /// Returns the entries to add to a listing: each path that was left out, and `PATH/*.sls`
+    /// unless the path is an SLS file. A search for SLS files then finds these entries and fails to
+    /// read them, instead of silently skipping them.
     pub fn listed(&self) -> impl Iterator<Item = String> {
-        let dirs = self.0.keys().filter(|path| !path.ends_with(".sls"));
+        let dirs = self.0.keys().filter(|path| Self::may_be_directory(path));
         self.0.keys().cloned().chain(dirs.map(|dir| format!("{dir}/{}", Self::UNKNOWN_CONTENT)))
     }
 }

@@ -82,8 +82,8 @@ impl Tree {
         Self::parse_with(content, |_, error| Err(error))
     }
 
-    /// Does the same as [`Self::parse`], but passes each rejected name to `on_invalid`, and skips
-    /// its entry unless that fails.
+    /// Parses a tree like [`Self::parse`], but calls `on_invalid` for each entry with an invalid
+    /// name. The entry is skipped if that returns `Ok`, and otherwise parsing fails with its error.
     pub fn parse_with(
         mut content: &[u8],
         mut on_invalid: impl FnMut(&[u8], FormatError) -> Result<(), FormatError>,

@@ -4,10 +4,13 @@ use crate::support::shell::Shell;
 use anyhow::ensure;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 
-/// A custom state that calls Salt's own `file.recurse`.
+/// Custom states that call Salt's own `file.recurse` and `file.managed`.
 const CUSTOM_STATE: &str = "\
 def synced(name, source):
     return __states__['file.recurse'](name, source, clean=True)
+
+def copied(name, source):
+    return __states__['file.managed'](name, source)
 ";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,11 +38,20 @@ async fn the_bridge_does_not_skip_a_source_that_was_left_out() -> anyhow::Result
         touch default/a $LAB/outside/b $LAB/copy/b; ln -s $LAB/outside own
         ln -s $LAB/outside/b _states/README.md
         echo "$LAB/copy: {{site.synced: [source: ['salt://own', 'salt://default']]}}" >app.sls
+        echo "$LAB/copy: {{site.synced: [source: ['salt://own/x', 'salt://default']]}}" >deep.sls
+        echo "$LAB/copy/a: {{site.copied: [source: ['salt://own/b', 'salt://default/a']]}}" >one.sls
+        echo "$LAB/first: {{site.synced: [source: ['salt://default', 'salt://own/x']]}}" >first.sls
         saltern files update"#
     ))?;
 
     // The file `README.md` is left out too, but it does not stop the run.
-    shell.check_output("salt minion-1 state.apply app", 1, &["own is not published"])?;
+    for sls in ["app", "deep", "one"] {
+        let apply = format!("salt minion-1 state.apply {sls}");
+        shell.check_output(&apply, 1, &["own is not published"])?;
+    }
+
+    // An earlier source that exists wins.
+    shell.run("salt minion-1 state.apply first && test -e $LAB/first/a")?;
 
     shell.run("test -e $LAB/copy/b && test ! -e $LAB/copy/a").map(drop)
 }
