@@ -44,8 +44,8 @@ type Output = BTreeMap<(&'static str, String, String, usize), String>;
 /// The grains in which Saltern names the release of Salt that it follows.
 const VERSION_GRAINS: [&str; 2] = ["saltversion", "saltversioninfo"];
 
-/// The grain that may differ from Salt's, but for which Salt's value on the host is a better guess
-/// than Saltern's on this machine.
+/// The one differing grain that is still copied from Salt. Saltern may compute it differently, but
+/// the alternative would be the addresses of this machine, which is not the assessed host.
 const ADDRESS_GRAIN: &str = "fqdn_ip6";
 
 /// Returns the grains that the minion `id` would have in Saltern, if it has `salt_grains` in Salt.
@@ -56,8 +56,8 @@ pub(super) fn in_saltern(this_machine: &Map, id: &MinionId, salt_grains: &Map) -
     merge_layers(id, this_machine, &shared, &Map::new())
 }
 
-/// Returns the grains with which stock Salt renders for a comparison. Those that are known to have
-/// another value are Saltern's, because [`compare_outputs`] reports their effect.
+/// Returns the grains with which stock Salt renders for a comparison. Grains that are known to
+/// differ get Saltern's values, because [`compare_outputs`] already reports their effect.
 pub(super) fn for_comparison(subject: &Subject<'_>) -> Map {
     let mut ours = to_json(&subject.minion.grains).as_object().cloned().unwrap_or_default();
     ours.retain(|name, _| is_documented(name));
@@ -72,7 +72,8 @@ pub fn salt_release(salt_grains: &Map) -> Option<u64> {
     python::text(salt_grains.get("saltversion")?).split('.').next()?.parse().ok()
 }
 
-/// Reports a host whose release of Salt is not the one that Saltern follows.
+/// Adds a finding if the `given` grains name a release of Salt that does not match `followed`, the
+/// value of `salt_compatibility`.
 pub(super) fn check_release(given: &Map, followed: SaltVersion, findings: &mut Findings) {
     if let Some(release) =
         salt_release(given).filter(|own| SaltVersion::nearest_to(*own) != followed)
@@ -86,7 +87,7 @@ pub(super) fn check_release(given: &Map, followed: SaltVersion, findings: &mut F
     }
 }
 
-/// Reports a system for which there is no minion, and returns whether there is one.
+/// Returns whether `saltern-minion` runs on the host's operating system. Adds a finding if not.
 pub(super) fn check_system(subject: &Subject<'_>, findings: &mut Findings) -> bool {
     let Some(system) = unsupported_system(&subject.salt_grains) else { return true };
     let message = format!("saltern-minion does not run on {system}; keep salt-minion there");
@@ -95,7 +96,8 @@ pub(super) fn check_system(subject: &Subject<'_>, findings: &mut Findings) -> bo
     false
 }
 
-/// Returns the grains that differ from Salt's, and whose two values cannot be compared.
+/// Returns the grains that are known to differ, but whose effect [`compare_outputs`] cannot test.
+/// These are the grains whose value in Salt is unknown, and [`ADDRESS_GRAIN`].
 pub(super) fn unchecked_grains(subject: &Subject<'_>) -> Vec<&'static DifferingGrain> {
     let is_unknown = |name: &str| name == ADDRESS_GRAIN || !subject.salt_grains.contains_key(name);
     DIFFERING_GRAINS.iter().filter(|grain| is_unknown(grain.name)).collect()
@@ -145,14 +147,16 @@ pub(super) fn compare_outputs(subject: &Subject<'_>, rendered: &Rendered, findin
         render_output(subject, rendered, &grains.into())
     };
 
-    // Most trees read none of these grains, which one rendering with all of them shows.
+    // Most trees read none of these grains. Replace all of them at once first, to avoid a rendering
+    // for each grain.
     let ours = render_with(Map::new());
     let with_all = render_with(differing.clone());
     if with_all == ours {
         return;
     }
 
-    // A place with a random value or the time also changes without a grain, so leave it out.
+    // Output that contains a random value or the time changes with every rendering. Render again
+    // with the same grains to find such output, and ignore it.
     let again = render_with(Map::new());
     let mut places = Vec::from_iter(ours.keys().chain(with_all.keys()));
     places.retain(|at| ours.get(*at) != with_all.get(*at) && ours.get(*at) == again.get(*at));
@@ -160,12 +164,32 @@ pub(super) fn compare_outputs(subject: &Subject<'_>, rendered: &Rendered, findin
         return;
     }
 
-    for (name, value) in differing {
-        let theirs = render_with(Map::from_iter([(name.clone(), value)]));
+    let mut causes = Vec::new();
+    let mut unexplained = places.clone();
+    for (name, value) in &differing {
+        let theirs = render_with(Map::from_iter([(name.clone(), value.clone())]));
         let changed = places.iter().copied().find(|at| ours.get(*at) != theirs.get(*at));
-        let Some((tree, environment, file, line)) = changed else { continue };
+        causes.extend(changed.map(|place| (name.clone(), place)));
+        unexplained.retain(|at| ours.get(*at) == theirs.get(*at));
+    }
 
-        // A grain that describes Saltern instead of Salt is right, although it is different.
+    // Some output changes only with several grains, as in `{% if grains.a and grains.b %}`. Drop
+    // each grain without which it still changes, and report the rest.
+    if let Some(&place) = unexplained.first() {
+        let mut needed = differing.clone();
+        for name in differing.keys() {
+            let mut others = needed.clone();
+            others.shift_remove(name);
+            if render_with(others.clone()).get(place) != ours.get(place) {
+                needed = others;
+            }
+        }
+        causes.extend(needed.keys().map(|name| (name.clone(), place)));
+    }
+
+    for (name, (tree, environment, file, line)) in causes {
+        // A grain such as `saltversion` is meant to differ, so it gives only `Differs`. A missing
+        // grain or an unexpected value gives `Mismatch`, which counts against the host.
         let (kind, grain) = match DIFFERING_GRAINS.iter().find(|grain| grain.name == name) {
             Some(grain) => (if grain.is_absent { Mismatch } else { Differs }, describe(grain)),
             None if is_documented(&name) => {

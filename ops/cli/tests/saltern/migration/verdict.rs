@@ -191,6 +191,12 @@ fn a_grain_that_only_salt_has_counts_if_the_output_depends_on_it() {
     assess("{{ grains.get('zmq' ~ 'version', 'x') }}: test.nop", grains, NO, &[depends]);
     assess(&with_template("{{ grains.zmqversion }}"), grains, NO, &[depends]);
 
+    // Neither grain changes the output alone.
+    let both =
+        "{{ 'a' if 'zmqversion' in grains and 'ca_truststore' in grains else 'b' }}: test.nop";
+    let expected = [depends, "the output depends on the grain 'ca_truststore'"];
+    assess(both, "{zmqversion: four, ca_truststore: certifi}", NO, &expected);
+
     let unused = "{% set version = grains.get('zmqversion') %}a: test.nop";
     assess(unused, grains, YES, &[]);
     assess(unused, "{}", UNKNOWN, &["a.sls:1: the template reads the grain 'zmqversion'"]);
