@@ -90,15 +90,16 @@ pub fn from_commit(
     };
 
     // Copy the directory that is served.
-    let mut top = match importer.resolve(import.root)?? {
-        Some((real, entry)) if entry.kind == EntryKind::Directory => {
+    let mut top = match importer.resolve(import.root)? {
+        Resolved::Found(real, entry) if entry.kind == EntryKind::Directory => {
             importer.import_dir("", &real, entry)?
         }
-        Some((real, entry)) if entry.kind == EntryKind::Submodule => {
+        Resolved::Found(real, entry) if entry.kind == EntryKind::Submodule => {
             importer.skip_submodule("", &real, entry.id)?;
             importer.draft.add_dir(&Tree::default())?
         }
-        _ => {
+        Resolved::Forbidden(error) => return Err(error),
+        Resolved::Found(..) | Resolved::Absent => {
             return Err(RepositoryError::Refused(format!(
                 "directory {:?} not found in the git repository; correct the remote's `root` \
                  option",
@@ -247,9 +248,16 @@ pub fn check(view: &View) -> Result<Checked, RepositoryError> {
     Ok(Checked { listing, sizes })
 }
 
-/// The real path and the entry to which a path leads, `None` if it leads nowhere, or the error for
-/// a link that is not allowed.
-type Resolved = Result<Option<(String, Entry)>, RepositoryError>;
+/// The result of following the symlinks in a path.
+enum Resolved {
+    /// The path leads to this real path in the commit, which has this entry.
+    Found(String, Entry),
+    /// The path does not exist, or is a dangling link.
+    Absent,
+    /// A link loops, leaves the repository or leads to an invalid path. A tolerant import leaves
+    /// out only that link.
+    Forbidden(RepositoryError),
+}
 
 /// A walk through a git commit that copies its trees, replacing each symlink with its target.
 struct Importer<'a> {
@@ -317,8 +325,9 @@ impl Importer<'_> {
         self.budget.leave_out(&mut self.modes.left_out, &served, &reason)
     }
 
-    /// Returns the directory `id`. A tolerant import skips its invalid names, and records them as
-    /// left out if the directory is being copied to `path`.
+    /// Reads the directory `id`. A tolerant import skips the entries with invalid names. It records
+    /// them as left out below `path`, the directory's path in the copy. Pass `None` to record
+    /// nothing, when the directory is only read to follow a link.
     fn dir(&mut self, id: ObjectId, path: Option<&str>) -> Result<Arc<Tree>, RepositoryError> {
         match self.view.dir(id, &mut self.budget) {
             Err(RepositoryError::Refused(_)) if self.is_tolerant => {}
@@ -380,19 +389,19 @@ impl Importer<'_> {
             }
             EntryKind::Directory => self.import_dir(path, real, entry).map(Some),
             EntryKind::Submodule => self.skip_submodule(path, real, entry.id).map(|()| None),
-            EntryKind::Link => {
-                let resolved = match self.resolve(real)? {
-                    Ok(resolved) => resolved,
-                    Err(error) => return self.leave_out(path, error).map(|()| None),
-                };
-                self.record_link(path, entry)?;
-                if let Some((real, target)) = resolved {
-                    return self.import_entry(path, &real, target);
+            EntryKind::Link => match self.resolve(real)? {
+                Resolved::Found(real, target) => {
+                    self.record_link(path, entry)?;
+                    self.import_entry(path, &real, target)
                 }
-                self.budget.charge_entry(path, false)?;
-                self.notes.push(dangling_link_note(path));
-                Ok(None)
-            }
+                Resolved::Absent => {
+                    self.record_link(path, entry)?;
+                    self.budget.charge_entry(path, false)?;
+                    self.notes.push(dangling_link_note(path));
+                    Ok(None)
+                }
+                Resolved::Forbidden(error) => self.leave_out(path, error).map(|()| None),
+            },
         }
     }
 
@@ -405,9 +414,10 @@ impl Importer<'_> {
         Ok(())
     }
 
-    /// Follows all symlinks in `path` within the commit, and returns the real path and the entry
-    /// there. Returns `None` if the path does not exist. A path that leads into a submodule that
+    /// Follows all symlinks in `path` within the commit. A path that leads into a submodule that
     /// was not fetched resolves to that submodule.
+    ///
+    /// Fails if an object cannot be read, or the budget is used up.
     fn resolve(&mut self, path: &str) -> Result<Resolved, RepositoryError> {
         let outside_error = || {
             RepositoryError::Refused(format!(
@@ -428,7 +438,7 @@ impl Importer<'_> {
                 "" | "." => continue,
                 ".." => {
                     if real.pop().is_none() {
-                        return Ok(Err(outside_error()));
+                        return Ok(Resolved::Forbidden(outside_error()));
                     }
                     continue;
                 }
@@ -438,10 +448,10 @@ impl Importer<'_> {
             // Look the name up in the directory that was reached so far.
             let parent = real.last().map_or(top, |(_, entry)| *entry);
             if parent.kind != EntryKind::Directory {
-                return Ok(Ok(None));
+                return Ok(Resolved::Absent);
             }
             let Some(entry) = self.dir(parent.id, None)?.entries.get(&name).copied() else {
-                return Ok(Ok(None));
+                return Ok(Resolved::Absent);
             };
             if entry.kind == EntryKind::Submodule {
                 let dirs = real.iter().map(|(dir, _)| dir.as_str());
@@ -461,12 +471,12 @@ impl Importer<'_> {
             // The entry is a symlink: continue with the components of its target.
             links_followed += 1;
             if links_followed > LINKS_MAX {
-                return Ok(Err(link_loop_error(path)));
+                return Ok(Resolved::Forbidden(link_loop_error(path)));
             }
 
             let target = self.budget.read(self.view.repository(), entry.id, ObjectKind::Blob)?;
             if target.starts_with(b"/") || target.len() > PATH_BYTES_MAX {
-                return Ok(Err(outside_error()));
+                return Ok(Resolved::Forbidden(outside_error()));
             }
 
             remaining.extend(String::from_utf8_lossy(&target).rsplit('/').map(String::from));
@@ -475,8 +485,10 @@ impl Importer<'_> {
         // Join the components, and check that they form a valid path.
         let entry = real.last().map_or(top, |(_, entry)| *entry);
         let real = real.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("/");
-        split_path(&real)?;
-        Ok(Ok(Some((real, entry))))
+        if let Err(error) = split_path(&real) {
+            return Ok(Resolved::Forbidden(error.into()));
+        }
+        Ok(Resolved::Found(real, entry))
     }
 }
 
