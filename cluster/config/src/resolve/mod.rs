@@ -13,7 +13,7 @@ use crate::salt_api::SaltApiConfig;
 use crate::values::{Host, HostAndPort, Name, Port};
 use crate::{AuditDestination, BackupPlan, CertificateFiles, Config, SaltGateway};
 use saltern_model::profile::{Profile, Timing};
-use saltern_model::settings::{ConfiguredSettings, Settings};
+use saltern_model::settings::{ConfiguredSettings, SettingError, Settings};
 use saltern_wire::io::Address;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -402,7 +402,14 @@ fn salt_api(keys: &MasterKeys) -> Result<Option<SaltApiConfig>, ConfigError> {
 fn initial_settings(configured: &ConfiguredSettings) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     for (name, value) in configured {
-        Settings::check_range(name, value).or_else(|error| contradiction(error.to_string()))?;
+        match Settings::check_range(name, value) {
+            Ok(()) => {}
+            // This cause already names the invalid group.
+            Err(SettingError::Value { cause, .. }) if name == "nodegroups" => {
+                return contradiction(cause);
+            }
+            Err(error) => return contradiction(error.to_string()),
+        }
         settings = settings.with(name, value).or_else(|error| contradiction(error.to_string()))?;
     }
     Ok(settings)

@@ -9,7 +9,7 @@ use super::{CliError, GlobalOptions, import_keys};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
-use saltern_config::Config;
+use saltern_config::{Config, ConfigError};
 use saltern_config_loader::parse_file;
 use saltern_salt_config::convert::RefusedConfig;
 use saltern_salt_config::{
@@ -148,7 +148,10 @@ pub async fn run(
 /// Fails with the reason why the master would refuse that file.
 pub(super) fn load_master(text: &str) -> Result<Config, String> {
     let keys = parse_file(Path::new("master.yaml"), text).map_err(|error| error.reason())?;
-    Config::from_keys(keys, "host").map_err(|error| error.to_string())
+    Config::from_keys(keys, "host").map_err(|error| match error {
+        ConfigError::Contradiction(reason) => reason,
+        ConfigError::Load(error) => error.to_string(),
+    })
 }
 
 /// Returns the reason why a master would refuse a configuration file with the content `text`.

@@ -81,6 +81,7 @@ fn the_imported_master_loads_and_every_loss_is_reported() {
     let keys = reports[0]["keys"].as_array().expect("keys");
     let lost = keys.iter().filter(|key| key["class"] == "unsupported");
     assert_eq!(lost.map(|key| &key["key"]).collect::<Vec<_>>(), ["nodegroups:old"]);
+    assert!(reports.to_string().contains("left out of the new configuration: in the node group"));
     assert_eq!(reports[1]["role"], "minion");
     assert!(!reports.to_string().contains("hunter2"));
 
