@@ -290,8 +290,9 @@ impl ChangesBuilder {
     }
 }
 
-/// Moves the minions of each change that only `stock` minions have to the largest group of native
-/// minions with the same change. Salt knows neither lines nor causes, and has other comments.
+/// Merges each group that has only `stock` minions into the largest group of native minions with
+/// the same change, if there is one. They were grouped apart because stock Salt reports no line
+/// numbers or causes, and words its comments differently.
 fn join_stock_changes(
     changes: Vec<(usize, GroupedChange)>,
     stock: &[MinionId],

@@ -60,7 +60,8 @@ pub fn event_data<'a>(
     ]))
 }
 
-/// Returns whether the header or URL parameter `name` may hold a credential, which no event has.
+/// Returns whether the header or URL parameter `name` may hold a credential, and must therefore be
+/// kept out of events.
 pub fn is_credential(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let mut words = name.split(['-', '_']);

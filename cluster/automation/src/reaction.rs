@@ -116,8 +116,9 @@ pub(crate) fn function_name(request: &Request) -> String {
     format!("{client}.{function:.128}")
 }
 
-/// Removes the `calls` that have led to `event` themselves, and returns whether there were any
-/// (ADR 138). A `recursive` rule and a rule with phases keep all calls.
+/// Removes each of `calls` that is itself a direct or indirect cause of `event`, because making it
+/// again would start a loop (ADR 138). Returns whether any call was removed. A `recursive` rule and
+/// a rule with phases keep all calls.
 pub(crate) fn remove_cycles(definition: &Definition, event: &Event, calls: &mut Vec<Call>) -> bool {
     let count = calls.len();
     if matches!(&definition.kind, DefinitionKind::Rule(rule) if !rule.recursive)

@@ -293,8 +293,8 @@ impl Files {
     }
 
     /// Replaces the stale sources of `kind` in an environment. `reasons` says why each is stale, by
-    /// the source's name, and `missing` has those that the pillar lacks.
-    /// Returns the index of the log entry.
+    /// the source's name. `missing` has those among them that are pillar sources and have never
+    /// been published. Returns the index of the log entry.
     ///
     /// Fails if the command cannot be committed.
     pub async fn set_stale(

@@ -34,8 +34,9 @@ impl PillarMaster {
         })
     }
 
-    /// Returns the directories of each environment in `revisions`. Those of the newest revision
-    /// stand in for a commit that is only being checked.
+    /// Returns the value of `file_roots` or `pillar_roots`: a map from each environment in
+    /// `revisions` to its directories. A commit that is not published, because it is only being
+    /// checked, gets the directories of the newest revision.
     fn roots(&self, tree: TreeKind, revisions: &Revisions) -> Value {
         let of_environment = |(environment, commit): (&Environment, &ObjectId)| {
             let sources = self.watched(tree, environment, Some(*commit));
@@ -49,8 +50,8 @@ impl PillarMaster {
         revisions.iter().map(of_environment).collect()
     }
 
-    /// Returns the watched directories of the revision `commit`, or else of the newest one. Returns
-    /// `None` if the environment has no such revision.
+    /// Returns the sources of the revision `commit` that are directories on a master. `None`
+    /// selects the newest revision. Returns `None` if the environment has no such revision.
     fn watched(
         &self,
         tree: TreeKind,
@@ -102,8 +103,9 @@ impl RenderHost {
         Ok(value)
     }
 
-    /// Returns whether the directory `root` has `path`, which `environment` has. A path that was
-    /// only pushed counts for every root.
+    /// Returns whether `path` in the pillar `environment` comes from the directory `root`. A path
+    /// that is in none of the directories, for example because it was pushed, counts for every
+    /// root.
     pub(crate) fn root_has(&self, environment: &str, root: &str, path: &str) -> io::Result<bool> {
         let environment = Environment::new(environment).map_err(io::Error::other)?;
         let Some(commit) = self.snapshot.revisions.get(&environment) else { return Ok(false) };
@@ -119,8 +121,9 @@ impl RenderHost {
     }
 }
 
-/// Returns the directory in which templates find the files of a pillar that is pushed or in git.
-/// No host has it.
+/// Returns the made-up directory that `opts['pillar_roots']` shows for an environment whose files
+/// come from a push or from git. It exists on no host: `file.read` and similar functions answer
+/// from the published tree.
 fn virtual_root(environment: &Environment) -> String {
     format!("/saltern/pillar/{environment}")
 }

@@ -58,7 +58,8 @@ pub(crate) struct RenderInputs {
     /// The run's `saltenv`, if the tree has repositories with the branch `__env__`. It selects
     /// their branch if there is no `pillarenv`.
     pub saltenv: Option<String>,
-    /// The run's `saltenv` in any case. A pillar that reads it is not reused for other runs.
+    /// The run's `saltenv`, whether or not the tree has `__env__` repositories. A pillar that reads
+    /// it from `opts` is not reused for other runs.
     #[serde(skip)]
     pub run_saltenv: Option<String>,
     /// Whether `environment` may only narrow the pillar. If so, external sources see the pillar of

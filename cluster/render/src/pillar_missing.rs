@@ -13,8 +13,9 @@ impl PillarMaster {
         Staleness::group(TreeKind::Pillar, sources.iter().map(|(name, source)| (name, source)))
     }
 
-    /// Returns the error of a pillar under `pillarenv` and `saltenv`, if it needs a missing source.
-    /// `stale` has the problems at the time when its revisions were chosen.
+    /// Returns the error with which a pillar must fail because it needs a source that has never
+    /// been published, or `None` if it needs no such source. `pillarenv` and `saltenv` are those of
+    /// the run. `stale` lists the stale sources at the time when the run's revisions were chosen.
     pub(crate) fn missing_source_error(
         &self,
         stale: &[Staleness],
@@ -38,7 +39,8 @@ impl PillarMaster {
             )));
         };
 
-        // The name and the reason may tell of other minions' files.
+        // The source's name and the reason may reveal other minions' files, so only `place` is
+        // public.
         let place = format!("a source of pillar/{environment} has never been published");
         let cause = format!("{place}: {}: {}", source.source, source.reason);
         Some(RenderError::Broken { cause, place: Some(place), is_public: false })

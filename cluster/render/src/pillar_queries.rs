@@ -322,7 +322,9 @@ impl Pillars {
                     by_message.entry(error.cause().into()).or_default().insert(minion, error);
                 }
                 Some((Ok(found), minion)) => {
-                    // An author could spell out a secret with the lines of many warnings.
+                    // Unless the reader is an admin, show only one warning per minion. A template
+                    // could otherwise leak a secret to its author through the line numbers of many
+                    // warnings.
                     let shown = if for_admin { found.len() } else { 1 };
                     for warning in found.into_iter().take(shown) {
                         warnings
@@ -340,7 +342,8 @@ impl Pillars {
             report.warnings.push(text);
         }
 
-        // The order of the hidden texts could tell their author something about a secret.
+        // So far, the warnings are ordered by their full texts, which may contain a secret. Sort
+        // them by the texts that are shown, so that the order reveals nothing.
         report.warnings.sort();
         report.warnings.dedup();
 

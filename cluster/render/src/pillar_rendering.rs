@@ -545,7 +545,8 @@ impl<'a> PillarBuilder<'a> {
     fn passes(&self) -> (Option<Pass>, Vec<Pass>) {
         let host = &self.rendering.host;
 
-        // A top file that cannot be read counts, and then fails its pass.
+        // A top file that cannot be read counts as present, so that its pass fails instead of being
+        // skipped.
         let has_top = |pass: &Pass| {
             let mut environments = host.snapshot.revisions.keys();
             environments

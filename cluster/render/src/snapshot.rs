@@ -223,8 +223,8 @@ impl Snapshot {
         Ok(id)
     }
 
-    /// Does the same as [`Self::file_in`], but gives a file that was left out an id that no content
-    /// has.
+    /// Returns an id by which to detect changes of the file at `path`. Unlike [`Self::file_in`],
+    /// this does not fail for a file that was left out, but returns an id of all zeros.
     fn fingerprint_in(&self, view: &View, path: &str) -> io::Result<Option<ObjectId>> {
         match self.published_file_in(view, path)? {
             None => Ok(self.checked(view.left_out())?.find(path).map(|_| ObjectId([0; 20]))),

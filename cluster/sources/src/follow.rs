@@ -151,7 +151,8 @@ impl Followers {
             let is_requested = requests.begin_round();
             let scans_before = watched.scan_count;
 
-            // A job is worth waiting for the end of an election, and so is the first scan.
+            // During an election, wait for the new leader if a job has requested this scan, or if
+            // it is the first one. Skip any other scan.
             let mut is_fresh = self.sources.consensus().quorum().fresh;
             if !is_fresh && (is_requested || scans_before == 0) {
                 is_fresh = self.sources.confirm().await.is_ok();
@@ -183,7 +184,8 @@ impl Followers {
         let consensus = self.sources.consensus();
         let mut due = vec![Duration::ZERO; self.remotes.len()];
 
-        // Minions connect as soon as there is a leader, so the announcement must not wait.
+        // Record the pillar's unfetched remotes as missing before the first poll. Minions connect
+        // as soon as there is a leader, and must not get a pillar without that data.
         let mut has_announced = self.sources.config.remotes(TreeKind::Pillar).is_empty()
             || (self.sources.confirm().await.is_ok() && self.announce_as_leader().await);
         loop {

@@ -1,8 +1,10 @@
-//! Missing sources: those of the pillar that are configured, but have never been published.
+//! Tracks *missing* sources: pillar directories and remotes that are configured, but have never
+//! been published.
 //!
 //! A stale source falls back on its last files. A missing one has none, so the pillars that need it
-//! fail (ADR 137). It is recorded among the stale sources before it is first read, which tells the
-//! masters that do not have it in their configuration. Its first revision ends the record.
+//! fail (ADR 137). Before a master first reads a source, it *announces* it: it lists the source as
+//! missing among the environment's stale sources. The other masters learn of it that way, even if
+//! it is not in their configuration. Publishing the source's first revision removes the record.
 
 use crate::isolate::SourceFailure;
 use crate::publish::{Sources, invalid};
@@ -17,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const PILLAR: TreeKind = TreeKind::Pillar;
 
 impl Sources {
-    /// Returns the configured sources of `kind` that an environment would be missing if they
-    /// failed now, by name. Only the pillar has any.
+    /// Returns the sources of `kind` that this master's configuration has for `environment`, and
+    /// that have never been published there, by name. The map is empty unless `tree` is the pillar.
     pub(crate) fn never_published(
         &self,
         tree: TreeKind,
@@ -36,7 +38,8 @@ impl Sources {
             configured.insert(name, MissingSource { master, scope });
         }
 
-        // A new path or ref renames a source, which falls back on the files under its old name.
+        // A published source that is no longer configured may have been renamed by a change of its
+        // path or ref. Its old files are then the fallback, so no source counts as missing.
         let published = self.sources_of_kind(tree, environment, kind);
         if published.iter().any(|source| !configured.contains_key(&source.name)) {
             return BTreeMap::new();
@@ -72,8 +75,9 @@ impl Sources {
             && self.sources_of_kind(tree, environment, kind).is_empty()
     }
 
-    /// Records those of the sources `names` as missing that are about to be read for the first
-    /// time, unless a source of `kind` is missing already.
+    /// Records the sources `names` as missing, before they are read for the first time. Skips those
+    /// that have been published. Does nothing if the environment already has a missing source of
+    /// `kind`.
     ///
     /// Fails if the record cannot be committed.
     pub(crate) async fn announce(
@@ -113,8 +117,9 @@ impl Sources {
         Ok(())
     }
 
-    /// Ends the records of missing sources that no watcher and no fetch would end, because their
-    /// configuration or their master is gone. For remotes, the leader's configuration decides.
+    /// Removes the records of missing sources that will never be published, because they are no
+    /// longer configured or their master has left the cluster. For remotes, the leader's
+    /// configuration decides.
     ///
     /// Fails if a change cannot be committed.
     pub(crate) async fn forget_unconfigured(&self, is_leader: bool) -> Result<(), ApiError> {
@@ -179,7 +184,8 @@ impl Sources {
     }
 }
 
-/// Returns the environments that `remote` is meant to serve, whatever branches it has.
+/// Returns the environments that follow from the configuration of `remote` alone, without those
+/// that exist only because it has a branch of that name.
 fn named_environments(remote: &Remote) -> BTreeSet<Environment> {
     Refs::parse("").environments(remote)
 }

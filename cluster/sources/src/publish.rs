@@ -368,8 +368,9 @@ impl Sources {
         Ok((commit, findings))
     }
 
-    /// Returns whether a file that is newly broken or left out refuses a source of `kind`. A push
-    /// has an author who sees the error at once.
+    /// Returns whether a change from a source of `kind` is refused if a file is newly broken or
+    /// left out. A push always is, because its author sees the error at once. A configured
+    /// directory or remote is refused only with the setting `strict`.
     pub(crate) fn is_strict(&self, kind: SourceKind) -> bool {
         !kind.is_configured() || self.consensus().tables().settings().strict
     }

@@ -198,14 +198,16 @@ impl RootsWatcher {
         Ok(errors)
     }
 
-    /// Returns whether failures are recorded while the environment has the directories `published`.
-    /// Before the first publication, only the pillar's records name a master that would clear them.
+    /// Returns whether a failure is recorded as a stale source, given the environment's `published`
+    /// directories. While there are none, only the pillar's failures are recorded. The record of a
+    /// missing pillar source names its master, whereas no master would know to clear another one.
     fn is_recorded(&self, published: &[Source]) -> bool {
         self.tree == TreeKind::Pillar || !published.is_empty()
     }
 
-    /// Sorts the pillar's new directories into those that are absent and those that are missing
-    /// until they are published. Fails if the latter cannot be recorded.
+    /// Examines the pillar directories that have never been published. Those that do not exist go
+    /// into `self.absent`. The others, unless they are empty, are recorded as missing sources, so
+    /// that pillars fail until they are published. Fails if that record cannot be committed.
     async fn announce(&mut self, sources: &Sources, scans: &Scans) -> Result<(), ApiError> {
         let unpublished = sources.never_published(self.tree, &self.environment, KIND);
         let mut absent = Vec::new();

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 impl Sources {
     /// Makes `failures` the stale sources of `kind` in an environment, unless they already are.
-    /// Does nothing if the environment is frozen. One that does not exist records only the sources
-    /// that the pillar is missing.
+    /// Does nothing if the environment is frozen. If the environment does not exist yet, only the
+    /// pillar sources that have never been published are recorded.
     ///
     /// Fails if the change cannot be committed.
     pub(crate) async fn record_stale(
@@ -91,8 +91,9 @@ impl Sources {
         let _ = self.record_common_failure(tree, environment, kind, vec![key.into()], error).await;
     }
 
-    /// Records `error`, which holds back all sources of `kind`, under `names`. The sources that are
-    /// missing stay so.
+    /// Records the sources `names` as stale because of `error`, which keeps all sources of `kind`
+    /// from being published. A source that is recorded as missing stays missing, with the same
+    /// error.
     pub(crate) async fn record_common_failure(
         &self,
         tree: TreeKind,

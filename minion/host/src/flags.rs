@@ -9,16 +9,18 @@ use crate::python;
 use saltern_wire::catalog::{Parameter, ParameterKind};
 use saltern_wire::{Map, Value};
 
-/// The parameters with a boolean default that also take values of other types.
+/// The parameters that have a boolean default but are not flags, because they also take other
+/// values, as in `backup: minion`.
 const MIXED: &str = "backup changes force_reset identifier permanent pkg_verify result ssl_option \
                      stateful trim_output with_env with_grains with_pillar";
 
-/// The flags whose default is `None`, which is a third choice.
+/// The flags whose default is `None`, which means something other than true or false.
 const OPTIONAL: &str = "append_newline createdb createroles disabled enable enabled header hold \
                         ignore_epoch inherit install_recommends login password_lock refresh \
                         refresh_db replication running superuser usergroup";
 
-/// The flags that Salt parses, so that only `true` and positive numbers are true.
+/// The flags for which Salt uses its own parser instead of Python's truth rules. Only `true` and
+/// positive numbers are true.
 const PARSED: &str = "allow_passwordless disabled enable enabled";
 
 /// The flags that delete something or remove a protection. Text such as a misspelt `False` must not
@@ -38,13 +40,15 @@ pub struct Conversion {
     pub is_as_in_salt: bool,
 }
 
-/// Returns a conversion for each flag among `arguments` whose meaning is not obvious.
+/// Returns a conversion for each flag among `arguments` that has a value such as `'yes'` or `''`,
+/// instead of a boolean.
 pub fn conversions(parameters: &[Parameter], arguments: &Map) -> Vec<Conversion> {
     let of_parameter = |parameter: &Parameter| convert(parameter, arguments.get(parameter.name)?);
     parameters.iter().filter_map(of_parameter).collect()
 }
 
-/// Returns `None` if `parameter` is not a flag, or if `given` can be left to `Args::flag`.
+/// Converts the value `given` for `parameter`. Returns `None` if `parameter` is not a flag, or if
+/// `Args::flag` should read or refuse the value as it is.
 fn convert(parameter: &Parameter, given: &Value) -> Option<Conversion> {
     let name = parameter.name;
     let is_in = |names: &str| names.split(' ').any(|listed| listed == name);

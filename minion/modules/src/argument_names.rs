@@ -3,7 +3,8 @@
 use crate::python;
 use saltern_wire::Value;
 
-/// The length from which a name is still recognisable after two edits.
+/// The minimum length of a name in which [`resembles`] tolerates two typing mistakes instead of
+/// one.
 const LONG_NAME_CHARS_MIN: usize = 8;
 
 /// Returns whether `word` is one of `words`, which are separated by spaces.

@@ -51,7 +51,8 @@ pub(crate) fn unread_options(args: &Args) -> Map {
     crate::beacons::unread_options(module_of(args), options)
 }
 
-/// Returns the names of the options that the items of a state's beacon do not have.
+/// Returns the names of the unknown options that a `beacon.present` state sets for single watched
+/// items, such as files or services.
 pub(crate) fn unread_item_options(args: &Args) -> Vec<String> {
     crate::beacons::drop_unread_item_options(module_of(args), &mut args.keywords().clone())
 }

@@ -194,7 +194,7 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
 fn run(host: &HostMut, call: &Invocation) -> Result<Value, FunctionError> {
     let name = &call.function;
     let result = if catalog::find(name).is_some() {
-        // The validation of the run has reported the warnings.
+        // Drop the warnings, because they were reported when the run was validated.
         let mut accepted = call.clone();
         drop_ignored(&mut accepted);
         Some(crate::call(host, &accepted))

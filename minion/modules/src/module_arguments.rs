@@ -31,7 +31,8 @@ const PARAMETERS_ONLY_IN_SALT: &[(&str, &str)] = &[
     ("sysctl", "config_file"),
 ];
 
-/// Returns whether the old syntax drops the argument `key` of a state, both here and in Salt.
+/// Returns whether `module.run` in its old syntax (`name: FUNCTION`) drops the argument `key`, both
+/// in Saltern and in Salt.
 pub(crate) fn drops(args: &Args, key: &str) -> bool {
     let entry = args.get("name").and_then(Value::as_str).and_then(catalog::find);
     !key.contains('.')

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 impl SaltConfig {
     /// Returns the file and the line that set `key`, or `None` if no file does.
     ///
-    /// After a colon, `key` may name a part of the value: a key or a text in it, or the number of
-    /// an item, counted from 1.
+    /// After a colon, `key` may name a part of the value: a nested key (`nodegroups:web`), a text
+    /// in the value, or the number of a list item, counted from 1 (`ext_pillar:2`).
     pub fn locate(&self, key: &str) -> Option<(PathBuf, usize)> {
         let (name, part) = key.split_once(':').unwrap_or((key, ""));
 
@@ -26,8 +26,9 @@ impl SaltConfig {
     }
 }
 
-/// Returns how many segments of `part` are below the top-level key `name` in `text`, and the line
-/// of the last of them.
+/// Searches `text` for the top-level key `name`, and below it for the colon-separated segments of
+/// `part`. Returns the number of segments found and the line of the last match, or `None` if `text`
+/// does not set `name`.
 fn find(text: &str, name: &str, part: &str) -> Option<(usize, usize)> {
     let sets_key = |line: &str| {
         let rest = line.trim_start_matches(['\'', '"']).strip_prefix(name);

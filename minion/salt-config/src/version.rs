@@ -6,7 +6,8 @@
 use crate::glob;
 use std::path::{Path, PathBuf};
 
-/// The programs of Salt, with those first that Saltern does not imitate.
+/// The programs of Salt. `salt-call` and `salt` come last, because Saltern has commands with these
+/// names too.
 const PROGRAMS: [&str; 4] = ["salt-master", "salt-minion", "salt-call", "salt"];
 
 /// The prefixes of Salt's own packages ("onedir"), of pip, and of the packages of distributions.
@@ -56,7 +57,7 @@ pub(crate) fn behind_programs(dirs: &[PathBuf]) -> Option<Installed> {
     let candidates = PROGRAMS.iter().flat_map(|name| dirs.iter().map(move |dir| dir.join(name)));
     let programs = candidates.filter_map(|path| path.canonicalize().ok());
 
-    // A link to `saltern` says nothing. A program is in its prefix, or in `bin` below that.
+    // Skip links to Saltern's own programs. Salt's programs are in `PREFIX` or in `PREFIX/bin`.
     programs
         .filter(|program| PROGRAMS.iter().any(|name| program.ends_with(name)))
         .find_map(|program| program.ancestors().skip(1).take(2).find_map(below))

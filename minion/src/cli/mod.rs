@@ -248,7 +248,8 @@ fn build_config_or_hand_over(
     Ok(config)
 }
 
-/// Prints the warnings about the files. The log cannot take them, because they configure it.
+/// Prints the warnings about the configuration files to stderr. Logging is not set up yet, because
+/// it depends on these files.
 fn print_warnings(configured: &Configured) {
     for warning in &configured.warnings {
         print_error(format_args!("warning: {warning}"));

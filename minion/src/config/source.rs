@@ -26,7 +26,8 @@ const SALT_FILES: [&str; 3] = ["minion", "grains", "minion_id"];
 pub struct Configured {
     /// The keys that could be read.
     pub keys: MinionKeys,
-    /// One message for each part of Salt's files that is left out without harm to a call.
+    /// One message for each part of Salt's configuration that is ignored, but cannot change the
+    /// result of a call.
     pub warnings: Vec<String>,
     /// One message for each problem.
     pub problems: Vec<String>,

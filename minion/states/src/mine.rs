@@ -5,7 +5,7 @@ use saltern_wire::target::{Budget, Target, TargetError, TargetKind};
 use saltern_wire::{Value, catalog};
 use std::collections::BTreeSet;
 
-/// What a call of `mine.get` asks for.
+/// The parsed arguments of `mine.get`.
 pub struct MineQuery {
     /// The minions whose values are read.
     pub target: Target,

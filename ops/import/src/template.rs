@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::LazyLock;
 
-/// The step of a path that stands for an item of a list.
+/// The element of a [`Read::path`] that stands for any item of a list.
 pub(crate) const ANY_ITEM: &str = "[]";
 
-/// The step of a path that stands for a key over which a template iterates.
+/// The element of a [`Read::path`] that stands for any key of a mapping, as in `data.items()`.
 pub(crate) const ANY_KEY: &str = "any_key";
 
 /// The variables whose parts [`reads`] reports.
@@ -21,12 +21,14 @@ static TAG: LazyLock<Regex> = LazyLock::new(|| regex(r"(?s)\{#.*?#\}|\{\{.*?\}\}
 /// A name that is neither an attribute nor the start of a string.
 static NAME: LazyLock<Regex> = LazyLock::new(|| regex(r#"[^\w.'"](\w+)"#));
 
-/// A lookup with `get`, brackets or a dot. An index has no group, and a method ends with `(`.
+/// One lookup: `.get('key')`, `['key']`, `[0]` or `.key`. The key is captured, but a numeric index
+/// is not. For a method call, the captured name ends with `(`.
 static STEP: LazyLock<Regex> = LazyLock::new(|| {
     regex(r#"^(?:\.get\(\s*['"](.*?)['"][^()]*\)|\[\s*['"](.*?)['"]\s*\]|\[-?\d+\]|\.(\w+\(?))"#)
 });
 
-/// The start of a `set` or `for` tag, up to the value that its last name is bound to.
+/// The start of a tag that binds a variable, such as `{% set x =` or `{% for k, v in`. It captures
+/// the keyword and the last variable.
 static BINDING: LazyLock<Regex> =
     LazyLock::new(|| regex(r"^\{%[-+]?\s*(set|for)\s+(?:\w+\s*,\s*)?(\w+)\s*(?:=|in)\s*$"));
 
@@ -40,7 +42,8 @@ static BLOCK: LazyLock<Regex> =
 /// A part of a variable that a template reads.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Read {
-    /// The name of the variable, followed by the keys that lead to the part.
+    /// The name of the variable, followed by the keys that are looked up in it. For example,
+    /// `data['post'].ref` gives `["data", "post", "ref"]`.
     pub path: Vec<String>,
     pub line: usize,
 }
@@ -48,7 +51,8 @@ pub(crate) struct Read {
 /// A template's call of an execution function.
 pub(crate) struct Call<'a> {
     pub function: &'a str,
-    /// The first argument up to any colon, if it is a written string.
+    /// The first argument up to its first colon, if it is a string literal. For example,
+    /// `salt['config.get']('a:b')` gives `a`.
     pub key: Option<&'a str>,
     pub line: usize,
 }
@@ -57,7 +61,8 @@ pub(crate) struct Call<'a> {
 pub(crate) struct Branches<'a> {
     source: &'a str,
     conditions: Vec<Range<usize>>,
-    /// For the top level and for each branch, the results of the conditions that lead to it.
+    /// One entry for the top level and one for each branch. An entry maps indexes into `conditions`
+    /// to the results that they must have for the template to reach that branch.
     pub routes: Vec<BTreeMap<usize, bool>>,
 }
 
@@ -88,7 +93,8 @@ pub(crate) fn reads(source: &str) -> Vec<Read> {
     reads
 }
 
-/// Returns the calls in `source` whose function is written out.
+/// Returns the calls in `source` that name their function literally, such as `salt['cmd.run']` or
+/// `salt.cmd.run`.
 pub(crate) fn calls(source: &str) -> Vec<Call<'_>> {
     let mut calls = Vec::new();
     for (start, tag) in tags(source) {
@@ -144,8 +150,9 @@ impl<'a> Branches<'a> {
         Self { source, conditions, routes }
     }
 
-    /// Returns the source with constants for the conditions of `route`. The other conditions become
-    /// `others`, or stay if that is `None`. All lines keep their numbers.
+    /// Returns the source with each condition in `route` replaced by `true` or `false`, so that
+    /// rendering takes that branch. The other conditions are replaced by `others`, or are unchanged
+    /// if that is `None`. All lines keep their numbers.
     pub(crate) fn force(&self, route: &BTreeMap<usize, bool>, others: Option<bool>) -> String {
         let mut source = self.source.to_owned();
         for (index, range) in self.conditions.iter().enumerate().rev() {
@@ -158,8 +165,8 @@ impl<'a> Branches<'a> {
     }
 }
 
-/// Adds the lookups at the start of `text` to `path`. Returns false if a method then computes
-/// another value from the part.
+/// Appends the keys of the lookups at the start of `text`, such as `['a'].b`, to `path`. Returns
+/// `false` if they end in a method such as `.split()`, whose result is not a part of the variable.
 fn follow(mut text: &str, path: &mut Vec<String>) -> bool {
     while let Some(step) = STEP.captures(text) {
         let key = step.iter().skip(1).flatten().next().map_or(ANY_ITEM, |key| key.as_str());

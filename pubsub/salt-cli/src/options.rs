@@ -8,7 +8,8 @@ use saltern_wire::cli_defaults::{self, InvalidDefault};
 use std::ffi::OsString;
 use std::fs::File;
 
-/// The flags whose configured default another flag overrides, each with that other flag.
+/// Pairs of opposing flags. A configured default for the first is not applied if the command line
+/// has the second.
 const OVERRIDDEN_BY: [(&str, &str); 3] = [
     ("hide-timeout", "show-timeout"),
     ("force-color", "no-color"),
@@ -157,8 +158,8 @@ impl CommonOptions {
     }
 }
 
-/// Returns the command line `words` with a flag for each of the configured `defaults` that
-/// `command` has, and that `words` do not override.
+/// Adds the configured `defaults` to the command line `words` as flags, such as `--timeout=30` for
+/// `timeout: 30`. A default is skipped if `command` lacks its flag, or `words` override it.
 ///
 /// Fails if one of those defaults is invalid.
 pub fn with_defaults(

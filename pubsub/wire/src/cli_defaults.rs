@@ -48,7 +48,8 @@ pub const OPTIONS: &[(&str, &str, Values)] = &[
 /// The values that an option can have.
 #[derive(Debug, Clone, Copy)]
 pub enum Values {
-    /// A boolean. The flag takes no value, and stands for this one.
+    /// A boolean whose flag takes no value. The flag is passed if the option equals this field:
+    /// `color: false` gives `--no-color`.
     Switch(bool),
     /// A whole number from the first bound to the second.
     Integer(i64, u32),

@@ -148,11 +148,12 @@ impl DescribedCall {
         Excerpt::look_up(call, &nested).describe(call.clone(), &nested)
     }
 
-    /// Returns the other calls whose permission also allows this one. This does not read the
-    /// catalog.
+    /// Returns other calls such that a caller who may make one of them may also make this call.
+    /// This does not read the catalog.
     ///
-    /// Only a plan has any: `state.apply` with the same arguments, and its dry run. Those cannot
-    /// reach earlier or staged revisions, so they do not allow a plan that selects one.
+    /// The list is empty unless this is a `state.plan`, which is covered by `state.apply` with the
+    /// same arguments, with or without `test=True`. It is also empty for a plan that selects an
+    /// earlier or staged revision, because `state.apply` cannot read those.
     pub fn covering_calls(&self) -> Vec<Self> {
         if self.call.function != PLAN {
             return Vec::new();

@@ -33,7 +33,8 @@ const REPLACED: [&str; 12] = [
 /// The options that are on if either the cluster or the minion turns them on.
 const COMBINED: [&str; 4] = ["failhard", "state_aggregate", "state_events", "strict"];
 
-/// The Jinja options that also have an option of their own, with the prefix `jinja_`.
+/// The Jinja options that can also be turned on outside `jinja_env`, by a Salt option with the
+/// prefix `jinja_`, such as `jinja_trim_blocks`.
 pub const JINJA_SWITCHES: [&str; 2] = ["trim_blocks", "lstrip_blocks"];
 
 /// The reason why the value of an option cannot be obeyed.

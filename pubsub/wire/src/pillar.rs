@@ -196,8 +196,8 @@ pub struct Pillar {
     /// master's host. The minion then keeps all values out of its recorded answers to templates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_confidential: bool,
-    /// The mistakes in the pillar's files that were tolerated. They tell no more than the minion
-    /// would be told of an error.
+    /// The warnings from rendering the pillar. As with errors, the master removes the details that
+    /// the minion may not see.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -144,14 +144,15 @@ impl ChangeCause {
         Self::deserialize(entry.get(CAUSE_KEY)?).ok()
     }
 
-    /// Returns the cause of a change by a state of `module` on a stock minion. A command has none,
-    /// because it may run every time, and its host would then always count as drifted.
+    /// Returns the cause to report if a state of `module` would change a stock minion. Returns
+    /// `None` for `cmd` and `module`, whose states may report a change in every run, so that their
+    /// host would always count as drifted.
     pub fn on_stock_minion(module: &str) -> Option<Self> {
         (!matches!(module, "cmd" | "module")).then_some(Self::IntendedOrDrift)
     }
 
-    /// Returns whether the host was changed outside of Saltern since the state was last applied,
-    /// or still lacks a reaction to what was applied. In doubt, it was changed.
+    /// Returns whether the host was changed outside of Saltern since the state was last applied, or
+    /// still lacks a reaction to what was applied. A change that may be drift counts as drift.
     pub fn is_drift(self) -> bool {
         matches!(self, Self::Drift | Self::IntendedOverDrift | Self::Owed | Self::IntendedOrDrift)
     }
@@ -294,8 +295,8 @@ impl ResourceKind {
 }
 
 /// Returns whether a call of `function` with `keywords` makes a plan, applies one or rolls one
-/// back. A stock minion gets no other state run beside such a job, because the two could get each
-/// other's revisions (ADR 139).
+/// back. A stock minion is sent no other state run while it has such a job. Its requests for files
+/// do not name their job, so one run could be served the other's revisions (ADR 139).
 pub fn needs_exact_revisions(function: &str, keywords: &Map) -> bool {
     matches!(function, PLAN | APPLY_PLAN)
         || (function == "state.apply" && keywords.contains_key(HEALTH_KEYWORD))

@@ -13,8 +13,9 @@ pub const RECOMMENDED_MAX_EVENT_SIZE: u64 = 100 * 1024 * 1024;
 /// The recommended `master_alive_interval` of a stock minion in failover mode, in seconds.
 pub const RECOMMENDED_ALIVE_INTERVAL: u64 = 5;
 
-/// The key with which the gateway marks one result of a stock minion's run for a plan or a rollout.
-/// Its value lists the test files with health checks for that run, which Salt cannot make.
+/// The key that the gateway adds to one state's result when a stock minion returns from a plan or a
+/// rollout. Its value lists the test files that have health checks for the run's states. Stock Salt
+/// cannot run those checks.
 pub const STOCK_KEY: &str = "__stock__";
 
 /// Returns whether Salt runs or renders states for a call of `function`.

@@ -618,6 +618,7 @@ impl Scanner<'_> {
             FileType::RegularFile => {
                 check_file_size(path, fingerprint.size).map_err(io::Error::other)?;
 
+                // Test that the file can be opened, but only if it is not readable by everyone.
                 // Opening every file would make each scan much slower.
                 if fingerprint.mode & 0o444 != 0o444 {
                     open(OFlags::NONBLOCK | OFlags::NOCTTY)?;
@@ -651,8 +652,9 @@ enum ExaminedEntry {
     Other,
 }
 
-/// Returns whether `error` lasts until someone changes the entry. A failing disk or a lack of file
-/// descriptors must not take files away from the minions.
+/// Returns whether `error` will persist until someone changes the entry, as a denied permission
+/// does. Only then may the path be left out. A temporary error, such as a lack of file descriptors,
+/// must not take files away from the minions.
 fn is_lasting(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::PermissionDenied)
         || matches!(Errno::from_io_error(error), Some(Errno::LOOP | Errno::NOTDIR))

@@ -69,15 +69,17 @@ impl Merge<'_> {
                 }
             }
 
-            // A path that an earlier layer has left out hides this layer's, as it would in Salt.
+            // Skip a path that an earlier layer has left out. Salt would serve that layer's file,
+            // so this layer's must not take its place.
             for (name, entry) in entries {
                 if !self.modes.left_out.0.contains_key(&join(path, &name)) {
                     by_name.entry(name).or_default().push((layer, entry));
                 }
             }
 
-            // This layer's omissions count too, unless an earlier layer has a file in their place.
-            // A directory does not, because the layers of a directory are merged.
+            // The paths that this layer has left out are left out of the result too, unless an
+            // earlier layer has a file there, which wins anyway. An earlier directory is not
+            // enough, because it would have been merged with this layer's.
             for (left_out, message) in entries_below(&self.layer_modes[layer].left_out.0, path) {
                 self.budget.step()?;
                 let name = left_out[path.len()..].trim_start_matches('/');

@@ -661,7 +661,8 @@ fn check_holders(
 }
 
 /// Replaces the stale sources of `kind` in an environment with those in `reasons`. Does nothing if
-/// the environment is frozen. One that does not exist records only the `missing` sources.
+/// the environment is frozen. If the environment does not exist, only the sources in `missing` are
+/// recorded.
 fn set_stale(
     tx: &mut Transaction<'_>,
     tree: TreeKind,

@@ -24,8 +24,9 @@ use saltern_wire::plan::needs_exact_revisions;
 use saltern_wire::stock::{MinionKind, is_state_run};
 use saltern_wire::{JobId, MinionId, Ordinal};
 
-/// The functions without revisions after which a stock minion requests its pillar, and keeps it.
-/// Unlike that of `saltutil.refresh_pillar`, their request looks like that of a state run.
+/// The functions that make a stock minion request its pillar and keep it, although their jobs pin
+/// no revisions. The gateway cannot tell that request from the one of a state run, as it can for
+/// `saltutil.refresh_pillar`.
 const PILLAR_REFRESHES: [&str; 8] = [
     "grains.append",
     "grains.delkey",
@@ -344,16 +345,17 @@ pub(crate) fn conflicting_run(
     Ok(None)
 }
 
-/// Returns whether a stock minion requests files or pillar for `job`. The check of a rollout names
-/// revisions, but is only a ping there.
+/// Returns whether a stock minion requests files or pillar for `job`. A rollout's `state.check` has
+/// revisions too, but does not count, because a stock minion gets it as `test.ping`.
 fn reads_revisions(job: &Job) -> bool {
     is_state_run(&job.function)
         || PILLAR_REFRESHES.contains(&job.function.as_str())
         || (job.revisions.is_some() && !job.function.starts_with("state."))
 }
 
-/// Returns whether `job` must not run beside `reader`, which would get its files and pillar. The
-/// current ones do no harm to a job that runs no states.
+/// Returns whether `job` must not run on a stock minion at the same time as `reader`, because
+/// `reader` would be served the files and pillar of `job`. The two may overlap if `job` needs no
+/// exact revisions, or if it has the current ones and `reader` runs no states.
 fn excludes(index: &Index, job: &Job, reader: &Job) -> bool {
     let is_current = |own: &Revisions| {
         let current = super::files::current_revisions(index);

@@ -214,7 +214,8 @@ impl RuleKind {
                 builder.step.memory.insert(sender_name(event), Some(time.into()));
             }
 
-            // The record lists the calls that were made. The rule's totals show that one was not.
+            // The reaction's record lists only the calls that were made. Count a skip as well, so
+            // that the rule's totals show that a call was dropped to break a cycle.
             if has_cycle {
                 builder.push(skip(cause_of(id, event), SkipReason::OwnCause))?;
             }

@@ -54,7 +54,8 @@ impl Jobs {
         call: &Invocation,
         targets: &RoaringBitmap,
     ) -> bool {
-        // A plan keeps this argument, and needs a permission for it, only if a revision is staged.
+        // Check the permission without the `staged` argument. A plan keeps that argument, and needs
+        // a permission for it, only if a revision is really staged.
         let without_staged = || {
             let mut call = call.clone();
             call.keywords.shift_remove(STAGED_KEYWORD);

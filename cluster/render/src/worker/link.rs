@@ -44,7 +44,8 @@ impl MasterLink {
         self.request(WorkerRequest::Has(function.into())).is_ok_and(|has| has == true)
     }
 
-    /// Returns the advice with which the master answers instead of `false` if it lacks `function`.
+    /// Returns the master's advice for a template that calls the unavailable `function`, if it has
+    /// any. The master answers `Has` with that text instead of `false`.
     pub(super) fn advice_for_missing_function(&self, function: &str) -> Option<String> {
         self.request(WorkerRequest::Has(function.into())).ok()?.as_str().map(String::from)
     }

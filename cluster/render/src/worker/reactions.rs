@@ -122,8 +122,8 @@ impl ReactionTemplates {
         results.map(|result| result.map_err(|error| shorten(&error.message))).collect()
     }
 
-    /// Logs those `warnings` about the files of `version` whose line has had none in this worker.
-    /// A busy rule would otherwise fill the log.
+    /// Logs the `warnings` about the files of `version`, but at most one for each file and line in
+    /// this worker. A busy rule would otherwise fill the log.
     fn log_once(&self, version: &TreeVersion, warnings: &[saltern_sls::Error]) {
         let Some((tree, _)) = self.trees.peek(version) else { return };
         for warning in warnings {

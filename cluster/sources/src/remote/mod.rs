@@ -113,7 +113,8 @@ impl Remotes {
             published.entry(environment.clone()).or_default();
         }
         if tree == TreeKind::Pillar {
-            // Visit the environments that miss a remote, whose branch or entry may be gone.
+            // Also visit each environment with a missing source. If the remote's branch or its
+            // entry in the configuration is gone, that record must be cleared.
             for (environment, _) in sources.consensus().tables().missing_pillar_sources() {
                 published.entry(environment).or_default();
             }
@@ -151,12 +152,15 @@ impl Remotes {
                 }
             };
 
-            // Neither a follower nor a remote that is away can tell that a missing source is gone.
+            // Recording an empty `stale` also clears the records of missing sources, after which
+            // pillars are rendered without them. A follower's retry must not decide that. Nor may
+            // the record of an `__env__` branch go while a remote is unreachable, because the
+            // branch may still exist.
             let missing = sources.recorded_missing(tree, &environment, KIND);
-            let may_clear = missing
-                .values()
-                .all(|source| !is_retry && (!is_unsure || source.scope == MissingScope::Merged));
-            let should_record = if stale.is_empty() { may_clear } else { !is_retry };
+            let lacks_branch = missing.values().any(|one| one.scope == MissingScope::Selected);
+            let must_stay_missing =
+                (is_retry && !missing.is_empty()) || (is_unsure && lacks_branch);
+            let should_record = if stale.is_empty() { !must_stay_missing } else { !is_retry };
             if should_record {
                 failures.extend(sources.record_stale(tree, &environment, KIND, &stale).await.err());
             }
@@ -173,8 +177,9 @@ impl Remotes {
         failures
     }
 
-    /// Records the refs in `listings` that have never been published as missing, because they are
-    /// published one after another. Fails if a record cannot be committed.
+    /// Records each ref in `listings` that has never been published as a missing source. The
+    /// environments are published one after another, and a pillar must not be rendered without a
+    /// branch that is still waiting. Fails if a record cannot be committed.
     async fn announce_branches(
         &self,
         sources: &Sources,

@@ -124,8 +124,9 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         });
     }
 
-    // The comparison needs an archive whose members are not recorded. An earlier state may still
-    // make its download possible, for example by installing curl.
+    // If the archive's members are not recorded yet, the comparison has to download it. A failure
+    // counts only as a missing prerequisite, because an earlier state may still fix it, for example
+    // by installing curl.
     if extraction.origin.is_remote()
         && extraction.needs_download(host)?
         && let Err(FunctionError::Failed(problem)) = extraction.origin.download(host)

@@ -284,7 +284,8 @@ fn parse_entry(name: &str, config: &Value) -> Result<BeaconConfig, String> {
 }
 
 /// Removes the options that Salt's version of the beacon `name` would not read from its `config`,
-/// and returns their names. A misspelt safeguard stays.
+/// and returns their names. An option such as a misspelt `enabled: False` is kept, so that the
+/// beacon is refused instead of running.
 pub fn drop_unread_options(name: &str, config: &mut Value) -> Vec<String> {
     let items = config.as_array().filter(|items| items.iter().all(Value::is_object));
     let mut given: Map =

@@ -104,8 +104,9 @@ impl Options {
     }
 }
 
-/// Removes from `value` the option of an item that `error` of [`Options::finish`] calls unknown.
-/// Returns the option's name, or `None` if the error is about something else.
+/// Removes from `value` the option that `error`, a message from [`Options::finish`], reports as
+/// unknown. Only options of a watched item, such as a file or a service, are removed. Returns the
+/// option's name, or `None` if the error is about something else.
 pub(super) fn remove_unknown(value: &mut Value, error: &str) -> Option<String> {
     if let Some(list) = value.as_array_mut() {
         return list.iter_mut().find_map(|item| remove_unknown(item, error));

@@ -57,7 +57,8 @@ pub(super) fn prepend(host: &Host, args: &Args) -> CheckResult {
     Ok(with_encoding_warning(outcome, args, &addition))
 }
 
-/// Adds a warning to `outcome` if `encoding` gives `addition` other bytes than Salt would write.
+/// Adds a warning to `outcome` if the argument `encoding` makes the bytes of `addition` differ from
+/// UTF-8, which Salt 3006 would write.
 fn with_encoding_warning(outcome: CheckOutcome, args: &Args, addition: &str) -> CheckOutcome {
     let differs = args.non_empty("encoding").is_some()
         && text::encode(args, addition).is_ok_and(|bytes| bytes != addition.as_bytes());

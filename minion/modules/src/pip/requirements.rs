@@ -184,7 +184,7 @@ impl InstallRequest {
         host: &Host,
         command: Program,
     ) -> Result<(Program, TempDir), FunctionError> {
-        // As in Salt, these matter only once pip has something to do.
+        // As in Salt, a removed option is an error only if pip has to install something.
         for name in removed_arguments(&self.args) {
             self.args.reject_keyword(name, "pip no longer has that option, so remove it")?;
         }

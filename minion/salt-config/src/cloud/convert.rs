@@ -165,7 +165,7 @@ impl CloudConversion {
     }
 
     fn report(&mut self, key: &str, class: Class, consequence: String, file: Option<&Path>) {
-        // The key of a provider or a profile has the form `KIND NAME`, which a part may follow.
+        // The key of a provider or a profile has the form `KIND NAME` or `KIND NAME:PART`.
         let name = key.split(':').next().and_then(|subject| subject.rsplit(' ').next());
         let text = file.and_then(|file| read_text(file).ok()).unwrap_or_default();
         let line = text.lines().position(|line| line.split(':').next() == name);

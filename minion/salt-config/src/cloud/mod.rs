@@ -234,7 +234,8 @@ impl Definitions {
             }
         }
 
-        // Of a name that is defined twice, one definition alone may not be what Salt uses.
+        // If a name is defined twice, drop its first definition too. On its own, it may differ from
+        // what Salt uses.
         definitions.by_name.retain(|name, _| !invalid.contains(name));
         definitions
     }

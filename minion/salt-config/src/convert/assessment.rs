@@ -1,14 +1,15 @@
 //! Decides which findings of a conversion count against the hosts in `saltern assess`.
 //!
-//! A lost key does so if it changes states or pillar in a way that a rendering need not show. All
-//! other findings are about the installation.
+//! An unsupported key counts against every host if it affects states or pillar, because rendering
+//! the tree may not reveal the difference. All other findings are reported for the installation.
 
 use super::Conversion;
 use saltern_config_loader::salt::Role;
 use saltern_wire::master_options;
 use saltern_wire::migration::{FindingKind, ServedTrees};
 
-/// The keys that decide the states or the pillar in either role, besides the cluster's options.
+/// The keys of a master or a minion that affect states or pillar, in addition to those in
+/// [`master_options::names`].
 const FOR_RENDERING: &str = "
     decrypt_pillar exclude_ext_pillar ext_pillar file_roots git_pillar gitfs_remotes master_tops
     master_tops_first pillar_opts pillar_roots use_yamlloader_old";

@@ -39,8 +39,8 @@ const RESTRICTIONS: &str = "
     grains_blacklist lock_saltenv max_minions mine_get publisher_acl_blacklist renderer_blacklist
     renderer_whitelist sudo_acl sudo_user user whitelist_modules whitelist_state_modules";
 
-/// The keys whose entries do not depend on each other, so that a refused one is left out alone. A
-/// restriction must not be among them, because a part of it could allow more than the whole.
+/// The keys whose entries are independent, so that an invalid entry can be left out and the others
+/// kept. Never add a key that restricts access: without one of its entries, it could allow more.
 const DIVISIBLE: [&str; 8] = [
     "ext_pillar",
     "file_roots",
@@ -52,7 +52,7 @@ const DIVISIBLE: [&str; 8] = [
     "pillar_roots",
 ];
 
-/// The keys whose loss cannot change the result of a call or a state run unnoticed.
+/// The keys that can be unsupported without silently changing the result of a call or a state run.
 const APART_FROM_RUNS: [&str; 6] =
     ["beacons", "engines", "mine_functions", "nodegroups", "reactor", "schedule"];
 
@@ -155,7 +155,8 @@ impl Conversion {
             | Class::Unsupported => None,
         };
 
-        // The only finding without a file is about the release, which an assessment names itself.
+        // Skip the finding about Salt's release, which is the only one without a file. An
+        // assessment reports the release itself.
         self.findings.iter().filter(|finding| finding.file.is_some()).filter_map(assess).collect()
     }
 
@@ -184,7 +185,7 @@ impl Finding {
         self.class == Class::Unsupported && !APART_FROM_RUNS.contains(&key)
     }
 
-    /// Returns this finding as one of an assessment.
+    /// Converts this finding to a finding of `saltern assess` with the given `kind`.
     pub fn in_assessment(&self, kind: FindingKind) -> migration::Finding {
         let file = self.file.clone().unwrap_or_default().display().to_string();
         migration::Finding { kind, file, line: self.line.unwrap_or(1), message: self.to_string() }
@@ -352,7 +353,8 @@ impl<'a> Converter<'a> {
         self.findings.push(Finding::about(self.salt, key, class, consequence.into()));
     }
 
-    /// Records one of several findings about `key`, at a `line` of a `file` that it leads to.
+    /// Records a finding about `key` at `line` of `file`, such as a reaction file that the key
+    /// names. A key can have several such findings.
     pub fn report_at(
         &mut self,
         key: &str,
@@ -444,7 +446,8 @@ impl<'a> Converter<'a> {
         let keys = self.accepted_keys();
         let mut findings = self.findings;
 
-        // A key must not count as converted without a word about the parts that were not.
+        // If a part of a converted key has a problem, such as `nodegroups:web`, say so in the
+        // finding about the whole key.
         let incomplete: Vec<String> = (findings.iter())
             .filter(|finding| finding.class >= Class::Unchecked)
             .filter_map(|finding| Some(finding.key.split_once(':')?.0.to_owned()))
@@ -467,7 +470,8 @@ impl<'a> Converter<'a> {
         Conversion { keys, findings, security_warnings }
     }
 
-    /// Sets `salt_compatibility` for the release of Salt, if that was asked for.
+    /// Sets `salt_compatibility` to match the release of Salt. Does nothing if the key is already
+    /// set, or if [`SaltConfig::set_version`] was not called.
     fn add_compatibility(&mut self) {
         const KEY: &str = "salt_compatibility";
 
@@ -525,7 +529,8 @@ impl<'a> Converter<'a> {
 }
 
 impl Entry {
-    /// Returns an entry for each part of one of the [`DIVISIBLE`] keys, and otherwise this entry.
+    /// Splits the entry of a [`DIVISIBLE`] key into one entry for each of its items or keys.
+    /// Returns any other entry unchanged.
     fn divide(self) -> Vec<Self> {
         let section = DIVISIBLE.into_iter().find(|key| self.section.is_none() && self.name == *key);
         let is_item = self.value.is_array();

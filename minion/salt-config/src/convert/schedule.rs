@@ -53,8 +53,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Removes and reports the `fields` for which the whole schedule `name` would be refused,
-    /// although they change neither what it runs nor when.
+    /// Removes and reports the `fields` that Saltern does not support and that affect neither what
+    /// the schedule `name` runs nor when. Saltern would otherwise refuse the whole schedule.
     fn remove_unused_fields(&mut self, name: &str, fields: &mut Map) {
         let is_master = self.salt.role == Role::Master;
         for (key, value) in fields.clone() {

@@ -1,5 +1,5 @@
 //! Renders each file that a host uses with both Saltern and stock Salt, and reports the first
-//! difference in each. The state tree is rendered with Saltern's pillar on both sides, and the
+//! difference in each. Both render the state tree with the pillar that Saltern has computed. The
 //! pillar files are compared separately.
 //!
 //! Findings never show a value from a pillar file, nor the content of a managed file.
@@ -19,10 +19,12 @@ use saltern_wire::{Map, Value};
 use std::io;
 use std::sync::Arc;
 
-/// The options that Salt's process sets for itself. Saltern renders with the same values.
+/// The `opts` whose values the stock Salt process chooses itself. Saltern copies these values, so
+/// that a template which prints one does not count as a difference.
 const OPTIONS_OF_PROCESS: [&str; 4] = ["cachedir", "config_dir", "file_client", "local"];
 
-/// The state tree or a pass over the pillar tree, served to stock Salt.
+/// The files that stock Salt can read during a comparison: the state tree, or the files of one
+/// pillar pass.
 struct ServedTree<'a> {
     subject: &'a Subject<'a>,
     tree: Arc<dyn Tree>,
@@ -226,8 +228,9 @@ impl<'a> Comparison<'a> {
                 findings.add(Mismatch, prefix, &location, message);
             }
 
-            // A pillar file is rendered here without the `defaults` of its include, and may be a
-            // library of macros. Its real errors have been reported already.
+            // Ignore errors in pillar files. Here such a file is rendered without the `defaults` of
+            // its `include`, and it may be only a library of macros. Rendering the whole pillar has
+            // already reported the real errors.
             (Err(_), _) | (_, Err(_)) if *prefix == PILLAR_TREE => {}
             (Ok(_), Err(error)) => {
                 let message =

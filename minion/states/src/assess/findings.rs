@@ -28,7 +28,8 @@ impl Findings {
         Self { all: BTreeSet::new(), environment: names_environments.then(|| BASE.to_owned()) }
     }
 
-    /// Attributes the locations that follow to `environment`, unless they name their own.
+    /// Sets the environment for the findings that are added from now on. A location that names its
+    /// own environment keeps it.
     pub(super) fn enter(&mut self, environment: &str) {
         if let Some(current) = &mut self.environment {
             environment.clone_into(current);
@@ -61,12 +62,16 @@ impl Findings {
         self.all.insert(Finding { kind, file, line: location.line, message });
     }
 
-    /// Records findings whose paths are complete.
+    /// Records `findings` as they are, without adding a tree or an environment to their paths.
     pub(super) fn extend(&mut self, findings: impl IntoIterator<Item = Finding>) {
         self.all.extend(findings);
     }
 
-    /// Records those of the `refusals` of an earlier pass whose lines are undecided in this one.
+    /// Records each of `refusals` whose file and line have an `Unknown` finding, and drops the
+    /// rest.
+    ///
+    /// `refusals` come from rendering the host without the bridge. They still apply where rendering
+    /// with the bridge gave no answer.
     pub(super) fn settle(&mut self, mut refusals: Vec<Finding>) {
         let open = self.of_kind(FindingKind::Unknown);
         refusals.retain(|one| {
@@ -92,8 +97,8 @@ impl Findings {
         self.all.iter().any(|finding| finding.line == location.line && finding.file == file)
     }
 
-    /// Returns the findings, most severe first. Where a line is known to fail only in Saltern, the
-    /// earlier guesses about it are left out.
+    /// Returns the findings, most severe first. If a line has a finding with the verdict `No`, its
+    /// `Unknown` and `Warning` findings are left out.
     pub(super) fn into_list(self) -> Vec<Finding> {
         let decided = self.all.iter().filter(|finding| finding.kind.verdict() == Verdict::No);
         let decided: BTreeSet<_> = decided.map(|finding| (&finding.file, finding.line)).collect();

@@ -1,5 +1,6 @@
-//! Finds out which files of a state tree are no states, which of them masters would not publish,
-//! and which of them a host reads.
+//! Classifies the files of a state tree. [`Layout`] knows which files are reactions or pillar
+//! files, and which files masters would not publish. [`TrackedTree`] records which files a host
+//! reads.
 
 use parking_lot::Mutex;
 use saltern_repository::roots::{FindingKind as RootProblem, Roots};
@@ -12,7 +13,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What the configuration and the masters' checks say about the files in the roots.
+/// The files in the roots that are not state files, and the problems that a master would find when
+/// it publishes the roots.
 #[derive(Default)]
 pub struct Layout {
     /// The globs for the reaction files and the pillar files within the state tree.
@@ -21,8 +23,8 @@ pub struct Layout {
     pub(super) refusals: Vec<Finding>,
     /// The reasons why masters would not publish the reactor tree.
     pub(super) reactor_refusals: Vec<Finding>,
-    /// The files and directories of the state tree that only Salt serves, or only masters. Each
-    /// has the reason.
+    /// The paths in the state tree that Salt serves and Saltern's masters do not, or the reverse,
+    /// each with a message that says why.
     pub(super) served_differently: Vec<(PathBuf, String)>,
     /// The files that masters publish with a warning.
     pub(super) broken: Vec<Finding>,
@@ -32,7 +34,7 @@ pub struct Layout {
 pub(super) struct TrackedTree {
     tree: Arc<dyn Tree>,
     read: Mutex<BTreeSet<(String, String)>>,
-    /// The listings so far, by environment. Each `file.recurse` needs one.
+    /// The cached results of `list`, by environment. Each `file.recurse` state lists the tree.
     listings: Mutex<BTreeMap<String, Vec<String>>>,
 }
 

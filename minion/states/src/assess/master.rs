@@ -1,5 +1,5 @@
-//! Stands in for a master while it renders a pillar: templates get the functions of a master, with
-//! their limits.
+//! Imitates a master for the rendering of a pillar. Templates can call the same functions as on a
+//! real master, with the same restrictions.
 //!
 //! The mine is empty, runners are not called, and encrypted values become a placeholder.
 
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// The functions that a master gives to the pillar templates of one minion.
 pub(super) struct MasterHost {
-    /// The functions of this machine, which takes the place of the master's.
+    /// The execution functions of this machine, which stands in for the master's host.
     pub machine: Arc<OfflineHost>,
     /// Whether the master has `pillar_host_access`.
     pub host_access: bool,
@@ -32,7 +32,8 @@ pub(super) struct MasterHost {
 }
 
 impl MasterHost {
-    /// Sends `request` to stock Salt. Fails with `Offline`, because a real master may succeed.
+    /// Sends `request` to stock Salt. Every error has the kind `Offline`, because the same request
+    /// may succeed on a real master.
     pub(super) fn ask_salt(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, Error> {
         let offline = |reason: String| Error::new(ErrorKind::Offline, reason);
         let salt = self.salt.as_ref();
@@ -94,7 +95,8 @@ impl Host for MasterHost {
             _ if !self.host_access => Err(Error::other(master_calls::NO_HOST_ACCESS)),
             function => {
                 if function.starts_with("cmd.") {
-                    // Masters have a user of their own, which no tree for Salt names.
+                    // `runas` may name only the master's own user. A tree that was written for Salt
+                    // does not name that user, so refuse every `runas`.
                     master_calls::check_command(&call, |_| false)?;
                 }
                 self.machine.call(call)
@@ -111,7 +113,8 @@ impl Host for MasterHost {
         Some(response.map_err(|error| RendererFailure(error.message)))
     }
 
-    /// Refuses the entries of `salt_options`. With host access, the renderer has them already.
+    /// Returns an error if `name` is in `salt_options`, which templates may read only with
+    /// `pillar_host_access`. With that setting, they find the option in `opts` instead.
     fn master_option(&self, name: &str) -> Option<Result<Value, Error>> {
         to_json(&self.minion.options).get(name).map(|_| Err(master_calls::hidden_option(name)))
     }

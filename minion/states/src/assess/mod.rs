@@ -1,6 +1,10 @@
 //! Assesses whether each host of a Salt installation will behave as it does under Salt.
 //!
-//! Each host goes through these passes, whose findings decide its verdict:
+//! The result for a host is a list of *findings*, each about one file and line. The most severe
+//! finding decides the host's *verdict*. The *bridge* is the feature that passes functions which
+//! are not built in to an installed stock Salt.
+//!
+//! Each host goes through these steps:
 //!
 //! 1. Render its pillar as a master would, compile its highstate without the bridge, and check each
 //!    state with the code that checks it in a real run.
@@ -9,8 +13,8 @@
 //! 4. Check that no output depends on a grain that differs from Salt's.
 //! 5. If stock Salt may be used, render the same files with it, and compare the results.
 //!
-//! The remaining SLS files are then rendered on their own, and all files are scanned for branches
-//! that no host has reached. Those findings count for no verdict.
+//! The SLS files that no host uses are then rendered one by one, and all files are scanned for
+//! problems in branches that no host has reached. Those findings affect no host's verdict.
 //!
 //! No state runs. The functions that templates call run on this machine, not on the assessed host.
 
@@ -57,12 +61,13 @@ use std::sync::Arc;
 use subject::Subject;
 use unused::OtherFindings;
 
-/// What the hosts of an assessment share.
+/// The inputs that are the same for all assessed hosts: the trees, the configuration and stock
+/// Salt.
 pub struct Site<'a> {
-    /// The roots, the options and the findings of the configuration.
+    /// The roots and options from Salt's configuration, and the findings from converting it.
     pub served: &'a ServedTrees,
-    /// Whether the trees are those of a whole installation. Otherwise they have the content of only
-    /// one environment, both under its name and as `base`.
+    /// Whether a whole installation is assessed (`--salt-config`), with all of its environments.
+    /// Otherwise the trees hold one environment, which is visible under its own name and as `base`.
     pub is_whole: bool,
     /// Whether masters serve the files and render the pillar.
     pub has_masters: bool,
@@ -70,7 +75,7 @@ pub struct Site<'a> {
     pub version: SaltVersion,
     /// The state tree.
     pub files: Arc<dyn Tree>,
-    /// The files in the roots that are no states, or that masters do not publish.
+    /// The files in the roots that are not state files, or that masters would not publish.
     pub layout: Layout,
     /// The only environment to select from the top file, if one is named.
     pub environment: Option<&'a str>,
@@ -94,11 +99,13 @@ pub struct Site<'a> {
 /// The type of [`Site::new_engine`].
 pub type NewEngine<'a> = dyn Fn(&MinionId, Map, bool) -> Box<dyn HostEngine> + 'a;
 
-/// One pass over the pillar tree, with its own top files.
+/// One rendering of a part of the pillar tree, with its own top files. As in Salt, there is one
+/// pass for `pillar_roots` and one for each repository of `git_pillar`.
 pub struct PillarPass {
     /// The files that the pass sees.
     pub tree: Arc<dyn Tree>,
-    /// Whether this is the pass over `pillar_roots`, whose templates see the earlier data.
+    /// Whether this is the pass over `pillar_roots`. Only its templates see the pillar data of
+    /// earlier passes.
     pub is_local: bool,
 }
 
@@ -106,9 +113,9 @@ pub struct PillarPass {
 pub struct SaltProcesses {
     /// The process that renders the state tree for comparisons.
     pub for_states: RefCell<Bridge>,
-    /// The process that does so for each pass over the pillar.
+    /// The processes that render pillar files for comparisons, one for each [`PillarPass`].
     pub for_pillar: Vec<RefCell<Bridge>>,
-    /// The process behind the bridge of the masters.
+    /// The process that runs the Python code that a master would run, such as external pillars.
     pub for_master: Arc<Mutex<Bridge>>,
 }
 
@@ -120,7 +127,8 @@ pub trait HostEngine {
     fn functions(&self) -> Arc<dyn Host>;
     /// Returns whether the execution function `function` is built in.
     fn is_built_in(&self, function: &str) -> bool;
-    /// Makes functions and checks use the data of `renderer`.
+    /// Makes execution functions and state checks read the grains, pillar and options of
+    /// `renderer`.
     fn use_renderer(&self, renderer: &Renderer);
     /// Adds the custom modules of `environment`. Fails if they cannot be read.
     fn load_python(&self, environment: &str) -> io::Result<()>;
@@ -135,7 +143,7 @@ pub trait HostEngine {
 pub struct StateCheck {
     /// The reasons why the state needs the bridge, or fails only in Saltern.
     pub obstacles: Vec<Error>,
-    /// The mistakes that Salt ignores too, or for which it fails the state too.
+    /// The mistakes that Salt treats in the same way: both ignore them, or both fail the state.
     pub mistakes: Vec<Error>,
     /// The errors for the files and pillar keys that the state needs, and that do not exist.
     pub missing_inputs: Vec<Error>,
@@ -154,8 +162,8 @@ struct Assessor<'a> {
     same_as_salt: usize,
 }
 
-/// Assesses the `minions` of `site`, each of which comes with the grains that it has in Salt,
-/// unless it did not return them.
+/// Assesses the `minions` of `site`. The map holds the grains that each minion has in Salt, by its
+/// id, or `None` if the minion did not return its grains.
 ///
 /// Fails if a tree cannot be listed or stock Salt does not start.
 pub fn assess(site: &Site<'_>, minions: &BTreeMap<String, Option<Map>>) -> io::Result<Assessment> {
@@ -193,8 +201,8 @@ pub fn assess(site: &Site<'_>, minions: &BTreeMap<String, Option<Map>>) -> io::R
         assessor.assess_rest(&id, given)?;
     }
 
-    // Salt does nothing either on a host without states. But if all hosts are such, they are
-    // probably not the real ones.
+    // A host that the top file does not match is only a warning, because Salt applies nothing to it
+    // either. But if no host matches, the assessed hosts are probably not the real ones.
     let are_all_unmatched = results.iter().all(|(_, _, is_unmatched, _)| *is_unmatched);
     for (id, states, is_unmatched, mut findings) in results {
         findings.extend(is_unmatched.then(|| site.unmatched_finding(are_all_unmatched)));
@@ -223,7 +231,8 @@ impl Assessor<'_> {
         self.complete_salt_grains(&mut subject)?;
         let (mut rendered, mut findings) = render(&subject)?;
 
-        // With the bridge, the rendering gets past the places that need it.
+        // Without the bridge, rendering stops at the first function that is not built in. Render
+        // again with the bridge, to check the rest of such files.
         let needs = findings.of_kind(FindingKind::Bridge);
         if site.salt.is_some() && !needs.is_empty() {
             let refusals = findings.of_kind(FindingKind::Refused);
@@ -251,8 +260,8 @@ impl Assessor<'_> {
         Ok((rendered, findings))
     }
 
-    /// Adds the grains that stock Salt finds on this machine to those that are given, if the
-    /// assessment may use it. Fails if it does not start.
+    /// Fills the gaps in `subject.salt_grains` with the grains that stock Salt finds on this
+    /// machine. Does nothing if the assessment may not use Salt. Fails if Salt does not start.
     fn complete_salt_grains(&mut self, subject: &mut Subject<'_>) -> io::Result<()> {
         if self.core_grains.is_none()
             && let Some(response) = compare::ask_salt(subject, &Request::CoreGrains)
@@ -293,7 +302,8 @@ impl Assessor<'_> {
             pass.render_alone(environment, sls);
         }
 
-        // The host takes the place of the `orchestration_minion`, whose grains masters use.
+        // Masters render orchestrations with the grains of the minion in the setting
+        // `orchestration_minion`. Use the grains of this host instead.
         let master_id: MinionId = MASTER_ID.parse().map_err(io::Error::other)?;
         let subject = Subject::new(self.site, &master_id, given, /* has_bridge */ false)?;
         if !orchestrations.is_empty() {
@@ -330,7 +340,8 @@ impl Assessor<'_> {
         let mut unused = other.unused.into_list();
         unused.retain(|finding| !places.contains(&(&finding.file, finding.line)));
 
-        // The masters' check has decided about a broken file.
+        // For a file in `layout.broken` the problem is known, so report that problem instead of
+        // `Unknown`.
         let is_broken = |file: &str| site.layout.broken.iter().any(|broken| broken.file == file);
         unused.retain(|finding| finding.kind != FindingKind::Unknown || !is_broken(&finding.file));
         for broken in &site.layout.broken {

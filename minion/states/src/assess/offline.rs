@@ -24,7 +24,8 @@ pub struct OfflineHost {
     pub(super) observations: Mutex<Observations>,
 }
 
-/// What templates have asked an [`OfflineHost`] for.
+/// A record of the calls that templates have made to an [`OfflineHost`]. It shows whether a
+/// rendering on the real host could have another result.
 #[derive(Clone, Default)]
 pub(super) struct Observations {
     /// The functions that are not available. A template may have called them, or only tested for
@@ -54,7 +55,7 @@ impl OfflineHost {
         Self { checks_mine, ..self }
     }
 
-    /// Returns what templates have asked for so far.
+    /// Returns a copy of the observations so far.
     pub(super) fn observed(&self) -> Observations {
         self.observations.lock().clone()
     }

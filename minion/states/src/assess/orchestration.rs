@@ -36,7 +36,9 @@ pub(super) fn is_salt_state(function: &str) -> bool {
         .is_some_and(|(module, name)| module == MODULE && salt_states::parameters_of(name).is_ok())
 }
 
-/// Reports a state of an orchestration for which Salt would use the host of its master.
+/// Reports `state` of an orchestration if it needs the setting `orchestration_minion`. Salt runs
+/// states such as `cmd.run`, conditions and slots on its master's host, but Saltern's masters pass
+/// them to a minion.
 pub(super) fn report_delegation(state: &State, findings: &mut Findings) {
     let has_conditions = CONDITIONS.iter().any(|name| !state.list(name).is_empty());
     let runs_on_masters = [MODULE, "test"].contains(&state.module.as_str());

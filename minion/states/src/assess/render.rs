@@ -1,8 +1,9 @@
 //! The assessment pass that renders the pillar of one host, compiles its highstate, and checks
 //! every state.
 //!
-//! An error that stops the run refuses the host, unless it may come from data that the assessment
-//! lacks. An error of one state does so only if Salt would run that state.
+//! An error that stops the whole run is reported as `Refused`. It is `Unknown` instead if its cause
+//! may be data that the assessment lacks, such as an external pillar. An error in one state is
+//! `Refused` only if the state would work in Salt, and is otherwise a `Warning`.
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::offline::is_pillar_target_refusal;
@@ -23,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-/// What has been rendered for a host.
+/// The pillar and the states that were rendered for one host.
 pub(super) struct Rendered {
     /// The host with its pillar.
     pub minion: Minion,
@@ -39,7 +40,8 @@ pub(super) struct RenderPass<'a> {
     pub subject: &'a Subject<'a>,
     pub findings: &'a mut Findings,
     pub rendered: Rendered,
-    /// Whether a part of the files, the pillar or the grains is missing, which may cause any error.
+    /// Whether the assessment lacks some of the host's files, pillar or grains. Any error may then
+    /// be caused by the missing data, and not occur on the real host.
     pub lacks_data: bool,
 }
 
@@ -97,7 +99,10 @@ impl<'a> RenderPass<'a> {
     }
 
     /// Reports an `error` that has ended the rendering of an SLS or of the pillar, and returns the
-    /// kind that decides the verdict. `failure` is the kind for an ordinary error.
+    /// kind of the most severe finding that it adds. `failure` is passed to [`Subject::report`].
+    ///
+    /// An error that the bridge would solve also adds an `Unknown` finding, because the rest of the
+    /// file was not checked.
     pub(super) fn report_stop(
         &mut self,
         tree: &str,
@@ -177,7 +182,8 @@ impl<'a> RenderPass<'a> {
         }
     }
 
-    /// Renders the pillar, and returns whether a run might get past it.
+    /// Renders the pillar. Returns `false` if it is certain to fail on the real host too, so that
+    /// no state would run.
     fn render_pillar(&mut self) -> bool {
         let subject = self.subject;
         let served = subject.site.served;
@@ -279,8 +285,9 @@ impl<'a> RenderPass<'a> {
             Err(errors) => errors,
         };
 
-        // Render each SLS separately, to check the states of the intact ones, and to see whether
-        // the others have relied on a guess.
+        // The highstate does not compile, so render each SLS separately. This checks the states of
+        // the valid ones, and shows which errors follow a call that the real host may answer
+        // differently.
         let mut doubtful = Vec::new();
         self.rendered.sls = High::reachable_sls(renderer, selected).0;
         for (environment, sls) in self.rendered.sls.clone() {
@@ -299,7 +306,8 @@ impl<'a> RenderPass<'a> {
         }
     }
 
-    /// Compiles the SLS that the host applies at each start, unless its highstate has them all.
+    /// Compiles and checks the SLS that the host applies at each start (`startup_states`). Does
+    /// nothing if its highstate includes all of them.
     fn render_startup_states(&mut self, renderer: &Renderer) {
         let site = self.subject.site;
         let environment = site.environment.unwrap_or(BASE);
@@ -330,12 +338,14 @@ impl<'a> RenderPass<'a> {
         let guesses = self.guesses();
         let Err(error) = template.render(renderer) else { return };
 
-        // An error of the kind `Other` may be a limit of Saltern, so Salt has to decide. If it
-        // renders the template, the comparison replaces the warning.
+        // An error of the kind `Other` may mean that Saltern lacks a feature of Jinja, so only
+        // stock Salt can tell whether the template is broken. If Salt is used and renders the
+        // template, the comparison adds a `Mismatch`, which replaces the warning.
         let may_be_limit =
             !is_compared && error.kind == ErrorKind::Other && !template.has_syntax_error();
 
-        // The real rendering has other answers, but needs nothing that the text does not name.
+        // The error may not occur on the real host, which has other data. Do not report it. Search
+        // the template's text for functions and filters that are not built in instead.
         let is_doubtful =
             self.lacks_data || self.guesses() > guesses || error.kind == ErrorKind::Offline;
         if is_doubtful
@@ -382,7 +392,8 @@ impl<'a> RenderPass<'a> {
         }
     }
 
-    /// Reports at `location` if masters and Salt serve different content at or below `path`.
+    /// Adds a finding at `location` if Saltern's masters and Salt serve different files at or below
+    /// `path`.
     fn check_is_served(&mut self, path: &str, location: &SourceLocation) {
         for (different, reason) in &self.subject.site.layout.served_differently {
             if Path::new(path).starts_with(different) || different.starts_with(path) {
@@ -391,14 +402,16 @@ impl<'a> RenderPass<'a> {
         }
     }
 
-    /// Returns the number of answers to state templates that the real host may give differently.
+    /// Returns how many calls in state templates have so far got a result that may differ on the
+    /// real host, because it came from this machine or was a placeholder.
     fn guesses(&self) -> usize {
         let observed = self.subject.host.observed();
         observed.local_answers + observed.placeholders
     }
 
-    /// Returns the kind of an `error` that stops the run. `has_guessed` is whether its file has got
-    /// an answer that the real host may give differently.
+    /// Returns the kind of finding for an `error` that stops the run: `Unknown` if missing or
+    /// guessed data may have caused it, and otherwise `Refused`. `has_guessed` is whether the
+    /// failing file has made a call that [`Self::guesses`] counts.
     fn kind_of_stop(&self, error: &Error, has_guessed: bool) -> FindingKind {
         let misses_value = matches!(error.kind, ErrorKind::Undefined | ErrorKind::MissingPillarKey);
         let has_placeholders = self.subject.pillar_host.observed().placeholders > 0;

@@ -1,4 +1,5 @@
-//! Finds the states that the chosen release of Salt fails, and that succeed here.
+//! Finds the states that fail in the release of Salt that `salt_compatibility` names, but succeed
+//! in Saltern.
 //!
 //! Such a state and its dependents may change a host that Salt has left alone. Runs therefore warn
 //! about it, and an assessment counts it against the host.

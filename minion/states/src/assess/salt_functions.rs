@@ -8,7 +8,7 @@ pub(super) const RELEASES: [u64; 3] = [3006, 3007, 3008];
 
 const LIST: &str = include_str!("salt_functions.txt");
 
-/// The two kinds of functions, whose names are independent of each other.
+/// The kind of a Salt function. A name such as `cmd.run` can exist in both kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FunctionKind {
     Execution,

@@ -1,4 +1,5 @@
-//! The host that is being assessed: its data, its renderers, and what an error means for it.
+//! The host that is being assessed. This module renders its pillar, creates its renderers, and
+//! turns rendering errors into findings.
 
 use super::findings::{Findings, PILLAR_TREE};
 use super::layout::TrackedTree;
@@ -17,7 +18,10 @@ use serde_json::json;
 use std::io;
 use std::sync::Arc;
 
-/// One host, either with or without the bridge. A thread can use only its newest subject.
+/// One assessed host, either with or without the bridge.
+///
+/// Creating a subject makes its engine the current one of the thread, so earlier subjects of that
+/// thread must no longer be used.
 pub(super) struct Subject<'a> {
     pub site: &'a Site<'a>,
     pub engine: Box<dyn HostEngine>,
@@ -95,13 +99,14 @@ impl<'a> Subject<'a> {
             master,
         };
 
-        // Without a renderer, the engine would render the pillar itself, and run its commands. The
-        // renderer also decides the grains about Salt's version.
+        // Give the engine a renderer now. Otherwise it would render the pillar itself, and run the
+        // commands in it. The renderer also sets the grains about Salt's version.
         subject.minion.grains = subject.renderer(&subject.minion).minion_for_copy().grains;
         Ok(subject)
     }
 
-    /// Returns a new renderer of the state tree for `minion`, whose data functions now see too.
+    /// Returns a new renderer of the state tree for `minion`. From now on, the engine's execution
+    /// functions also see the grains and the pillar of `minion`.
     pub(super) fn renderer(&self, minion: &Minion) -> Renderer {
         let renderer = Renderer::new(self.files.clone(), self.host.clone(), minion);
         self.engine.use_renderer(&renderer);
@@ -158,7 +163,8 @@ impl<'a> Subject<'a> {
         Ok((pillar, warnings))
     }
 
-    /// Sends the `request` that reads `source` for `minion` to the master's stock Salt.
+    /// Asks the master's stock Salt for the data that `source`, an `ext_pillar` or `master_tops`
+    /// module, has for `minion`. Fails with `Offline`, at the line that configures `source`.
     pub(super) fn read_source(
         &self,
         source: &ExternalSource,
@@ -190,7 +196,8 @@ impl<'a> Subject<'a> {
             return Some(RELEASES.into());
         }
 
-        // A function that a later release has dropped lives on in an extension.
+        // A function counts as available if it is in the host's release or an earlier one.
+        // Functions that Salt has dropped are still available as Salt extensions.
         let releases = salt_functions::releases_with(kind, function);
         let own = grains::salt_release(&self.salt_grains).unwrap_or(u64::MAX).max(RELEASES[0]);
         if releases.first().is_some_and(|first| *first <= own) {
@@ -203,8 +210,9 @@ impl<'a> Subject<'a> {
 
     /// Records `error` as a finding, and returns the kind that it got.
     ///
-    /// `failure` is the kind for something that fails in Salt too. `named` are functions that the
-    /// error may be about, besides those that templates have missed.
+    /// `failure` is the kind for an ordinary error, such as a syntax error or a function that Salt
+    /// lacks too. If `error` says that a function is not built in, that function is looked for in
+    /// `named`, and among the functions that templates have asked for and not found.
     pub(super) fn report(
         &self,
         findings: &mut Findings,
@@ -231,7 +239,8 @@ impl<'a> Subject<'a> {
         kind
     }
 
-    /// Decides whether the bridge really provides the feature that `error` misses.
+    /// Returns the kind and the message of the finding for an `error` which says that a feature is
+    /// not built in. The kind is `Bridge` only if the bridge can provide that feature.
     fn judge_missing_feature(
         &self,
         tree: &str,

@@ -63,7 +63,8 @@ pub(super) fn scan_files_of_host(subject: &Subject<'_>, findings: &mut Findings)
             }
         }
 
-        // A template has computed the names that remain, so their location is unknown.
+        // A function that no finding mentions yet had its name computed by a template. Its location
+        // is unknown, so report it at the top file.
         findings.enter(BASE);
         for function in missing {
             if !findings.mention(&format!("'{function}'")) {
@@ -181,7 +182,8 @@ fn scan_file(
         for used in tag.uses() {
             let location = at(used.line);
             if host.has_function(used.name) {
-                // Only an installation says whether its masters will have the setting.
+                // Only `--salt-config` tells whether the masters will have `pillar_host_access`,
+                // and only the rendering of the pillar checks that.
                 let is_unchecked = is_orchestration || (is_on_masters && !subject.site.is_whole);
                 if is_unchecked && pillar::HOST_FUNCTIONS.contains(&used.name) {
                     let message =

@@ -1,4 +1,4 @@
-//! Assesses what no highstate includes: the remaining SLS files, and the orchestrations.
+//! Assesses the files that are in no host's highstate: unused SLS files and orchestrations.
 //!
 //! Each SLS is rendered on its own, for one of the hosts. A real use may pass pillar data to it, so
 //! an error here proves nothing.
@@ -27,7 +27,7 @@ impl OtherFindings {
         Self { installation: new(), orchestrations: new(), unused: new() }
     }
 
-    /// Attributes the locations that follow to `environment`.
+    /// Calls [`Findings::enter`] on all three collections.
     pub(super) fn enter(&mut self, environment: &str) {
         for findings in [&mut self.installation, &mut self.orchestrations, &mut self.unused] {
             findings.enter(environment);

@@ -8,7 +8,8 @@ use saltern_wire::Value;
 use saltern_wire::minion_schedule::{MinionSchedule, ScheduleError};
 use saltern_wire::schedule::Timing;
 
-/// The unsupported keys of a schedule that Salt obeys, or that limit a schedule of the cluster.
+/// The keys that a minion's schedule does not support, but that must not be ignored: Salt obeys
+/// them, or they restrict when a schedule of the cluster runs.
 const MEANINGFUL_KEYS: [&str; 4] = ["dry_run", "return_config", "return_kwargs", "window"];
 
 /// Returns the entry `name` without the options that Salt ignores, and the names of these.

@@ -126,7 +126,8 @@ fn parse_all<T>(
 
     let mut entries = BTreeMap::new();
     for (name, value) in merged.iter().filter(|(name, _)| !is_setting(kind, name)) {
-        // If the rest is invalid too, the unknown option is the likely cause, so it is reported.
+        // Retry without the options that Salt ignores. If that fails too, report the first error,
+        // because a misspelt option is the likely cause.
         let parsed = parse(name, value).or_else(|reason| {
             parse(name, &ignored::split(kind, name, value).0).map_err(|_| reason)
         });

@@ -119,8 +119,8 @@ impl RemoteRevision {
         self.published_entries(dir)
     }
 
-    /// Does what [`Self::entries`] does for a directory of custom modules. A part that was left out
-    /// causes an error only if it may be a module.
+    /// Lists a directory of custom modules, as [`Self::entries`] does. A file that the masters have
+    /// left out of the revision causes an error only if it may be a module.
     pub(super) fn module_entries(&self, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
         self.modes()?.left_out.check_modules(dir)?;
         self.published_entries(dir)

@@ -339,7 +339,7 @@ impl Engine {
         match self.run_context.call_custom_function(call) {
             Some(result) => result.map_err(super::engine::failed),
             None => {
-                // The validation of the run has reported the warnings.
+                // Drop the warnings, because `validate` has already reported them.
                 let mut accepted = call.clone();
                 modules::unknown_arguments::drop_ignored(&mut accepted);
                 modules::call(&self.host, &accepted)
@@ -347,7 +347,8 @@ impl Engine {
         }
     }
 
-    /// Adds to the `entry` of a `finished` state the problems that its function has not reported.
+    /// Adds warnings to `entry`, the result of the `finished` state: the faults that the result
+    /// does not show, and an invalid `fire_event`.
     fn add_declaration_warnings(&self, finished: &FinishedState, entry: &mut Value) {
         let mut warnings = entry["warnings"].as_array().cloned().unwrap_or_default();
         warnings.extend(self.faults.borrow().warning_for(finished).map(Value::from));
@@ -482,7 +483,8 @@ impl Engine {
             report.warnings.push("`clean` keeps the files of states that cannot succeed".into());
         }
 
-        // A template that queries the host shows only now whether it is broken.
+        // A template that calls functions on the host cannot be fully rendered before the run, so
+        // its error is recorded as a fault only now.
         if report.is_failure() && self.run_context.template_data.has_broken_template.get() {
             let error = state_error(&state, &report.comment);
             self.faults.borrow_mut().add(&state, FailsAt::Itself, &error);

@@ -26,10 +26,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What [`assess`] is to assess, and how.
+/// The hosts and the options for [`assess`].
 pub struct AssessmentRequest {
-    /// The grains that each minion has in Salt, by its id. This machine supplies the others.
-    /// A minion that did not return its grains has `None`.
+    /// The grains that each minion has in Salt, by its id, or `None` if the minion did not return
+    /// them. Grains that are not listed are taken from this machine.
     pub minions: BTreeMap<String, Option<Map>>,
     /// The masters' configuration, with the findings about Salt's configuration. It is set if a
     /// whole installation is assessed, with all of its environments.
@@ -78,7 +78,8 @@ pub fn assess(
 ) -> Result<Assessment, FunctionError> {
     let AssessmentRequest { minions, installation, has_masters, against_salt, .. } = request;
 
-    // For directories alone, assume the masters that an import would configure.
+    // If only directories were given, assume masters with the settings that `saltern import` would
+    // give them.
     let is_whole = installation.is_some();
     let mut served =
         installation.unwrap_or_else(|| ServedTrees { host_access: true, ..ServedTrees::default() });

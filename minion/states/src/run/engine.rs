@@ -494,7 +494,8 @@ impl modules::Tree for RunContext {
         let mut text =
             render(&renderer, template.saltenv, path, template.text, &names).map_err(failed);
 
-        // A trial before the run cannot reach every part of a template.
+        // The trial rendering before the run stops at the first query of the host, so `strict` must
+        // also be enforced here.
         let mistakes = self.collect_mistakes(&renderer);
         if text.is_ok() && !mistakes.is_empty() && self.is_strict() {
             text = Err(failed(mistakes.join("\n")));

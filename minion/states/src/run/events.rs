@@ -202,8 +202,8 @@ impl KeySelection {
     }
 }
 
-/// Returns the reason why the argument `fire_event` of `state` is invalid, if it is. As in Salt,
-/// such a value requests a progress event.
+/// Returns an error if the argument `fire_event` of `state` is neither a boolean, a string nor
+/// null. As in Salt, such a value still requests a progress event.
 pub(super) fn problem_with_fire_event(state: &State) -> Option<saltern_sls::Error> {
     let value = to_json(state.chunk.get(FIRE_EVENT)?);
     let is_valid = value.is_null() || value.is_boolean() || value.is_string();

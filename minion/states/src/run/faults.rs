@@ -1,11 +1,14 @@
 //! Fails the states that cannot succeed as they are written, and lets the others run (ADR 136).
 //!
-//! A fault is found before the first state, but takes effect only where Salt would come upon it.
-//! Requisites therefore still skip a faulty state, and most faults wait for its conditions too.
+//! A *fault* is a reason why one state cannot succeed, such as an invalid argument or a missing
+//! source. Most faults are found before the first state runs, but a state fails only at the point
+//! where Salt would notice the problem. A faulty state is therefore still skipped by its requisites
+//! and, for most faults, by `onlyif` and `unless`.
 //!
 //! **Invariants.** The main loop asks [`Engine::obstacle_to_call`] before every call. A faulty
-//! state is neither aggregated nor run in parallel, so it has no other way to its function. `clean`
-//! keeps its file, which the state could not write again.
+//! state is neither aggregated nor run in parallel, because that would bypass this check. Another
+//! state's `clean: True` never deletes a file that a faulty state manages, because the faulty state
+//! could not write it again.
 
 use super::engine::Engine;
 use saltern_sls::Error;
@@ -16,18 +19,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The point in a state's turn at which a fault fails the state.
+/// The point in the execution of a state at which a fault fails it.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum FailsAt {
     /// Before its conditions, where Salt checks the arguments.
     Start,
     /// When a condition or a slot calls this execution function.
     CallOf(String),
-    /// When its function or its reaction is due.
+    /// When the state function, or its reaction to `watch` or `listen`, is about to be called.
     Function,
-    /// When its reaction is due. The function of a state such as `cmd.wait` does nothing.
+    /// When its reaction to `watch` or `listen` is about to be called. This is for states such as
+    /// `cmd.wait`, which do nothing otherwise.
     Reaction,
-    /// Where it fails by itself, for example when it reads a missing source.
+    /// Not enforced by the engine. The state fails on its own, for example when it reads a missing
+    /// source.
     Itself,
 }
 
@@ -38,7 +43,7 @@ pub(super) struct Faults {
     by_state: BTreeMap<String, Vec<(FailsAt, String)>>,
     /// The paths that the faulty states manage.
     paths: BTreeSet<String>,
-    /// The paths of the states that will probably not do their work, even without a fault.
+    /// The paths of the states that will probably fail or be skipped. See [`Self::add_doubtful`].
     doubtful_paths: BTreeSet<String>,
 }
 
@@ -53,8 +58,9 @@ impl Faults {
         self.paths.extend(managed_path(state));
     }
 
-    /// Lets `clean` also keep the files of the states with the tags `doubtful`, and of all states
-    /// of `low` that depend on one of those or on a faulty state. Salt would write them again.
+    /// Protects more files from `clean`: those of the states whose tags are in `doubtful`, and
+    /// those of all states in `low` that depend on a doubtful or faulty state. Salt would write
+    /// these files again after a `clean`, but this run probably will not.
     pub(super) fn add_doubtful(&mut self, low: &Low, doubtful: &BTreeSet<String>) {
         let stopped =
             low.stopped_by(|state| self.prevents(state) || doubtful.contains(&state.tag()));
@@ -66,8 +72,9 @@ impl Faults {
         self.describe(state, |_| true).is_some()
     }
 
-    /// Returns whether `state` has a fault that the engine enforces whenever its function is due.
-    /// The state may never reach the call or the input that another fault concerns.
+    /// Returns whether `state` has a fault for which the engine refuses to call its function or its
+    /// reaction. `CallOf` and `Itself` do not count, because the state may never make that call or
+    /// read that input.
     pub(super) fn prevents(&self, state: &State) -> bool {
         let prevents = |point: &FailsAt| !matches!(point, FailsAt::CallOf(_) | FailsAt::Itself);
         self.describe(state, prevents).is_some()
@@ -79,8 +86,8 @@ impl Faults {
             return Vec::new();
         }
 
-        // The directory itself counts only if another, faulty state manages it too. Keeping it
-        // keeps everything in it.
+        // Keeping the cleaned directory itself would keep everything in it. Do that only if another
+        // state, which is faulty, manages the same directory.
         let is_own = |path: &str| path == state.name && self.has(state);
         let dir = Path::new(&state.name);
         let faulty = self.paths.iter().filter(|path| !is_own(path));
@@ -88,8 +95,10 @@ impl Faults {
         faulty.chain(doubtful).filter(|path| Path::new(path).starts_with(dir)).cloned().collect()
     }
 
-    /// Returns the faults that the result of a `finished` state does not show, because the state
-    /// was skipped or has only predicted a change. An input that it has not needed is no fault.
+    /// Returns a warning with the faults of a `finished` state that has not failed, for example
+    /// because it was skipped. Returns `None` if there are none. An `Itself` fault, such as a
+    /// missing source, is included only in a dry run that predicts that the state may change
+    /// something.
     pub(super) fn warning_for(&self, finished: &FinishedState) -> Option<String> {
         let FinishedState { state, report, .. } = finished;
         if report.is_failure() || state.flag("no_log") == Some(true) {
@@ -99,7 +108,8 @@ impl Faults {
         self.describe(state, |point| *point != FailsAt::Itself || may_need_inputs)
     }
 
-    /// Returns a line for each fault of `state` whose point `is_wanted`, or `None` if it has none.
+    /// Returns the messages of the faults of `state` whose [`FailsAt`] satisfies `is_wanted`, one
+    /// per line. Returns `None` if there are none.
     fn describe(&self, state: &State, is_wanted: impl Fn(&FailsAt) -> bool) -> Option<String> {
         let faults = self.by_state.get(&state_key(state))?.iter();
         let lines: Vec<&str> =

@@ -98,10 +98,12 @@ impl Engine {
         }
     }
 
-    /// Runs `call` of the function `state.show_*` with this `verb` and `entry`. As in Salt, it
-    /// accepts any keyword. It needs no `queue`, because it can run beside a state run.
+    /// Runs `call`, a call of `state.<verb>` such as `state.show_sls`. `entry` describes that
+    /// function in the catalog. As in Salt, unknown keywords are accepted. `queue` has no effect,
+    /// because these functions can run during a state run.
     fn show_rendered(&self, verb: &str, entry: &Entry, call: &Invocation) -> FunctionResult {
-        // Saltern's own `strict` must not be ignored, so it is left for the binding to refuse.
+        // These functions do not support `strict`. Pass it to `Args::bind`, which refuses it,
+        // instead of ignoring it like other unknown keywords.
         let (declared, others): (Map, Map) =
             call.keywords.clone().into_iter().partition(|(name, _)| {
                 entry.has_parameter(name) || name.starts_with("__") || name == "strict"

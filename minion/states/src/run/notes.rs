@@ -12,7 +12,7 @@ pub(super) struct RunNotes {
     commands: RefCell<Vec<String>>,
     /// The warnings that concern the whole run instead of one state.
     warnings: RefCell<BTreeSet<String>>,
-    /// The further warnings that the option `strict` turns into errors.
+    /// The warnings that the option `strict` turns into errors. They are not in `warnings`.
     mistakes: RefCell<BTreeSet<String>>,
 }
 

@@ -66,7 +66,7 @@ impl CallOptions {
         }
         let mock = args.flag("mock", false)?;
 
-        // Among the free keywords of `state.single`, `strict` is an argument of the state.
+        // In `state.single`, `strict` is an argument of the state, and not an option of the run.
         let strict = !args.keywords().contains_key("strict") && args.flag("strict", false)?;
 
         let pillar = args.get("pillar").map(|pillar| {

@@ -1,5 +1,5 @@
 //! Fetches everything that a run needs from the masters before its first state, or else rejects the
-//! run (P16). An input that the tree itself lacks is only a fault of its state.
+//! run (P16). A file that does not exist in the tree fails only the state that needs it.
 //!
 //! First the files that states read are fetched. Then each state's content is generated once in a
 //! trial rendering. This fetches the imports of templates, and reads the pillar and the mine. A
@@ -62,14 +62,16 @@ impl TrialRendering {
 impl Rendering<'_> {
     /// Fetches the files that the states in `low` need from the masters, and renders their
     /// templates once in advance to fetch their imports. Records a fault for each state that lacks
-    /// a file or whose content cannot be generated, and returns those that no condition guards.
+    /// a file or whose content cannot be generated. Returns the errors of those faulty states that
+    /// have no condition, such as `onlyif` or `onchanges`, that could skip them.
     ///
     /// Fails if something cannot be fetched.
     pub(super) fn prefetch(&self, low: &Low) -> Result<Vec<Error>, Vec<Error>> {
         let engine = self.engine;
         let remote = engine.run_context.remote.as_deref();
 
-        // Local files need no fetching, so look at them only if the faults matter in advance.
+        // Local files need no fetching. Check them only if the faults must be known before the run:
+        // for `clean`, for a plan, or for `strict`.
         let cleans = low.states().any(|state| state.flag("clean") == Some(true));
         let is_plan = matches!(self.options.verb, "plan" | "apply_plan");
         if remote.is_none() && !cleans && !is_plan && !engine.run_context.is_strict() {

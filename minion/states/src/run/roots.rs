@@ -19,7 +19,7 @@ pub(super) struct LocalRoots {
     dirs: EnvironmentRoots,
     /// The locations to which symbolic links in the tree may point.
     links: LinkPolicy,
-    /// The globs of the paths that count as absent.
+    /// The globs of the paths that are treated as if they did not exist (`file_ignore_glob`).
     ignored: Vec<String>,
 }
 

@@ -76,7 +76,8 @@ impl TemplateData {
         self.opts.borrow_mut().values = options;
     }
 
-    /// Shows the options and the `pillar` of `call` to templates.
+    /// Makes the options of `call`, such as `saltenv` and `test`, and its `pillar` visible to
+    /// templates.
     pub(super) fn adopt_call_options(&self, call: &CallOptions) {
         let follows_saltenv = self.options().get("pillarenv_from_saltenv") == Some(&true.into());
         let pillarenv =
@@ -145,7 +146,8 @@ impl TemplateData {
     }
 
     /// Returns the error message of the first `mine.get` call in this run that the masters failed
-    /// to answer. A call that is wrong in itself does not count, because it fails only its caller.
+    /// to answer. A call with invalid arguments does not count, because it fails only its own
+    /// state.
     pub(super) fn mine_failure(&self) -> Option<String> {
         self.mine_cache
             .borrow()

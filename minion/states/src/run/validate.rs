@@ -19,7 +19,7 @@ use saltern_wire::{Map, Value, salt_states};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The problems that a state's declaration shows.
+/// The problems that can be found in a state's declaration, without running it.
 #[derive(Default)]
 pub(super) struct StateProblems {
     /// The reasons why the state cannot run with built-in functions alone.
@@ -40,8 +40,9 @@ pub(super) struct RunProblems {
 }
 
 impl StateProblems {
-    /// Sorts the problems by whether Salt has them too. A state fails at its start if its arguments
-    /// do not fit its function, whose signature is Salt's.
+    /// Converts the problems for an assessment, which separates those that Salt has too
+    /// (`mistakes`) from those of Saltern alone (`obstacles`). A `FailsAt::Start` fault means that
+    /// the arguments do not fit the function's signature, so Salt fails the state too.
     pub(super) fn into_check(self) -> StateCheck {
         let mut check = StateCheck { mistakes: self.warnings, ..StateCheck::default() };
         for (point, error) in self.faults {
@@ -89,7 +90,8 @@ impl Engine {
                 bridged.push(state);
             }
 
-            // The state's own result has only the warnings about its arguments.
+            // The state's result will carry the warnings about its own arguments. Those about its
+            // conditions and slots are reported for the whole run instead.
             if !problems.warnings.is_empty() {
                 for warning in self.keyword_warnings(&custom_python, state) {
                     self.run_context.notes.warn(warning.to_string());
@@ -192,7 +194,8 @@ impl Engine {
             (Some(function), None) => self.check_built_in(custom_python, function, state, minion),
         };
 
-        // A limit covers the built-in functions. Stock Salt would run the others unconditionally.
+        // Stock Salt would ignore a misspelt condition such as `unles`, and run the state
+        // unconditionally. For built-in functions, `unknown_arguments` makes the same check.
         if find_state(&name).is_none() || custom_python.states.contains_key(&name) {
             let misspelt = misspelt_condition(custom_python, state);
             problems.faults.extend(misspelt.map(|error| (FailsAt::Function, error)));

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// The tag of the result that carries the warnings of a run without other results.
 pub(super) const CARRIER_TAG: &str = "state_|-warnings_|-Warnings_|-apply";
 
-/// The last message of a run that only `strict` keeps from starting.
+/// The last error message of a run that would have started without `strict`.
 const STRICT_REFUSAL: &str = "No state was run, because `strict` is on";
 
 impl RunContext {
@@ -64,8 +64,9 @@ impl RunContext {
         }
     }
 
-    /// Adds the warnings about the whole run to the first of its `results`. That result also gets
-    /// the list for summaries, which includes the warnings of single states.
+    /// Adds the warnings about the whole run to the first of its `results`. Under
+    /// [`RUN_WARNINGS_KEY`], that result also gets a list of all warnings, including those of
+    /// single states, for clients that print a summary.
     pub(super) fn report_warnings(&self, results: &mut Value) {
         if let Some(renderer) = &*self.template_data.renderer.borrow() {
             self.collect_mistakes(renderer);
@@ -99,7 +100,7 @@ fn located_warnings(entry: &Value) -> impl Iterator<Item = String> {
     })
 }
 
-/// Returns a successful result that stands for no state.
+/// Returns a successful dummy result, which carries the warnings of a run without states.
 fn carrier() -> Value {
     json!({
         "name": "Warnings",

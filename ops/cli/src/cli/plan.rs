@@ -354,8 +354,8 @@ async fn show_changes(
     })
 }
 
-/// Takes the stock minions out of the groups whose native minions have not drifted. On a stock
-/// minion, the same change may be drift.
+/// Moves the stock minions into a group of their own wherever they share a change with native
+/// minions for which it is not drift. On a stock minion, the same change may be drift.
 fn separate_stock_changes(report: &mut JobChanges) {
     let stock: BTreeSet<_> = report.stock.iter().collect();
     for mut change in std::mem::take(&mut report.changes) {

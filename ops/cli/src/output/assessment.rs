@@ -18,10 +18,10 @@ const HOSTS_SHOWN_MAX: usize = 4;
 /// hundreds of them.
 const MESSAGES_SHOWN_MAX: usize = 3;
 
-/// The maximum number of lines in a section that counts for no verdict.
+/// The maximum number of lines in a section whose findings affect no verdict, such as unused files.
 const ASIDES_SHOWN_MAX: usize = 8;
 
-/// The findings of one kind at one place.
+/// The findings of one kind at one file and line, and the hosts that have them.
 #[derive(Default)]
 struct AtPlace<'a> {
     findings: BTreeSet<&'a Finding>,

@@ -18,7 +18,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules that need Salt's daemons, so that the bridge does not help a template with them.
+/// The execution modules that need Salt's daemons. They do not work through the bridge either, so a
+/// template that calls one is no reason to enable it.
 const DAEMON_MODULES: [&str; 6] = ["beacons", "event", "mine", "publish", "saltutil", "schedule"];
 
 /// The options that every pillar template can read, besides the cluster's options for rendering.
@@ -59,7 +60,8 @@ impl MasterConverter<'_> {
         }
     }
 
-    /// Adds the keys without which the template at `path` cannot call its functions on a master.
+    /// Turns on `pillar_host_access` and `salt_bridge`, as far as the functions that the template
+    /// at `path` calls need them on a master.
     pub(super) fn allow_functions(&mut self, path: &Path, source: &str) {
         for Call { function, line, .. } in template::calls(source) {
             let reason = format!("{}:{line} uses `{function}`", path.display());
@@ -75,7 +77,9 @@ impl MasterConverter<'_> {
         }
     }
 
-    /// Lets the pillar template at `path` read the keys of Salt's files that it names.
+    /// Finds the options of Salt's master that the pillar template at `path` reads through `opts`
+    /// or `config.*`. Copies each non-public one to `salt_options`, and turns on
+    /// `pillar_host_access`.
     fn allow_options(&mut self, path: &Path, source: &str) {
         let reads = template::reads(source).into_iter().filter(|read| read.path[0] == "opts");
         let mut names: Vec<_> =
@@ -102,15 +106,16 @@ impl MasterConverter<'_> {
         }
     }
 
-    /// Adds the keys that the renderers of the pillar file at `path` need, and reports missing keys
-    /// of gpg.
+    /// Enables Python on the masters if the pillar file at `path` uses a renderer that is not built
+    /// in. Also reports if the file has PGP messages and `gpg_keydir` does not exist on this host.
     fn allow_renderers(&mut self, path: &Path, source: &str) {
         let written = source.lines().next().and_then(|line| line.strip_prefix("#!"));
         let pipe =
             written.filter(|pipe| !pipe.starts_with('/')).or(self.salt.get("renderer").as_str());
         let steps: Vec<&str> = pipe.unwrap_or("yaml").split(['|', '_']).map(str::trim).collect();
 
-        // Masters decrypt by themselves only as the last step.
+        // The built-in `gpg` renderer works only as the last step. In any other place it needs
+        // Python.
         let mut earlier = steps.strip_suffix(&["gpg"]).unwrap_or(&steps).iter();
         if let Some(name) = earlier.find(|name| !["jinja", "yaml", "json"].contains(*name)) {
             self.enable_python(&format!("{}:1 uses the renderer {name}", path.display()));

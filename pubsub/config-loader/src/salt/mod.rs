@@ -5,8 +5,8 @@
 //! its name to a row with the [`Handling`] that it now has.
 //!
 //! `stock.json` records the keys of Salt 3008 with their defaults. A test compares it with an
-//! installed Salt, and another fails if one of its keys has no row. The keys that only Salt 3006
-//! or 3007 has, and the options of command lines, are known by their rows alone.
+//! installed Salt, and another fails if one of its keys has no row. The keys that only Salt 3006 or
+//! 3007 has, and the options of command lines, have rows but are not in `stock.json`.
 
 mod table;
 

@@ -34,7 +34,8 @@ impl ActionSource {
         self.file == other.file && self.id == other.id
     }
 
-    /// Returns the cause of this call's effects, given the `cause` of its whole reaction.
+    /// Adds this call to `cause`, which is the cause of the whole reaction. The call's jobs and
+    /// events carry the result, so that [`Self::has_led_to`] can detect a loop.
     pub fn extend(&self, mut cause: Cause) -> Cause {
         cause.calls.extend(self.digest(&cause.rule));
         cause

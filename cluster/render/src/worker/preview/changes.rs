@@ -94,7 +94,8 @@ impl Describer {
 
     /// Returns the differences that affect the result of a state. `old` is `None` if it is new.
     ///
-    /// Fails with the defect of the state, or the error of an input, if only the branch has it.
+    /// Fails if the state would newly fail in the branch, because the compiler has found a mistake
+    /// in it, or because one of its inputs has an error.
     fn result_details(
         &mut self,
         old: Option<StateWithInputs<'_>>,

@@ -279,7 +279,8 @@ impl StateComparer {
     }
 }
 
-/// Returns the warnings of `branch` that `current` does not have in any line of the same file.
+/// Returns the warnings of `branch` that `current` does not have. Line numbers are not compared, so
+/// a warning that has only moved within its file is not new.
 fn new_warnings(current: &Highstate, branch: &Highstate) -> Vec<String> {
     let is_new = |new: &&Error| {
         let mut known = current.warnings.iter();

@@ -378,7 +378,8 @@ fn ppa(args: &Args) -> Result<Option<String>, ArgumentError> {
     ppa.map(|ppa| checked_word("ppa", ppa.trim_start_matches("ppa:"), "/.+-_")).transpose()
 }
 
-/// Returns whether `args` names a repository by one word, as other package managers do.
+/// Returns whether the argument `name` is a single word such as `epel`, as for dnf or zypper,
+/// instead of an apt source line or a PPA.
 pub(super) fn is_foreign_name(args: &Args) -> Result<bool, ArgumentError> {
     Ok(ppa(args)?.is_none() && !args.required_text("name")?.contains(char::is_whitespace))
 }

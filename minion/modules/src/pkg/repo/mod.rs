@@ -186,7 +186,8 @@ fn managed(host: &Host, args: &Args) -> CheckResult {
 fn absent(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
     let repo_change = match RepoFormat::of(host)? {
-        // A tree may remove a repository of dnf from all hosts, which Salt lets pass.
+        // A tree may apply `pkgrepo.absent` for a dnf repository to all hosts. In Salt, that
+        // succeeds on hosts with apt too.
         RepoFormat::Apt if apt::is_foreign_name(args)? => {
             return CheckOutcome::in_sync(format!(
                 "Package repo {name} is absent. With apt, a repository has no name of one word"

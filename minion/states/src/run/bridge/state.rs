@@ -68,8 +68,9 @@ impl Engine {
             && self.run_context.bridged.progress.borrow().bridged.contains(&state_key(state))
     }
 
-    /// Returns the comment for a bridged `state` whose function Salt lacks too, or `None` for any
-    /// other state. Ask only in the state's turn, because an earlier one may install its module.
+    /// Returns the failure comment for a bridged `state` whose function stock Salt does not have
+    /// either, or `None` for any other state. Call this only when `state` is about to run, because
+    /// an earlier state may install the missing module.
     pub(in crate::run) fn lack_in_salt(&self, state: &State) -> Option<String> {
         if !self.is_bridged(state) {
             return None;

@@ -146,7 +146,8 @@ fn is_reboot_state(state: &State) -> bool {
 impl Rendering<'_> {
     /// Checks before the first state that the run could continue after each reboot in `low`.
     ///
-    /// Records and returns a fault for each reboot state for which it could not.
+    /// Records a fault for each reboot state after which the run could not continue, and returns
+    /// these faults.
     pub(super) fn check_reboots(&self, low: &Low) -> Vec<Error> {
         let is_real = self.mode.is_real();
         let has_job = self.engine.host.context.job.is_some_and(|jid| !jid.is_local());

@@ -102,7 +102,8 @@ impl Permissions {
             ));
         }
 
-        // Check the glob alone, because it will share its grant with those of other entries.
+        // Check this glob on its own. It is later merged into one grant with the globs of other
+        // entries, and an invalid glob would make that whole grant invalid.
         let alone =
             Grant { functions: vec![glob.clone()], targets: vec!["*".into()], ..operator() };
         alone.check().map_err(|error| error.to_string())?;

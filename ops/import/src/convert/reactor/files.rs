@@ -18,7 +18,8 @@ use std::path::{Path, PathBuf};
 const PYTHON_CLIENTS: [&str; 4] =
     ["LocalClient", "RunnerClient", "WheelClient", "get_local_client"];
 
-/// The words with which an orchestration calls functions on the masters, or reads further files.
+/// The words which suggest that an orchestration may need a permission: it calls a runner or a
+/// wheel function, or it reads other files that might.
 const WIDENING_WORDS: [&str; 4] = ["runner", "wheel", "include", "import"];
 
 /// A rule whose files are being examined.
@@ -28,9 +29,9 @@ pub(super) struct Rule<'a> {
     pub needs: Needs,
 }
 
-/// A call in a file that has been examined.
+/// A call in a reaction file that was already examined. It is kept to find calls with the same ID.
 pub(super) struct KnownCall {
-    /// The glob of its rule, and the tags of that rule's samples.
+    /// The tag glob of the call's rule. `tags` holds the tags of that rule's sample events.
     pattern: String,
     tags: Vec<String>,
     path: PathBuf,
@@ -40,7 +41,7 @@ pub(super) struct KnownCall {
 }
 
 impl MasterConverter<'_> {
-    /// Reports how the events of `rule` differ from those that it gets in Salt.
+    /// Reports how the events that match the tag of `rule` differ between Saltern and Salt.
     pub(super) fn examine_tag(&mut self, rule: &Rule<'_>) {
         let key = format!("reactor:{}", rule.tag);
         if rule.samples.is_empty() {
@@ -87,8 +88,11 @@ impl MasterConverter<'_> {
         }
     }
 
-    /// Examines the reaction files that `file` stands for. Returns whether `file` stays in `rule`.
-    /// One that is missing or broken does not, because a push would refuse all rules for it.
+    /// Examines the reaction files that `file`, a path or a `salt://` URL with optional wildcards,
+    /// refers to. Adds their calls to `known`.
+    ///
+    /// Returns `false` if `file` must be left out of `rule` because it does not exist or has a
+    /// syntax error. `saltern automation push` would otherwise refuse all rules.
     pub(super) fn examine_files(
         &mut self,
         file: &str,
@@ -155,7 +159,8 @@ impl MasterConverter<'_> {
         class != Class::Ignored
     }
 
-    /// Tries the reaction file at `path`, which `rule` names `file`, on the rule's samples.
+    /// Renders the reaction file at `path` for the sample events of `rule`. `file` is the name
+    /// under which the rule lists it, and `source` is its text.
     fn try_file(&mut self, file: &str, path: &Path, source: &str, rule: &Rule<'_>) -> Outcome {
         if source.lines().next().is_some_and(|line| line.trim_end() == "#!py") {
             self.enable_python(&format!("{file} is written in Python"));
@@ -220,7 +225,8 @@ impl MasterConverter<'_> {
         outcome
     }
 
-    /// Adds what the calls of `file` need to `needs`, and their differences to `outcome`.
+    /// Adds the permissions that the calls in `file` need to `needs`. Adds a note to `outcome` for
+    /// each call that behaves differently than in Salt.
     fn examine_calls(
         &mut self,
         file: &str,
@@ -228,7 +234,7 @@ impl MasterConverter<'_> {
         outcome: &mut Outcome,
         needs: &mut Needs,
     ) {
-        // The text has to stand in for the branches that did not render.
+        // If some branches did not render, their calls are known only from the file's text.
         let is_partial = outcome.notes.iter().any(|(_, class, _)| *class == Class::Unchecked);
         for (line, call) in written_calls(source) {
             needs.add_call(&call.function, source);
@@ -262,7 +268,8 @@ impl MasterConverter<'_> {
         }
     }
 
-    /// Returns the finding about a runner `call` of `caller`, unless it works as in Salt.
+    /// Returns the class and the text of a finding about the runner `call`, or `None` if it works
+    /// as in Salt. `caller` names the reaction file or the schedule that makes the call.
     pub(in crate::convert) fn examine_runner(
         &mut self,
         caller: &str,
@@ -306,8 +313,8 @@ impl MasterConverter<'_> {
     }
 }
 
-/// Notes each call of the file at `path` whose ID Salt would merge with one of the `known` calls,
-/// and adds the file's calls to those.
+/// Adds a note for each call in `outcome` that has the same ID as one of the `known` calls, if Salt
+/// would make only one of the two. Then adds the calls in `outcome` to `known`.
 fn note_shared_ids(
     path: &Path,
     rule: &Rule<'_>,

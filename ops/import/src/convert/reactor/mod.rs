@@ -161,7 +161,8 @@ impl MasterConverter<'_> {
         map
     }
 
-    /// Returns the directories of an `environment`, or else of `base`, in the new `file_roots`.
+    /// Returns the directories that the converted `file_roots` has for `environment` (default
+    /// `base`).
     fn file_roots(&self, environment: Option<&str>) -> Vec<PathBuf> {
         let environment = environment.unwrap_or("base");
         let roots = self.converter.values_of("file_roots");
@@ -195,7 +196,7 @@ impl MasterConverter<'_> {
             return format!("salt://{}", name.display());
         }
 
-        // Paths below the usual directory keep working.
+        // A rule can keep an absolute path below `/srv/reactor`, because Saltern resolves it.
         let is_usual = path.starts_with(REACTOR_DIR);
         let dir = reactor_root(path);
         let name = path.strip_prefix(dir).unwrap_or(path).to_string_lossy().into_owned();
@@ -306,15 +307,16 @@ pub(super) fn permissions_for(
     (allow.map(Value::from), needs.warnings(&format!("schedule {name:?}")))
 }
 
-/// Returns the directory of the reactor tree that holds the file or glob `path`. That is the usual
-/// directory, or else the deepest one without a wildcard.
+/// Returns the directory to add to the reactor tree for the file or glob `path`. That is
+/// `/srv/reactor` for a path below it, and otherwise the deepest parent without a wildcard, such as
+/// `/opt/r` for `/opt/r/*/a.sls`.
 fn reactor_root(path: &Path) -> &Path {
     let dir = path.ancestors().skip(1).find(|dir| !has_wildcard(&dir.to_string_lossy()));
     dir.filter(|_| !path.starts_with(REACTOR_DIR)).unwrap_or(Path::new(REACTOR_DIR))
 }
 
-/// Returns the line and the name of each function that `text` writes out, such as `local.cmd.run`.
-/// Comments do not count, and neither do comparisons with a function in an event.
+/// Returns the line and the name of each reaction function that appears literally in `text`, such
+/// as `local.cmd.run`. Skips comments, and lines with `==`, which usually test an event's `fun`.
 fn written_functions(text: &str) -> Vec<(usize, &str)> {
     let is_name = |character: char| character.is_ascii_alphanumeric() || "._".contains(character);
     let is_function = |word: &&str| {

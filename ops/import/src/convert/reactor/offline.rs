@@ -13,15 +13,16 @@ use std::sync::mpsc::{self, Receiver, Sender};
 /// The directories from which templates import, in the order of their priority.
 struct Directories {
     roots: Vec<PathBuf>,
-    /// The receiver of each file that is read.
+    /// The channel to which the path of each file that is read is sent.
     imports: Sender<PathBuf>,
 }
 
 /// A host on which every function fails.
 struct NoHost;
 
-/// Returns a renderer with the variables that a master gives reaction files, and the paths of the
-/// files that it imports from `roots`. `options` are the cluster's options for rendering.
+/// Returns a renderer that gives reaction files the same variables as a master does, and a channel
+/// that receives the path of each file that a template imports from `roots`. `options` become the
+/// templates' `opts`.
 pub(super) fn renderer(roots: Vec<PathBuf>, mut options: Map) -> (Renderer, Receiver<PathBuf>) {
     options.insert("id".into(), MASTER_ID.into());
     options.insert("__role".into(), "master".into());

@@ -1,4 +1,4 @@
-//! Makes up events of every type that the tag of a rule matches.
+//! Creates sample events for a reactor rule: one for each type of event that its tag glob matches.
 
 use crate::template::{ANY_ITEM, Read};
 use saltern_model::event_types::{EVENT_TYPES, EventType, STAMP_FIELD, Source};
@@ -7,10 +7,12 @@ use saltern_wire::event::check_custom_tag;
 use saltern_wire::target::Glob;
 use serde_json::json;
 
-/// The text that no guard refuses for its characters.
+/// A harmless value for the fields of an event. The guard of templates, which stops event data from
+/// adding YAML or shell syntax, never refuses its characters.
 pub(super) const WORD: &str = "sample";
 
-/// The text that is syntax wherever a template prints it without a filter.
+/// A value with quotes, a comma and `$`. It would add YAML or shell syntax if a template printed it
+/// without a filter such as `json` or `quote`.
 pub(super) const FREE_TEXT: &str = "it's \"free\", $text";
 
 /// The beginning of the tags of webhooks.
@@ -19,7 +21,8 @@ pub(super) const HOOK_PREFIX: &str = "salt/netapi/hook";
 const MINION: &str = "web-1";
 const JID: &str = "20261123000630290107";
 
-/// The beginnings of tags that anyone may use here, but under which Salt itself sends events.
+/// The prefixes of events that Salt sends and Saltern does not. They are valid in custom tags, but
+/// a rule for one of them is meant for Salt's event, so it gets no sample.
 const SALT_ONLY_PREFIXES: [&str; 7] = [
     "minion/refresh/",
     "minion_ping",
@@ -33,7 +36,7 @@ const SALT_ONLY_PREFIXES: [&str; 7] = [
 /// The tag and the type of a sample event.
 pub(super) struct Sample {
     pub tag: String,
-    /// The type, or `None` for a tag of the sender's own choice.
+    /// The type, or `None` for a custom event, such as one from `event.send`.
     pub kind: Option<&'static EventType>,
 }
 
@@ -65,7 +68,8 @@ impl Sample {
         samples
     }
 
-    /// Returns whether the type is the one that the table of events lists under `tag`.
+    /// Returns whether this sample's type has the tag form `tag` in [`EVENT_TYPES`], such as
+    /// `salt/minion/<id>/start`.
     pub(super) fn is(&self, tag: &str) -> bool {
         self.kind.is_some_and(|kind| kind.tag == tag)
     }
@@ -75,7 +79,8 @@ impl Sample {
         self.kind.is_none_or(|kind| kind.salt_tag.is_some_and(|tag| tag.starts_with("salt/")))
     }
 
-    /// Returns this sample with free text in the parts of its tag that the sender chooses.
+    /// Returns this sample with [`FREE_TEXT`] in the parts of its tag that the sender chooses, such
+    /// as the name of a beacon.
     pub(super) fn with_free_tag(&self) -> Self {
         let is_chosen = ["salt/beacon/", "salt/state_result/", HOOK_PREFIX]
             .iter()
@@ -91,8 +96,8 @@ impl Sample {
             || self.kind.is_none_or(|kind| kind.fields.iter().any(|(field, _)| *field == name))
     }
 
-    /// Returns the event's data with every part in `reads`, and with `text` wherever the sender
-    /// chooses the value.
+    /// Returns the `data` of the sample event. It has the fields of its type, and every nested key
+    /// that the template `reads`. Values that a sender can choose freely are set to `text`.
     pub(super) fn data(&self, reads: &[Read], text: &str) -> Value {
         let names = match self.kind {
             Some(kind) => kind.fields.iter().map(|(name, _)| *name).collect(),
@@ -132,7 +137,9 @@ impl Sample {
     }
 }
 
-/// Gives `value` a part at `path`. Only a `text` makes way for a list or a map.
+/// Creates the nested keys `path` in `value`, with `text` as the innermost value. For example, the
+/// path `["a", "b"]` turns `{}` into `{"a": {"b": text}}`. An existing value is replaced by a list
+/// or a map only if it equals `text`.
 fn add_part(value: &mut Value, path: &[String], text: &str) {
     let Some((step, rest)) = path.split_first() else { return };
     if *value == text {
@@ -146,8 +153,9 @@ fn add_part(value: &mut Value, path: &[String], text: &str) {
     }
 }
 
-/// Returns a tag of the `form` from the table of events. Each variable segment comes from the same
-/// place in the glob `pattern`, and a final one takes the rest of it.
+/// Returns a tag of the given `form`, with each placeholder filled from the same segment of the
+/// glob `pattern`. For example, `salt/minion/<id>/start` and `salt/*/db?/*` give
+/// `salt/minion/dbx/start`. A placeholder at the end takes the whole rest of `pattern`.
 fn instantiate(form: &str, pattern: &str) -> String {
     let mut wanted = pattern.splitn(form.split('/').count(), '/');
     let mut segments = Vec::new();

@@ -1,8 +1,11 @@
-//! Tries one reaction file on sample events, with the renderer and the guard of the masters.
+//! Renders one reaction file for sample events, to find where it behaves differently than in Salt.
+//! It uses the masters' renderer, including the guard that stops event data from adding YAML or
+//! shell syntax.
 //!
-//! A made-up event rarely meets a file's conditions, so each branch is rendered with its conditions
-//! replaced by constants. It is rendered twice. What fails for a plain word fails for every event,
-//! and what fails only for free text depends on the sender.
+//! A sample event rarely satisfies a file's `if` conditions, so each branch is rendered with its
+//! conditions replaced by `true` or `false`. Each branch is rendered twice: with [`WORD`] in the
+//! event's fields, and with [`FREE_TEXT`]. A failure with the first affects every event. A failure
+//! only with the second affects the events whose data has special characters.
 
 use super::samples::{FREE_TEXT, HOOK_PREFIX, Sample, WORD};
 use crate::template::{self, ANY_ITEM, ANY_KEY, Branches, Read};
@@ -18,7 +21,7 @@ use saltern_wire::{Map, Value, master_options};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The last remedy for a refusal of the guard.
+/// The advice that ends each message about a refusal by the guard.
 const TRUST_DATA: &str = "Or set `trust_data: true` on the rule, which is a security risk: as in \
                           Salt, every sender can then add commands and calls";
 
@@ -65,7 +68,9 @@ impl Trial<'_> {
             let free = sample.with_free_tag();
             let free_data = free.data(&reads, FREE_TEXT);
             for route in &branches.routes {
-                // A branch may need what another one defines, or must not be rendered with it.
+                // This branch may need a variable that another branch sets, or may conflict with
+                // another branch. Use the first variant that renders: the other conditions
+                // unchanged, all false, or all true.
                 let sources =
                     [None, Some(false), Some(true)].map(|rest| branches.force(route, rest));
                 let renders = |source: &&String| self.render(source, &sample.tag, &plain).is_ok();
@@ -141,7 +146,9 @@ impl Trial<'_> {
         calls
     }
 
-    /// Notes which of the `plain` calls of `source` are refused for an event with free text.
+    /// Renders `source` for an event with [`FREE_TEXT`], and adds a note for each call that is now
+    /// refused or passes that text on. `plain` holds the calls that the same source made with
+    /// [`WORD`].
     fn try_free_text(
         &self,
         source: &str,
@@ -180,7 +187,8 @@ impl Trial<'_> {
         }
     }
 
-    /// Notes the values that the file reads, and that are not those of Salt.
+    /// Adds a note for each value that the file reads and that is missing or different in Saltern,
+    /// such as the master's pillar or a credential in a webhook's headers.
     fn check_reads(&self, reads: &[Read], outcome: &mut Outcome) {
         const MASTERS_OWN: &str = "a reaction file has no pillar, and neither the grains, the id \
                                    nor the options of Salt's master; write the value into the file";
@@ -231,7 +239,8 @@ impl Trial<'_> {
         }
     }
 
-    /// Notes what the file does, with its own conditions, about events that differ from Salt's.
+    /// Renders the file with its real conditions. Adds a note if it reacts to an event that Salt
+    /// does not send, or sends differently, such as `salt/auth`.
     fn check_events(&self, reads: &[Read], outcome: &mut Outcome) {
         let mut further = Vec::new();
         for sample in self.samples {
@@ -239,7 +248,8 @@ impl Trial<'_> {
             let line = match self.render(self.source, &sample.tag, &data) {
                 Ok(calls) => calls.first().map(|(location, _)| location.line),
                 Err(error) if !sample.is_in_salt() => Some(self.line_of(&error)),
-                // The branches were tried without the conditions, of which one may be at fault.
+                // The earlier renderings replaced the conditions, so an error in a condition shows
+                // only now.
                 Err(error) => {
                     let line = self.line_of(&error);
                     if outcome.notes.iter().all(|(noted, ..)| *noted != line) {
@@ -276,13 +286,16 @@ impl Trial<'_> {
         }
     }
 
-    /// Notes each written call that no rendering has reached, unless a failure explains that.
+    /// Adds a note for each call in the file's text that no rendering has produced. Does nothing if
+    /// a note already reports a failure, which is then the likely cause.
     fn check_coverage(&self, outcome: &mut Outcome) {
         if outcome.notes.iter().any(|(_, class, _)| *class != Class::Differs) {
             return;
         }
 
-        // A call is located at its ID, which precedes its function, or where its macro is used.
+        // A rendered call has the line of its ID, so look between the previous mention of the
+        // function and this one. A call from a macro has the line that uses the macro, which can be
+        // anywhere.
         let has_macros = self.source.contains("endmacro");
         let mut previous_lines = BTreeMap::new();
         for (line, name) in super::written_functions(self.source) {
@@ -299,8 +312,8 @@ impl Trial<'_> {
         }
     }
 
-    /// Returns whether the file asks for the call `id` at `line` again, for an event that its
-    /// `request` causes.
+    /// Returns whether the call `id` at `line` triggers itself: its `request` causes an event, such
+    /// as a job's return, for which this file makes the same call again.
     fn repeats(&self, line: usize, id: &str, request: &Request, reads: &[Read]) -> bool {
         let name = function_name(request);
         let (prefix, function, arguments) = match request {
@@ -347,7 +360,8 @@ impl Trial<'_> {
         render_source(self.renderer, BASE, self.path, source, trigger)
     }
 
-    /// Returns the line of this file that has `error`, or that imports the file that has it.
+    /// Returns the line of `error` in this file. For an error in an imported file, returns the line
+    /// of the import.
     fn line_of(&self, error: &Error) -> usize {
         let mut locations = [&error.location].into_iter().chain(&error.via);
         locations.find(|location| location.file == self.path).map_or(1, |location| location.line)
@@ -376,7 +390,8 @@ fn sent_tag(request: &Request) -> Option<&str> {
     keywords.get("tag").or(arguments.first()).filter(|_| function == "event.send")?.as_str()
 }
 
-/// Returns whether a call with these arguments hands foreign syntax to a later template.
+/// Returns whether these arguments pass event data with special characters in a pillar, where the
+/// templates of a later state run could print it as YAML or shell syntax.
 fn passes_free_text(arguments: &[Value], keywords: &Map) -> bool {
     let call = Invocation {
         arguments: arguments.into(),

@@ -9,7 +9,7 @@ use saltern_wire::{Map, Value};
 const PROCESS_GRAINS: [&str; 7] =
     ["cwd", "master", "path", "saltversion", "saltversioninfo", "shell", "systempath"];
 
-/// The name of the difference that a dry run fails as a whole.
+/// The value of `--accept-difference` that accepts a dry run which fails as a whole.
 const DRY_RUN: &str = "dry-run";
 
 /// One minion's view of its host.
@@ -20,7 +20,7 @@ pub(super) struct Observation {
     pub(super) grains: Value,
 }
 
-/// Checks that `text` is the name of a difference.
+/// Parses a value of `--accept-difference`, such as `state:ID` or `grain:NAME`.
 pub(super) fn parse_difference(text: &str) -> Result<String, String> {
     if text == DRY_RUN || matches!(text.split_once(':'), Some(("state" | "grain" | "key", _))) {
         return Ok(text.to_owned());

@@ -126,7 +126,7 @@ impl Adoption<'_> {
             Err(cause) => return Err(self.go_back(Stock, cause).await),
         };
 
-        // A host that stays shows only the differences that hold it back.
+        // If differences prevent the switch, show only those. Otherwise show the accepted ones.
         let unaccepted = compare(&installed, &stock, &native, &self.args.accept_difference);
         let is_same = unaccepted.differences.is_empty();
         let shown = if is_same { compare(&installed, &stock, &native, &[]) } else { unaccepted };
