@@ -110,7 +110,7 @@ impl Subscription<'_> {
             && pillar::renders(context, self.minion).await
     }
 
-    /// Returns whether job `jid` uses a pillar that is staged. A job that cannot be read may.
+    /// Returns whether job `jid` uses a staged pillar, or `true` if the job cannot be read.
     fn has_staged_pillar(&self, jid: &JobId) -> bool {
         let tables = self.services.context.tables();
         let Ok(job) = tables.decoded_job(jid) else { return true };

@@ -102,9 +102,9 @@ impl Undeclared<'_> {
         ])
     }
 
-    /// Returns the argument that restricts what `function` deletes, if this argument resembles one.
-    /// Shorter and longer forms count too, such as `exclude` or `exclude_pattern` for
-    /// `exclude_pat`.
+    /// Returns the parameter of `function` that limits a deletion, such as `exclude_pat`, if this
+    /// unknown argument may be a misspelling of it. Shorter and longer forms count too, such as
+    /// `exclude` or `exclude_pattern`.
     fn limit(&self, function: &str) -> Option<&'static str> {
         let name = self.name;
         deletion_limits(function, self.args).iter().copied().find(|known| {

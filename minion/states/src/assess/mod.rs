@@ -143,7 +143,7 @@ pub trait HostEngine {
 pub struct StateCheck {
     /// The reasons why the state needs the bridge, or fails only in Saltern.
     pub obstacles: Vec<Error>,
-    /// The mistakes that Salt treats in the same way: both ignore them, or both fail the state.
+    /// The mistakes in the state that Salt and Saltern both ignore, or for which both fail it.
     pub mistakes: Vec<Error>,
     /// The errors for the files and pillar keys that the state needs, and that do not exist.
     pub missing_inputs: Vec<Error>,

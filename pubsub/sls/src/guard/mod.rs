@@ -129,7 +129,8 @@ impl Guard {
 
     /// Marks the same parts of `copy` as foreign as are marked in the equal string `original`.
     ///
-    /// A string loses its marks when minijinja copies it, as for the name of an attribute.
+    /// This is needed where minijinja copies a string, for example to use it as the name of an
+    /// attribute. The copy would otherwise pass for text that the template's author has written.
     pub(crate) fn mark_like(&self, copy: &Value, original: &Value) {
         if let Some(MarkedText { parts, .. }) = self.marked_text(original)
             && let Some(text) = copy.to_str()

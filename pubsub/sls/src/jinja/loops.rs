@@ -187,9 +187,11 @@ impl Object for Loop {
         ObjectRepr::Plain
     }
 
-    /// Returns an attribute of `loop`. For `loop.last`, [`prepare_lookup`] has already read ahead.
-    /// For a computed name, as in `loop[name]`, it has not, so the lookup may fail in a loop with a
-    /// condition.
+    /// Returns an attribute of `loop`.
+    ///
+    /// In a loop with `if`, an attribute such as `loop.last` needs the condition's result for later
+    /// items. [`prepare_lookup`] computes that beforehand if the template spells the attribute out.
+    /// With a computed name, as in `loop[name]`, the lookup may fail.
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let name = key.as_str()?;
         if !self.try_look_ahead(lookahead_of(name).unwrap_or(0)) {
