@@ -92,16 +92,18 @@ pub struct List {
     version: Version,
 }
 
-/// The number of times that a list or map has been changed.
+/// The number of times that a list, a map or the variable `loop` has changed.
 #[derive(Debug, Default)]
-struct Version(AtomicUsize);
+pub(crate) struct Version(AtomicUsize);
 
-/// A reference to a list or map together with its [`Version`] at one moment, for finding out later
+/// A reference to a value together with its [`Version`] at one moment, for finding out later
 /// whether it has changed.
 #[derive(Debug, Clone)]
 pub(crate) enum Checkpoint {
     List(Weak<List>, usize),
     Map(Weak<Map>, usize),
+    /// The variable `loop`, which changes with each iteration.
+    Loop(Arc<Version>, usize),
     /// All values of this thread. This stands in for data that cannot be watched by itself.
     Everything(usize),
 }
@@ -115,8 +117,13 @@ impl Version {
         self.0.store(version, atomic::Ordering::Relaxed);
     }
 
-    fn advance(&self) {
+    /// Counts a change that [`Checkpoint::of_everything`] does not see.
+    pub(crate) fn increment(&self) {
         self.0.fetch_add(1, atomic::Ordering::Relaxed);
+    }
+
+    fn advance(&self) {
+        self.increment();
         note_change();
     }
 }
@@ -132,16 +139,22 @@ impl Checkpoint {
         }
     }
 
-    /// Returns a checkpoint for which a change of any value counts.
+    /// Records the `version` of the variable `loop`.
+    pub(crate) fn of_loop(version: &Arc<Version>) -> Self {
+        Self::Loop(Arc::clone(version), version.get())
+    }
+
+    /// Returns a checkpoint for which a change of any value but `loop` counts.
     pub(crate) fn of_everything() -> Self {
         Self::Everything(CHANGES.get())
     }
 
-    /// Returns whether the list or map has changed since. Changes within its items do not count.
+    /// Returns whether the value has changed since. Changes within its items do not count.
     pub(super) fn has_changed(&self) -> bool {
         match self {
             Self::List(list, then) => list.upgrade().is_some_and(|now| now.version.get() != *then),
             Self::Map(map, then) => map.upgrade().is_some_and(|now| now.version.get() != *then),
+            Self::Loop(version, then) => version.get() != *then,
             Self::Everything(then) => CHANGES.get() != *then,
         }
     }

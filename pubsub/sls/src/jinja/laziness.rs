@@ -6,6 +6,7 @@
 
 use super::arguments::{Arguments, KEYWORD_ONLY};
 use super::filters::item_of;
+use super::loops;
 use crate::data::objects::is_namespace;
 use crate::data::values::{Checkpoint, SEARCHED_VALUES_MAX, objects_in};
 use crate::data::{Generator, Sources, Value, ValueKind, items};
@@ -67,7 +68,8 @@ impl LazyInputs {
             None => self.sources,
         };
         if sources.shared.len() > SHARED_SOURCES_MAX {
-            sources.shared = vec![Checkpoint::of_everything()];
+            sources.shared.retain(|checkpoint| matches!(checkpoint, Checkpoint::Loop(..)));
+            sources.shared.push(Checkpoint::of_everything());
         }
         sources
     }
@@ -110,7 +112,9 @@ fn sources_of(input: &Value) -> Sources {
 fn checkpoint_of(value: &Value) -> Option<Checkpoint> {
     // Namespaces and cyclers have no version of their own.
     let has_no_version = || is_namespace(value) || value.kind() == ValueKind::Plain;
-    Checkpoint::of(value).or_else(|| has_no_version().then(Checkpoint::of_everything))
+    Checkpoint::of(value)
+        .or_else(|| loops::checkpoint_of(value))
+        .or_else(|| has_no_version().then(Checkpoint::of_everything))
 }
 
 /// Returns checkpoints for the containers along the attribute `path` of `item`, and the value at

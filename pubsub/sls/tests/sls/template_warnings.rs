@@ -139,6 +139,22 @@ fn a_change_within_an_item_that_a_generator_has_yet_to_read_causes_a_warning() {
     }
 }
 
+/// In Jinja2, the generator yields the index of the iteration in which it is read.
+#[test]
+fn a_generator_over_the_loop_variable_warns_only_if_the_loop_has_advanced() {
+    let warnings = |iteration_of_read| {
+        warnings_of(&format!(
+            "{{% set n = namespace() %}}{{% for item in 'ab' %}}\
+             {{% if loop.first %}}{{% set n.g = [loop]|map(attribute='index') %}}{{% endif %}}\
+             {{% if loop.index == {iteration_of_read} %}}{{% do n.g|list %}}{{% endif %}}\
+             {{% endfor %}}"
+        ))
+    };
+
+    assert_eq!(warnings(1), [""; 0]);
+    assert!(matches!(&warnings(2)[..], [one] if one.contains("a later change")));
+}
+
 /// In Jinja2, each of these loops gets the same items as it does with `| list`.
 #[test]
 fn a_change_that_does_not_affect_a_generator_causes_no_warning() {
