@@ -5,7 +5,7 @@ use saltern_repository::layer::{self, ImportOptions};
 use saltern_repository::roots::{FindingKind, Roots};
 use saltern_repository::{MemoryRepository, overlay};
 use saltern_wire::files::{Commit, Entry, EntryKind, Object, ObjectId, ObjectKind, Tree, TreeKind};
-use saltern_wire::limits::FILE_BYTES_MAX;
+use saltern_wire::limits::{FILE_BYTES_MAX, TREE_DEPTH_MAX};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::sync::Arc;
@@ -107,4 +107,29 @@ fn only_a_tolerant_import_leaves_bad_links_and_names_out_of_a_commit() {
     assert_eq!(file_contents(&repository, imported), ["m/motd=hello"]);
     assert_eq!(left_out(&repository, imported), ["m/a\u{fffd}b", "m/out", "m/up"]);
     assert_refused(import(false), "rename the file");
+}
+
+#[test]
+fn a_link_to_a_path_that_is_too_deep_is_left_out_alone() {
+    let repository: SharedRepository = Arc::new(MemoryRepository::default());
+    let blob = |kind, content: String| {
+        let blob = Object { kind: ObjectKind::Blob, content: content.into() };
+        Entry { kind, id: store(&repository, &blob) }
+    };
+    let dir = |entries: &[(&str, Entry)]| {
+        let entries = entries.iter().map(|(name, entry)| ((*name).to_owned(), *entry)).collect();
+        Entry { kind: EntryKind::Directory, id: store(&repository, &Tree { entries }.to_object()) }
+    };
+    let file = blob(EntryKind::File, "hello".into());
+    let deep = (0..TREE_DEPTH_MAX).fold(file, |inner, _| dir(&[("d", inner)]));
+    let link = blob(EntryKind::Link, format!("..{}", "/d".repeat(TREE_DEPTH_MAX + 1)));
+    let tree = dir(&[("d", deep), ("srv", dir(&[("link", link), ("motd", file)]))]).id;
+    let commit = Commit { tree, parents: Vec::new(), subject: "Deep".into() };
+    let commit = store(&repository, &commit.to_object());
+
+    let options = ImportOptions { root: "srv", is_tolerant: true, ..ImportOptions::default() };
+    let imported = layer::from_commit(&repository, commit, options).expect("imported").layer;
+
+    assert_eq!(file_contents(&repository, imported), ["motd=hello"]);
+    assert_eq!(left_out(&repository, imported), ["link"]);
 }
