@@ -4,6 +4,7 @@
 //! 17 digits in between are random, so only a minion that has received the query can answer it.
 
 use crate::context::Context;
+use crate::pillar;
 use saltern_consensus::mesh::message::{Channel, Request};
 use saltern_model::stock::{Finding, QueryAnswer};
 use saltern_system::lock::Mutex;
@@ -172,6 +173,10 @@ struct Description {
     /// The process's id and start time. A container gives the same id to each start.
     process: Value,
     config: StockConfig,
+    #[serde(default)]
+    pillarenv: Value,
+    #[serde(default)]
+    saltenv: Value,
 }
 
 /// Interprets the `value` that a minion has returned for a query with this `function`. Salt returns
@@ -181,11 +186,14 @@ pub(crate) fn finding(function: &str, value: &Value) -> Finding {
         (RENDER, _) if value.get(HAS_JOB) == Some(&Value::Bool(true)) => Finding::Found,
         (RENDER, _) if value.get(HAS_JOB) == Some(&Value::Bool(false)) => Finding::NotFound,
         (RENDER, _) => match Description::deserialize(value) {
-            Ok(Description { version, process, config }) if version.len() <= VERSION_BYTES_MAX => {
+            Ok(Description { version, process, config, pillarenv, saltenv })
+                if version.len() <= VERSION_BYTES_MAX =>
+            {
                 let hash = blake3::hash(process.to_string().as_bytes());
                 let number = u64::from_be_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
                 let process = process["create_time"].is_number().then_some(number);
-                Finding::Minion { version, process, config }
+                let environments = pillar::environments(&pillarenv, &saltenv).unwrap_or_default();
+                Finding::Minion { version, process, config, environments }
             }
             Ok(_) | Err(_) => Finding::Failed,
         },

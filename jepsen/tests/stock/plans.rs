@@ -2,6 +2,7 @@
 
 use crate::fleet::{StockFleet, TIMEOUT};
 use crate::reports::wait_for_masters;
+use crate::restore::restore;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::RealClusterOptions;
 use saltern_lab::stock::{Daemon, Release};
@@ -101,6 +102,44 @@ pub async fn check_rollouts(release: Release) -> anyhow::Result<()> {
     mixed.check("saltern rollout list -o json", 0, &["\"rolled_back\""])?;
     assert_eq!(mixed.run("xargs < web/runs")?, "one two one");
     mixed.expect_version("one")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refresh_waits_only_for_the_pillar_that_the_minion_uses() -> anyhow::Result<()> {
+    let mut mixed = MixedFleet::start(1, Release::V3008).await?;
+    mixed.stock.configure(json!({"pillarenv": "base"}))?;
+    mixed.stock.start()?;
+    mixed.fleet.shell.retry("salt web test.ping")?;
+    mixed.run("saltern files protect --pillar")?;
+    mixed.refresh_during_staged_run("one")?;
+
+    // Both environments need the secret `db`, but only the unused one needs `missing`.
+    mixed.run("mkdir unused")?;
+    mixed.write("unused/top.sls", "dev: {'*': [broken]}")?;
+    mixed.write("unused/broken.sls", "key: {{ secret('missing') }}")?;
+    mixed.run("saltern files push --pillar --env dev unused")?;
+    mixed.run("saltern secret give db --minion minion-1; rm web/gate")?;
+    mixed.wait_until_refresh_is_held_back()?;
+    mixed.expect_kept_pillar("one")?;
+
+    mixed.run("saltern secret give db --minion minion-1 --minion web")?;
+    Wait::here().within(TIMEOUT).blocking_until_ok(|| mixed.expect_kept_pillar("zero"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refresh_waits_for_the_end_of_a_restores_freeze() -> anyhow::Result<()> {
+    let mut mixed = MixedFleet::start(1, Release::V3008).await?;
+    mixed.run("saltern files protect --pillar")?;
+    mixed.refresh_during_staged_run("one")?;
+    mixed.run("saltern snapshot save backup.archive")?;
+
+    restore(&mut mixed.fleet).await?;
+    mixed.run("rm web/gate")?;
+    mixed.wait_until_refresh_is_held_back()?;
+    mixed.expect_kept_pillar("one")?;
+
+    mixed.run("saltern unfreeze --restore")?;
+    Wait::here().within(TIMEOUT).blocking_until_ok(|| mixed.expect_kept_pillar("zero"))
 }
 
 /// Checks that a minion of `release` returns to the current pillar after a job with a staged one.
@@ -237,6 +276,15 @@ impl MixedFleet {
             let output = self.stock.command("salt-call").arg("saltutil.refresh_grains").output()?;
             ensure!(output.status.success(), "{output:?}");
             self.expect_kept_pillar(version)
+        })
+    }
+
+    fn wait_until_refresh_is_held_back(&self) -> anyhow::Result<()> {
+        let master = self.fleet.real.cluster.fleet.masters[0].process.as_ref();
+        let master = master.context("the master is not running")?;
+        Wait::here().within(TIMEOUT).blocking_until_ok(|| {
+            ensure!(master.read_log().contains("holding back the refresh"), "nothing is held back");
+            Ok(())
         })
     }
 

@@ -60,7 +60,7 @@ fn push_version(fleet: &StockFleet, version: u32) -> anyhow::Result<()> {
 }
 
 /// Replaces the master with one that is restored from `$LAB/backup.archive`.
-async fn restore(fleet: &mut StockFleet) -> anyhow::Result<()> {
+pub async fn restore(fleet: &mut StockFleet) -> anyhow::Result<()> {
     fleet.real.kill_master(0)?;
     let lab = &fleet.real.cluster.fleet;
     let data = lab.masters[0].data();

@@ -1,6 +1,7 @@
 //! The keys of stock minions, and their answers to a gateway's queries (ADR 95).
 
 use saltern_wire::crypto::{Fingerprint, PublicKey};
+use saltern_wire::files::Environment;
 use saltern_wire::id::{JobId, MinionId};
 use saltern_wire::stock::StockConfig;
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,16 @@ pub struct QueryAnswer {
     pub finding: Finding,
 }
 
+/// The options of a stock minion that select its pillar. Each is `None` if it is not set.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Environments {
+    /// The only environment of the pillar tree that the minion uses.
+    pub pillarenv: Option<Environment>,
+    /// The environment of the file tree, which also selects the pillar under
+    /// `pillarenv_from_saltenv`.
+    pub saltenv: Option<Environment>,
+}
+
 /// The result of a gateway's query to a stock minion.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Finding {
@@ -74,6 +85,8 @@ pub enum Finding {
         process: Option<u64>,
         /// The minion's configuration.
         config: StockConfig,
+        /// The environments with which the minion asks for its pillar.
+        environments: Environments,
     },
     /// The minion has the job or the data that the query asked for.
     Found,

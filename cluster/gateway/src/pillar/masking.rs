@@ -10,7 +10,7 @@
 //!
 //! Former values are kept only in memory. A minion without secrets costs no rendering or search.
 
-use super::{fetch, new_request};
+use super::{environments, fetch, new_request};
 use crate::context::{Context, Minion, unreadable};
 use crate::pinning::{self, RunningJob};
 use lru::LruCache;
@@ -183,7 +183,10 @@ impl KnownSecrets {
             // The minion cannot have got an edit that is not published yet.
             skips_edits: true,
             asked: u64::from_be_bytes(std::array::from_fn(|at| digest.as_bytes()[at])),
-            ..new_request(context, &keywords["pillarenv"], &keywords["saltenv"]).unwrap_or_default()
+            ..new_request(
+                context,
+                environments(&keywords["pillarenv"], &keywords["saltenv"]).unwrap_or_default(),
+            )
         };
         match fetch(context, minion, request, LEARN_TIMEOUT).await {
             Ok(pillar) => self.remember(minion.ordinal, &pillar),

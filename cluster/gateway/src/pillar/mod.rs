@@ -11,6 +11,7 @@ use crate::context::{Context, Minion, parse, unreadable};
 use crate::pinning;
 use masking::KnownSecrets;
 pub(crate) use masking::{MaskError, mask_texts};
+use saltern_model::stock::Environments;
 use saltern_salt_protocol::{Packed, packed};
 use saltern_sls::data::{self, ValueKind};
 use saltern_sls::pillar::with_overrides;
@@ -87,7 +88,7 @@ impl PillarService {
         let options = fields.shift_remove("opts").unwrap_or_default();
         let request = PillarRequest {
             job: pinning::for_files(pinning::running_jobs(context, minion)?).map(|job| job.jid),
-            ..new_request(context, &options["pillarenv"], &options["saltenv"])?
+            ..new_request(context, environments(&options["pillarenv"], &options["saltenv"])?)
         };
         let pillar = fetch(context, minion, request, RENDER_TIMEOUT).await?;
         Ok(packed::from_json(&json!(pillar.tops)))
@@ -130,7 +131,7 @@ impl PillarService {
             .filter(|_| request.clean_cache != Some(true));
         let native = PillarRequest {
             job: job.as_ref().map(|job| job.jid),
-            ..new_request(context, &request.pillarenv, &request.saltenv)?
+            ..new_request(context, environments(&request.pillarenv, &request.saltenv)?)
         };
         let pillar = fetch(context, minion, native, RENDER_TIMEOUT).await?;
         self.secrets.remember(minion.ordinal, &pillar);
@@ -182,10 +183,27 @@ pub(crate) async fn report_grains(
     context.call(minion, Call::Facts(grains)).await.map(drop)
 }
 
-/// Returns whether the current pillar of `minion` renders at this moment.
-pub(crate) async fn renders(context: &Context, minion: &Minion) -> bool {
-    let Ok(request) = new_request(context, &Value::Null, &Value::Null) else { return false };
-    fetch(context, minion, request, RENDER_TIMEOUT).await.is_ok()
+/// Returns whether the current pillar of `minion` renders in `environments` at this moment.
+pub(crate) async fn renders(
+    context: &Context,
+    minion: &Minion,
+    environments: Environments,
+) -> bool {
+    fetch(context, minion, new_request(context, environments), RENDER_TIMEOUT).await.is_ok()
+}
+
+/// Parses a minion's options `pillarenv` and `saltenv`. Fails with `Invalid` if `pillarenv` is not
+/// a valid name.
+pub(crate) fn environments(pillarenv: &Value, saltenv: &Value) -> Result<Environments, CallError> {
+    // A name that consists of digits arrives as a number.
+    let environment = |name: &Value| {
+        let name = name.as_str().map(str::to_owned).or(name.as_number().map(ToString::to_string));
+        name.filter(|name| !name.is_empty()).map(Environment::new).transpose()
+    };
+    Ok(Environments {
+        pillarenv: environment(pillarenv).map_err(invalid)?,
+        saltenv: environment(saltenv).unwrap_or_default(),
+    })
 }
 
 /// Returns whether the `reported` grains differ from the `stored` ones in what they say about the
@@ -197,23 +215,14 @@ fn has_host_changed(reported: &Map, stored: &Map) -> bool {
     !stored.contains_key("id") || names.any(|name| reported.get(name) != stored.get(name))
 }
 
-/// Creates the native request for the current pillar. Fails if `pillarenv` is not a valid name.
-fn new_request(
-    context: &Context,
-    pillarenv: &Value,
-    saltenv: &Value,
-) -> Result<PillarRequest, CallError> {
-    // A name that consists of digits arrives as a number.
-    let environment = |name: &Value| {
-        let name = name.as_str().map(str::to_owned).or(name.as_number().map(ToString::to_string));
-        name.filter(|name| !name.is_empty()).map(Environment::new).transpose()
-    };
-    Ok(PillarRequest {
-        environment: environment(pillarenv).map_err(invalid)?,
-        saltenv: environment(saltenv).unwrap_or_default(),
+/// Creates the native request for the current pillar.
+fn new_request(context: &Context, environments: Environments) -> PillarRequest {
+    PillarRequest {
+        environment: environments.pillarenv,
+        saltenv: environments.saltenv,
         asked: u64::from_be_bytes(draw(&*context.io.entropy)),
         ..PillarRequest::default()
-    })
+    }
 }
 
 /// Returns the pillar for `request`, or the current one if the request's job ends in the meantime.

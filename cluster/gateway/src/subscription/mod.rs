@@ -20,7 +20,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use pace::Pace;
 use saltern_delivery::sessions::stock::StockSession;
-use saltern_model::stock::{Finding, QueryAnswer};
+use saltern_model::stock::{Environments, Finding, QueryAnswer};
 use saltern_pubsub::zmq::stock::PublishConnection;
 use saltern_salt_protocol::{ProtocolError, Publication, Recipient};
 use saltern_store::gateway::Claim;
@@ -67,6 +67,8 @@ struct Subscription<'a> {
     process: Option<u64>,
     /// The minion's configuration, if the probe has found it out.
     config: Option<StockConfig>,
+    /// The environments of the minion's own pillar, as far as the probe has found them out.
+    environments: Environments,
     /// The lock that keeps publications in the order of their serial numbers.
     sending: tokio::sync::Mutex<()>,
     /// The speed of the minion's answers. A query holds the lock, so only one is open at a time.
@@ -140,9 +142,11 @@ async fn attach_and_publish(
     let minion = &accepted.as_ref().ok_or(CallError::NotAccepted)?.minion;
     connection.authenticated();
 
-    let (version, process, config) = match &answer.finding {
-        Finding::Minion { version, process, config } => (Some(&**version), *process, Some(*config)),
-        Finding::Found | Finding::NotFound | Finding::Failed => (None, None, None),
+    let (version, process, config, environments) = match &answer.finding {
+        Finding::Minion { version, process, config, environments } => {
+            (Some(&**version), *process, Some(*config), environments.clone())
+        }
+        Finding::Found | Finding::NotFound | Finding::Failed => Default::default(),
     };
     let peer = connection.peer().to_string();
     let report = StockReport { config };
@@ -153,7 +157,7 @@ async fn attach_and_publish(
     let sending = tokio::sync::Mutex::default();
     let pace = tokio::sync::Mutex::new(pace);
     let subscription =
-        Subscription { services, connection, minion, process, config, sending, pace };
+        Subscription { services, connection, minion, process, config, environments, sending, pace };
     tokio::select! {
         () = subscription.publish_offers(session) => {}
         () = subscription.recover_jobs() => {}

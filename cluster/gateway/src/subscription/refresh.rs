@@ -80,6 +80,7 @@ impl Subscription<'_> {
     pub(super) async fn refresh_pillar(&self) {
         let context = &self.services.context;
         let mut refresh = Refresh::default();
+        let mut was_safe = true;
         loop {
             if context.consensus.quorum().fresh
                 && let Ok(claims) = context.tables().recent_claims(self.minion.ordinal)
@@ -91,7 +92,17 @@ impl Subscription<'_> {
             tokio::time::sleep(POLL_INTERVAL).await;
 
             if refresh.is_due(|| context.presence.is_at_lower_master(&self.minion.id)) {
-                if self.is_refresh_safe().await && self.ask(Query::RefreshPillar).await.is_some() {
+                let is_safe = self.is_refresh_safe().await;
+                if !is_safe && was_safe {
+                    tracing::info!(
+                        minion = %self.minion.id,
+                        "holding back the refresh of a stock minion that may have a staged pillar, \
+                         until its current pillar renders and the cluster is not frozen"
+                    );
+                }
+                was_safe = is_safe;
+
+                if is_safe && self.ask(Query::RefreshPillar).await.is_some() {
                     refresh.handle_answer();
                 }
                 tokio::time::sleep(REFRESH_PAUSE).await;
@@ -107,7 +118,7 @@ impl Subscription<'_> {
         let context = &self.services.context;
         context.consensus.quorum().fresh
             && context.tables().cluster_freeze().is_none()
-            && pillar::renders(context, self.minion).await
+            && pillar::renders(context, self.minion, self.environments.clone()).await
     }
 
     /// Returns whether job `jid` uses a staged pillar, or `true` if the job cannot be read.
