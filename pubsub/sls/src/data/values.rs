@@ -30,11 +30,18 @@ pub(crate) const SEARCHED_VALUES_MAX: usize = 200_000;
 thread_local! {
     /// The number of changes that this thread has made to any value.
     static CHANGES: Cell<usize> = const { Cell::new(0) };
+    /// The number of iterations that this thread has begun in loops that use the variable `loop`.
+    static ITERATIONS: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Records a change of a list, a map, a namespace or a cycler.
 pub(crate) fn note_change() {
     CHANGES.set(CHANGES.get().wrapping_add(1));
+}
+
+/// Records that a variable `loop` has advanced.
+pub(crate) fn note_iteration() {
+    ITERATIONS.set(ITERATIONS.get().wrapping_add(1));
 }
 
 /// Creates the template error for a mistake at which Python would raise an exception.
@@ -92,20 +99,20 @@ pub struct List {
     version: Version,
 }
 
-/// The number of times that a list, a map or the variable `loop` has changed.
+/// The number of times that a list or map has been changed.
 #[derive(Debug, Default)]
-pub(crate) struct Version(AtomicUsize);
+struct Version(AtomicUsize);
 
-/// A reference to a value together with its [`Version`] at one moment, for finding out later
+/// A reference to a list or map together with its [`Version`] at one moment, for finding out later
 /// whether it has changed.
 #[derive(Debug, Clone)]
 pub(crate) enum Checkpoint {
     List(Weak<List>, usize),
     Map(Weak<Map>, usize),
-    /// The variable `loop`, which changes with each iteration.
-    Loop(Arc<Version>, usize),
     /// All values of this thread. This stands in for data that cannot be watched by itself.
     Everything(usize),
+    /// All variables `loop` of this thread. They change so often that `Everything` leaves them out.
+    Loops(usize),
 }
 
 impl Version {
@@ -117,13 +124,8 @@ impl Version {
         self.0.store(version, atomic::Ordering::Relaxed);
     }
 
-    /// Counts a change that [`Checkpoint::of_everything`] does not see.
-    pub(crate) fn increment(&self) {
-        self.0.fetch_add(1, atomic::Ordering::Relaxed);
-    }
-
     fn advance(&self) {
-        self.increment();
+        self.0.fetch_add(1, atomic::Ordering::Relaxed);
         note_change();
     }
 }
@@ -139,23 +141,23 @@ impl Checkpoint {
         }
     }
 
-    /// Records the `version` of the variable `loop`.
-    pub(crate) fn of_loop(version: &Arc<Version>) -> Self {
-        Self::Loop(Arc::clone(version), version.get())
-    }
-
-    /// Returns a checkpoint for which a change of any value but `loop` counts.
+    /// Returns a checkpoint for which a change of any value counts.
     pub(crate) fn of_everything() -> Self {
         Self::Everything(CHANGES.get())
     }
 
-    /// Returns whether the value has changed since. Changes within its items do not count.
+    /// Returns a checkpoint for which the next iteration of any loop counts.
+    pub(crate) fn of_loops() -> Self {
+        Self::Loops(ITERATIONS.get())
+    }
+
+    /// Returns whether the list or map has changed since. Changes within its items do not count.
     pub(super) fn has_changed(&self) -> bool {
         match self {
             Self::List(list, then) => list.upgrade().is_some_and(|now| now.version.get() != *then),
             Self::Map(map, then) => map.upgrade().is_some_and(|now| now.version.get() != *then),
-            Self::Loop(version, then) => version.get() != *then,
             Self::Everything(then) => CHANGES.get() != *then,
+            Self::Loops(then) => ITERATIONS.get() != *then,
         }
     }
 }

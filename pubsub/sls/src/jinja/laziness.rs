@@ -6,7 +6,7 @@
 
 use super::arguments::{Arguments, KEYWORD_ONLY};
 use super::filters::item_of;
-use super::loops;
+use super::loops::is_loop;
 use crate::data::objects::is_namespace;
 use crate::data::values::{Checkpoint, SEARCHED_VALUES_MAX, objects_in};
 use crate::data::{Generator, Sources, Value, ValueKind, items};
@@ -68,8 +68,8 @@ impl LazyInputs {
             None => self.sources,
         };
         if sources.shared.len() > SHARED_SOURCES_MAX {
-            sources.shared.retain(|checkpoint| matches!(checkpoint, Checkpoint::Loop(..)));
-            sources.shared.push(Checkpoint::of_everything());
+            let loops = sources.shared.into_iter().find(|one| matches!(one, Checkpoint::Loops(_)));
+            sources.shared = loops.into_iter().chain([Checkpoint::of_everything()]).collect();
         }
         sources
     }
@@ -95,7 +95,7 @@ impl LazyInputs {
     fn checkpoints_within(&mut self, value: &Value) -> Vec<Checkpoint> {
         match objects_in(value, &mut self.budget) {
             Some(objects) => objects.iter().filter_map(checkpoint_of).collect(),
-            None => vec![Checkpoint::of_everything()],
+            None => checkpoint_of(value).into_iter().chain([Checkpoint::of_everything()]).collect(),
         }
     }
 }
@@ -110,11 +110,13 @@ fn sources_of(input: &Value) -> Sources {
 
 /// Returns a checkpoint for `value` without its contents, or `None` if it cannot change.
 fn checkpoint_of(value: &Value) -> Option<Checkpoint> {
+    if is_loop(value) {
+        return Some(Checkpoint::of_loops());
+    }
+
     // Namespaces and cyclers have no version of their own.
     let has_no_version = || is_namespace(value) || value.kind() == ValueKind::Plain;
-    Checkpoint::of(value)
-        .or_else(|| loops::checkpoint_of(value))
-        .or_else(|| has_no_version().then(Checkpoint::of_everything))
+    Checkpoint::of(value).or_else(|| has_no_version().then(Checkpoint::of_everything))
 }
 
 /// Returns checkpoints for the containers along the attribute `path` of `item`, and the value at

@@ -5,7 +5,7 @@
 //! `{% for x in list if condition %}` reads, the later items are tested with the new value.
 
 use super::{require_defined, rewrite, tracking};
-use crate::data::values::{Checkpoint, Version, listed};
+use crate::data::values::{listed, note_iteration};
 use crate::data::{Generator, List, Value, iterate, list_of, template_error};
 use crate::guard::Guard;
 use minijinja::value::{Kwargs, Object, ObjectRepr};
@@ -26,7 +26,6 @@ struct Loop {
     test: Option<Value>,
     level: Option<Arc<Level>>,
     progress: Mutex<Progress>,
-    version: Arc<Version>,
 }
 
 #[derive(Default)]
@@ -90,9 +89,9 @@ pub(super) fn prepare_lookup(
     variable.look_ahead(state, lookahead_of(name).unwrap_or(0))
 }
 
-/// Returns a checkpoint that sees the loop advance, if `value` is the variable `loop`.
-pub(super) fn checkpoint_of(value: &Value) -> Option<Checkpoint> {
-    value.downcast_object_ref::<Loop>().map(|variable| Checkpoint::of_loop(&variable.version))
+/// Returns whether `value` is the variable `loop`.
+pub(super) fn is_loop(value: &Value) -> bool {
+    value.downcast_object_ref::<Loop>().is_some()
 }
 
 /// Returns an iterator over the items of `value`. The characters of a foreign string are marked as
@@ -123,7 +122,6 @@ fn start(
         test: Some(test).filter(|test| !test.is_none()),
         level: level.downcast_object(),
         progress: Mutex::default(),
-        version: Arc::default(),
     });
     Ok(Value::make_one_shot_iterator(std::iter::repeat(variable)))
 }
@@ -169,7 +167,7 @@ impl Loop {
         let Some(item) = progress.ahead.pop_front() else { return Ok(false) };
         progress.previous = progress.current.replace(item);
         progress.index += 1;
-        self.version.increment();
+        note_iteration();
         Ok(true)
     }
 }
