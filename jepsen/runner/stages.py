@@ -102,6 +102,7 @@ QUICK = Stage(
         "stock plans::a_mixed_fleet_is_planned_*",
         "real cli::imported::*",
         "real ssh::call::a_highstate_*",
+        "real ssh::hardened::a_state_applies_*",
         "real machines::life_cycle::salt_cloud_*",
         # Files and states.
         "real files::sources::directories_and_remotes_*",

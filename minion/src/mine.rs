@@ -49,6 +49,9 @@ const FILE: &str = "mine";
 /// The reason why a mine value could not be reported to the masters.
 #[derive(Debug, thiserror::Error)]
 pub enum MineError {
+    /// The minion runs without masters.
+    #[error("this minion has no master, and so no mine; use a grain or the pillar instead")]
+    NoMaster,
     /// The value exceeds the size limit.
     #[error(
         "the mine value of {function} ({len} bytes) exceeds the limit of {MINE_VALUE_BYTES_MAX} \

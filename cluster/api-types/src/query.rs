@@ -261,6 +261,32 @@ pub struct OrchestrationListQuery {
     pub active: bool,
 }
 
+/// The options for starting a job.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct SubmitQuery {
+    /// Whether a string `NAME=VALUE` among the `arguments` is a keyword argument, as in the `arg`
+    /// of Salt's clients. Its value is read as on the command line of `salt`.
+    #[serde(default)]
+    pub written: bool,
+}
+
+/// The options for calling a runner or wheel function.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RunnerQuery {
+    /// Whether the strings among the `arguments` are read as on the command line of `salt-run`,
+    /// where `NAME=VALUE` is a keyword argument.
+    #[serde(default)]
+    pub written: bool,
+    /// Whether a function that only reads gets an id, events and a stored result, as the others do.
+    /// This needs the role operator. A function that returns pillar data or a private key is
+    /// refused.
+    #[serde(default)]
+    pub record: bool,
+    /// The id that the call gets, instead of a new one. It must be unused, and its time must be
+    /// within 24 hours of the cluster's. A function that only reads ignores it without `record`.
+    pub jid: Option<JobId>,
+}
+
 /// The options for reading one orchestration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct OrchestrationQuery {

@@ -86,7 +86,7 @@ impl Context {
     }
 
     /// Returns the change that `call` makes to the replicated state. It waits only to render a map
-    /// file, and for the edits that an orchestration must see.
+    /// file, to match a target, and for the edits that an orchestration must see.
     ///
     /// Fails if the function is refused or its arguments are wrong. It fails with `Busy` if this
     /// master cannot render the map at the moment.
@@ -96,8 +96,12 @@ impl Context {
         source: CallSource<'_>,
     ) -> Result<RunnerWork, ApiError> {
         let Some(map) = MapFileCall::parse(call)? else {
+            let mut work = plan_call(self.tables(), call, source.pinned_key.as_ref())?;
+            if let RunnerWork::ClearMine { minions, .. } = &mut work {
+                *minions = self.runners.minions_to_clear(call, &source).await?;
+            }
+
             // A step of an orchestration keeps the revisions of that orchestration.
-            let work = plan_call(self.tables(), call, source.pinned_key.as_ref())?;
             if source.revisions.is_some() {
                 return Ok(work);
             }

@@ -328,6 +328,7 @@ pub(crate) fn size_of_action(source: &ActionSource, action: &Action) -> usize {
         Action::OpenJob { job, .. } => job.len() + 200,
         Action::Runner(_)
         | Action::FinishRunner(_)
+        | Action::FinishRead { .. }
         | Action::SendEvent { .. }
         | Action::Fail(_) => encoded_size(action),
     };

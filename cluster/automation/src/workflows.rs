@@ -18,7 +18,6 @@ use saltern_model::sealed_call::{refuse_runner_masks, seal_runner_call};
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command, JobCommand, Reply};
 use saltern_wire::event::Cause;
-use saltern_wire::id::MASTER_ID;
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
 use saltern_wire::runner::RunnerCall;
@@ -109,7 +108,8 @@ pub(crate) async fn show(
     Ok(match shown {
         Ok(mut declarations) => {
             values.mask_json(&mut declarations);
-            Ok(serde_json::json!({ MASTER_ID: declarations }))
+            let master_id = context.tables().salt_master_id();
+            Ok(serde_json::json!({ master_id: declarations }))
         }
         Err(errors) => Err(values.mask(&errors.join("\n"))),
     })

@@ -101,7 +101,8 @@ saltern_config_loader::keys! {
             /// UI's certificate, unless `ssl_crt` and `ssl_key`, or `disable_ssl`, are set.
             /// `clients` lists the allowed clients (all by default). It serves the file `app` at
             /// `app_path`, and the directory `static` at `static_path`. `saltgui` holds the options
-            /// of SaltGUI.
+            /// of SaltGUI. `cors_origins` lists the other origins whose web pages may call it, such
+            /// as `https://gui.example.org` (none by default).
             #[key(Mapping, unset = "This master serves no salt-api.", example = "{port: 8000}")]
             salt_api: SaltApiConfig,
 

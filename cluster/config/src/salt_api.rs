@@ -29,6 +29,8 @@ pub struct SaltApiConfig {
     pub static_dir: Option<PathBuf>,
     /// The options of SaltGUI, without their prefix `saltgui_`.
     pub saltgui: saltern_wire::Map,
+    /// The other origins whose web pages may call salt-api, exactly as browsers spell them.
+    pub cors_origins: Vec<String>,
     host: Option<IpAddr>,
     port: Option<Port>,
     app_path: Option<String>,
@@ -94,6 +96,11 @@ impl SaltApiConfig {
         self.clients.as_deref().unwrap_or(&SaltClient::ALL)
     }
 
+    /// Returns whether web pages at `origin` may call salt-api, although that is another site.
+    pub fn allows_origin(&self, origin: &str) -> bool {
+        self.cors_origins.iter().any(|listed| listed == origin)
+    }
+
     /// Returns the first problem with the options and its remedy, or `None` if they are valid.
     pub(crate) fn problem(&self) -> Option<String> {
         if self.ssl_crt.is_some() != self.ssl_key.is_some() {
@@ -105,6 +112,12 @@ impl SaltApiConfig {
         let files = [&self.ssl_crt, &self.ssl_key, &self.app, &self.static_dir];
         if let Some(file) = files.into_iter().flatten().find(|file| file.is_relative()) {
             return Some(format!("the path {} is relative; begin it with /", file.display()));
+        }
+        if let Some(origin) = self.cors_origins.iter().find(|origin| !is_origin(origin)) {
+            return Some(format!(
+                "`cors_origins` cannot have {origin:?}; write each origin in lower case, without a \
+                 wildcard, a path or a default port, such as https://gui.example.org:8443"
+            ));
         }
 
         for (name, file, path) in
@@ -123,6 +136,17 @@ impl SaltApiConfig {
         }
         None
     }
+}
+
+/// Returns whether `text` has the form in which browsers send the header `Origin`.
+fn is_origin(text: &str) -> bool {
+    let is_plain =
+        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.:[]".contains(&byte);
+    [("https://", ":443"), ("http://", ":80")].into_iter().any(|(scheme, default_port)| {
+        text.strip_prefix(scheme).is_some_and(|host| {
+            !host.is_empty() && host.bytes().all(is_plain) && !host.ends_with(default_port)
+        })
+    })
 }
 
 /// Returns whether `path` has one plain segment, which is not one of the API's.
@@ -147,6 +171,11 @@ mod tests {
             ("{app: /a, app_path: /login}", "use a slash and one word that no other route has"),
             ("{app: /a, app_path: /static}", "`app_path` cannot be \"/static\""),
             ("{static: /a, static_path: '/{x'}", "`static_path` cannot be"),
+            ("{cors_origins: ['*']}", "`cors_origins` cannot have \"*\""),
+            ("{cors_origins: ['null']}", "`cors_origins` cannot have"),
+            ("{cors_origins: ['https://*.example.org']}", "without a wildcard"),
+            ("{cors_origins: ['https://example.org/']}", "a path or a default port"),
+            ("{cors_origins: ['https://example.org:443']}", "a path or a default port"),
         ] {
             let value = saltern_wire::value::from_yaml(yaml).unwrap();
             let problem = SaltApiConfig::deserialize(value).unwrap().problem().expect(yaml);

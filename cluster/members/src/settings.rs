@@ -137,7 +137,8 @@ pub fn plan_change(
 /// Checks that the minion or the renderers exist that an operator names in `value`. A master's
 /// configuration is not checked in this way, because it may name a renderer of the tree.
 ///
-/// Fails with `Unsuitable` if one of them does not exist.
+/// Fails with `Unsuitable` if one of them does not exist, or if a minion has the id that the
+/// operator chooses for the masters.
 pub fn check_names(consensus: &Consensus, name: &str, value: &Value) -> Result<(), InvalidSetting> {
     let text = value.as_str().unwrap_or_default();
     if name == "orchestration_minion"
@@ -147,6 +148,16 @@ pub fn check_names(consensus: &Consensus, name: &str, value: &Value) -> Result<(
         return Err(InvalidSetting::Unsuitable(format!(
             "the minion {minion} has no accepted key; accept it first, or choose one from \
              `saltern key list`"
+        )));
+    }
+
+    // A minion may send the events of states under its own id.
+    let is_named = |minion: &MinionId| minion.as_str().eq_ignore_ascii_case(text);
+    if name == "salt_master_id" && consensus.tables().keys().iter().any(|key| is_named(&key.minion))
+    {
+        return Err(InvalidSetting::Unsuitable(format!(
+            "a minion has the id {text}, and could forge the events of orchestrations; choose \
+             another id, or delete its key"
         )));
     }
 

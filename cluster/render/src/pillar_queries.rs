@@ -25,7 +25,7 @@ use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::master_options::top_file_path;
 use saltern_wire::pillar::Pillar;
 use saltern_wire::target::{Budget, Matcher};
-use saltern_wire::{MinionId, Value, decode};
+use saltern_wire::{Map, MinionId, Value, decode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,20 +87,7 @@ impl Pillars {
         environment: Option<Environment>,
         key: Option<String>,
     ) -> Result<PillarView, ApiError> {
-        if !self.has_pillar(minion) {
-            let message = format!(
-                "minion {minion} has no pillar because it is not accepted or has never connected; \
-                 check `saltern minion list`"
-            );
-            return Err(ApiError::new(ApiErrorCode::NotFound, message));
-        }
-
-        self.master.files.wait_for_edits(EditsWaiter::Operator).await;
-        let request = RenderRequest::of_admin(
-            minion,
-            &self.current_revisions().await.map_err(to_admin_error)?,
-            environment.as_ref(),
-        );
+        let request = self.admin_request(minion, environment).await?;
         let absent = format!(
             "key '{:.200}' not found in the pillar of {minion}; see the whole pillar with \
              `saltern pillar show {minion}`",
@@ -111,6 +98,42 @@ impl Pillars {
             .await
             .map_err(to_admin_error)?;
         view.ok_or_else(|| ApiError::new(ApiErrorCode::NotFound, absent))
+    }
+
+    /// Renders the whole pillar of `minion` like [`Self::view`], for a run in `saltenv`. The
+    /// `grains` are added to the minion's own, and replace those of the same name. The result is
+    /// not cached.
+    ///
+    /// Fails like [`Self::view`].
+    pub async fn view_with_grains(
+        &self,
+        minion: &MinionId,
+        pillarenv: Option<Environment>,
+        saltenv: Option<Environment>,
+        grains: Map,
+    ) -> Result<Value, ApiError> {
+        let mut request = self.admin_request(minion, pillarenv).await?;
+        request.saltenv = saltenv.as_ref().map(ToString::to_string);
+        if !grains.is_empty() {
+            let mut all = self.master.grains_of(minion).map_err(to_admin_error)?;
+            all.extend(grains);
+            request.grains = Some(all);
+        }
+
+        let rendered = self.with_rendering(request, |rendering| view(&rendering, None)).await;
+        Ok(rendered.map_err(to_admin_error)?.map(|view| view.value).unwrap_or_default())
+    }
+
+    /// Renders the pillar's top files for `minion` and a run in `saltenv`, and returns all their
+    /// targets by environment. Only admins may see the result. Fails like [`Self::view`].
+    pub async fn top(
+        &self,
+        minion: &MinionId,
+        saltenv: Option<Environment>,
+    ) -> Result<Value, ApiError> {
+        let mut request = self.admin_request(minion, None).await?;
+        request.saltenv = saltenv.as_ref().map(ToString::to_string);
+        self.with_rendering(request, |rendering| rendering.top()).await.map_err(to_admin_error)
     }
 
     /// Tries out a pushed pillar `revision` of `environment`, and returns warnings about the
@@ -178,6 +201,26 @@ impl Pillars {
         report.differing = self.masters_with_other_settings().await;
         self.check_secrets(&mut report).map_err(to_admin_error)?;
         Ok(report)
+    }
+
+    /// Returns an admin's request for the pillar of `minion`, at the revisions that include the
+    /// latest edits. Fails with `NotFound` if the minion has no pillar.
+    async fn admin_request(
+        &self,
+        minion: &MinionId,
+        environment: Option<Environment>,
+    ) -> Result<RenderRequest, ApiError> {
+        if !self.has_pillar(minion) {
+            let message = format!(
+                "minion {minion} has no pillar because it is not accepted or has never connected; \
+                 check `saltern minion list`"
+            );
+            return Err(ApiError::new(ApiErrorCode::NotFound, message));
+        }
+
+        self.master.files.wait_for_edits(EditsWaiter::Operator).await;
+        let revisions = self.current_revisions().await.map_err(to_admin_error)?;
+        Ok(RenderRequest::of_admin(minion, &revisions, environment.as_ref()))
     }
 
     /// Returns how many pillars may be rendered concurrently to resolve one target.

@@ -356,6 +356,18 @@ impl Rendering {
         Ok(exposed)
     }
 
+    /// Returns the merged top files, with secrets masked. As in Salt, those of `git_pillar` are
+    /// left out.
+    pub(crate) fn top(&self) -> Result<Json, RenderError> {
+        *self.host.pass.lock() = Pass::Local;
+        let subject = self.host.subject(&map_of::<&str>([]));
+        let environment = self.host.inputs.environment.clone();
+
+        let mut top = self.perform(WorkerTask::Top { subject, environment })?.data;
+        self.host.secrets.mask_json(&mut top);
+        Ok(top)
+    }
+
     /// Runs `task` in a worker process.
     fn perform(&self, task: WorkerTask) -> Result<TaskOutput, RenderError> {
         let RenderHost { master, sandbox, .. } = &*self.host;

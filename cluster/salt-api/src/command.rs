@@ -1,7 +1,7 @@
 //! Turns one mapping of a request, which Salt calls a lowstate, into a job or a runner call.
 //!
-//! Salt ignores options that it does not know. They are refused here, because a job that lacks an
-//! option such as `test` could do harm. This module does no I/O.
+//! As in Salt, an unknown option is ignored, but with a warning. It is refused if that could do
+//! harm, as it could to run a job without its `test`. This module does no I/O.
 
 use crate::body::into_list;
 use crate::reply::Failure;
@@ -9,9 +9,12 @@ use axum::http::StatusCode;
 use saltern_api_types::SubmitJobRequest;
 use saltern_api_types::login::LoginRequest;
 use saltern_config::salt_api::SaltClient;
+use saltern_sls::SALT_WORDS;
 use saltern_wire::batch::Batch;
 use saltern_wire::function::Invocation;
-use saltern_wire::lowstate::{add_all, take_arguments, take_count, take_target, text_of};
+use saltern_wire::lowstate::{
+    add_all, check_argument_count, take_arguments, take_count, take_target, text_of,
+};
 use saltern_wire::runner::catalog::Runner;
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::value::from_word;
@@ -20,8 +23,28 @@ use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
 
-/// The maximum number of items in `arg`. Finding the keywords among them takes quadratic time.
-const ARGUMENTS_MAX: usize = 1000;
+/// The job options that Salt obeys, and that are therefore refused if the parser has not used them.
+const OBEYED_BY_SALT: &[&str] = &[
+    "batch_wait",
+    "executor_opts",
+    "failhard",
+    "jid",
+    "metadata",
+    "module_executors",
+    "raw",
+    "ret_config",
+    "ret_kwargs",
+    "start_event",
+];
+
+/// The keyword arguments that change what a state run does. Even a function that is not built in
+/// may take them.
+const STATE_OPTIONS: &[&str] = &["exclude", "mock", "pillar", "pillarenv", "saltenv", "test"];
+
+/// The prefixes of misspelled options, such as `kwargs`, `arg[]` or `batch_size`. If such an option
+/// were ignored, a job would lose its arguments, run on other minions, or run on all of them at
+/// once.
+const MISSPELLED_PREFIXES: &[&str] = &["arg", "batch", "kwarg", "tgt"];
 
 /// The longest `timeout` or `batch_wait`, as on the command line.
 const WAIT_MAX: Duration = Duration::from_secs(86_400);
@@ -38,6 +61,17 @@ pub(crate) struct Command {
     pub credentials: Option<Credentials>,
     pub action: Action,
     pub mode: Mode,
+    /// One warning for each option that was ignored.
+    pub warnings: Vec<String>,
+}
+
+/// The properties of a request that apply to all of its commands.
+#[derive(Clone, Copy)]
+pub(crate) struct Envelope {
+    /// Whether the options come from URL-encoded fields.
+    pub is_form: bool,
+    /// Whether the request has a token in its header.
+    pub has_token: bool,
 }
 
 /// The proof of a caller's identity.
@@ -63,38 +97,50 @@ pub(crate) struct Mode {
 }
 
 impl Command {
-    /// Parses `options`, which come from URL-encoded fields if `is_form`.
+    /// Parses `options`.
     ///
-    /// Fails if an option is missing, invalid or unknown, or if the client is not `enabled`.
-    pub fn parse(mut options: Map, is_form: bool, enabled: &[SaltClient]) -> Result<Self, Failure> {
+    /// Fails if the client is not `enabled`, if there are no credentials, or if an option is
+    /// missing, invalid or unsafe to ignore. As in Salt, they are checked in this order.
+    pub fn parse(
+        mut options: Map,
+        envelope: Envelope,
+        enabled: &[SaltClient],
+    ) -> Result<Self, Failure> {
+        let client = take_client(&mut options, enabled)?;
         let credentials = take_credentials(&mut options)?;
+        if credentials.is_none() && !envelope.has_token {
+            let message = "the command has no credentials; send eauth, username and password, or \
+                           the token from POST /login in X-Auth-Token";
+            return Err(Failure::new(StatusCode::UNAUTHORIZED, message));
+        }
+
         let mode = Mode {
-            client: take_client(&mut options, enabled)?,
+            client,
             timeout: take_seconds(&mut options, "timeout")?.filter(|timeout| !timeout.is_zero()),
             full_return: take_flag(&mut options, "full_return")?,
         };
         let call = take_call(&mut options)?;
 
-        let action = match mode.client {
+        let (action, ignored) = match client {
             SaltClient::Local
             | SaltClient::LocalAsync
             | SaltClient::LocalBatch
-            | SaltClient::LocalSubset => job(mode.client, call, options, is_form)?,
+            | SaltClient::LocalSubset => job(client, call, options, envelope.is_form)?,
             SaltClient::Runner | SaltClient::RunnerAsync => runner(Client::Runner, call, options)?,
             SaltClient::Wheel | SaltClient::WheelAsync => runner(Client::Wheel, call, options)?,
         };
-        Ok(Self { credentials, action, mode })
+        Ok(Self { credentials, action, mode, warnings: warnings_for(&ignored) })
     }
 }
 
-/// Parses the body of `/login` or `/token`. Fails unless it is one mapping with only a password.
-pub(crate) fn parse_login(mappings: Vec<Map>) -> Result<LoginRequest, Failure> {
+/// Parses the body of `/login` or `/token`, and returns it with a warning for each further field.
+/// Fails unless it is one mapping with a password.
+pub(crate) fn parse_login(mappings: Vec<Map>) -> Result<(LoginRequest, Vec<String>), Failure> {
     let Ok([mut options]) = <[Map; 1]>::try_from(mappings) else {
         return Err(Failure::invalid("a request can sign in only one user; send one mapping"));
     };
     let request = take_password(&mut options)?;
-    refuse_unknown(&options)?;
-    Ok(request)
+    Ok((request, warnings_for(&options)))
 }
 
 fn take_credentials(options: &mut Map) -> Result<Option<Credentials>, Failure> {
@@ -126,7 +172,12 @@ fn take_client(options: &mut Map, enabled: &[SaltClient]) -> Result<SaltClient, 
     let name = options.shift_remove("client").unwrap_or_default();
     let remedy = match SaltClient::deserialize(&name) {
         Ok(client) if enabled.contains(&client) => return Ok(client),
-        Ok(_) => "add it to `salt_api.clients` in the master's configuration".into(),
+        Ok(_) => {
+            return Err(Failure::invalid(format!(
+                "the client {name} is disabled; add it to `salt_api.clients` in the master's \
+                 configuration"
+            )));
+        }
         Err(_) if name == "ssh" => "make the hosts minions with `saltern ssh attach`".into(),
         Err(_) => format!("set `client` to one of {}", json!(enabled)),
     };
@@ -141,11 +192,7 @@ fn take_call(options: &mut Map) -> Result<Invocation, Failure> {
 
     if let Some(arguments) = options.get_mut("arg") {
         let items = into_list(arguments.take());
-        if items.len() > ARGUMENTS_MAX {
-            return Err(Failure::invalid(format!(
-                "`arg` has more than {ARGUMENTS_MAX} items; pass them as one list"
-            )));
-        }
+        check_argument_count(&items)?;
         *arguments = items.into();
     }
     if let Some(keywords) = options.get_mut("kwarg")
@@ -156,20 +203,21 @@ fn take_call(options: &mut Map) -> Result<Invocation, Failure> {
     Ok(take_arguments(&function, options)?)
 }
 
+/// Builds a job, and returns it with the `options` that it ignores.
 fn job(
     client: SaltClient,
     mut call: Invocation,
     mut options: Map,
     is_form: bool,
-) -> Result<Action, Failure> {
+) -> Result<(Action, Map), Failure> {
     // A form has only strings, so its arguments are read like those of a command line.
     let written = if is_form {
-        let words: Vec<String> = call.arguments.iter().map(text_of).collect();
-        let parsed = Invocation::from_words(&call.function, &words).map_err(Failure::invalid)?;
+        let parsed = Invocation::read(SALT_WORDS, &call.function, &call.arguments)
+            .map_err(Failure::invalid)?;
         call.arguments = parsed.arguments;
         parsed.keywords
     } else {
-        call.take_written_keywords().map_err(Failure::invalid)?
+        call.take_written_keywords(SALT_WORDS).map_err(Failure::invalid)?
     };
     add_all(&mut call.keywords, written)?;
 
@@ -188,8 +236,8 @@ fn job(
         ..SubmitJobRequest::from_words(take_target(&mut options)?, &call.function, Vec::new())
     };
 
-    refuse_unknown(&options)?;
-    Ok(Action::Job(Box::new(request)))
+    check_ignorable(&options, &request.function)?;
+    Ok((Action::Job(Box::new(request)), options))
 }
 
 fn take_batch(client: SaltClient, options: &mut Map) -> Result<Option<Batch>, Failure> {
@@ -204,23 +252,10 @@ fn take_batch(client: SaltClient, options: &mut Map) -> Result<Option<Batch>, Fa
 }
 
 /// Builds a runner call, whose remaining `options` are keyword arguments. As in Salt, the strings
-/// in `arg` are read like those of a command line.
-fn runner(client: Client, call: Invocation, mut options: Map) -> Result<Action, Failure> {
+/// in `arg` are read like those of a command line. Returns it with the `options` that it ignores.
+fn runner(client: Client, call: Invocation, mut options: Map) -> Result<(Action, Map), Failure> {
     let Invocation { function, arguments, mut keywords } = call;
-
-    // An argument that is not a string keeps its position as an empty word.
-    let word_of = |argument: &Value| argument.as_str().unwrap_or_default().to_owned();
-    let words: Vec<String> = arguments.iter().map(word_of).collect();
-    let mut parsed = RunnerCall::from_words(&function, &words).map_err(Failure::invalid)?;
-    let is_keyword = |word: &str| {
-        word.split_once('=').is_some_and(|(name, _)| parsed.keywords.contains_key(name))
-    };
-    let positional = arguments.into_iter().filter(|value| !value.as_str().is_some_and(is_keyword));
-    for (slot, argument) in parsed.arguments.iter_mut().zip(positional) {
-        if !argument.is_string() {
-            *slot = argument;
-        }
-    }
+    let parsed = RunnerCall::read(SALT_WORDS, &function, &arguments).map_err(Failure::invalid)?;
 
     // Forms and pepper send booleans and numbers as strings.
     let parameters = Runner::find(&function).map_or(&[][..], |runner| runner.parameters);
@@ -240,20 +275,52 @@ fn runner(client: Client, call: Invocation, mut options: Map) -> Result<Action, 
     }
 
     add_all(&mut keywords, parsed.keywords)?;
-    add_all(&mut keywords, options)?;
-    Ok(Action::Runner(RunnerCall { client, function, arguments: parsed.arguments, keywords }))
+    let (known, mut unknown): (Map, Map) =
+        options.into_iter().partition(|(name, _)| catalog::by_name(parameters, name).is_some());
+    add_all(&mut keywords, known)?;
+    let mut call = RunnerCall { client, function, arguments: parsed.arguments, keywords };
+
+    // A function that changes something gets the unknown options too, and refuses them by name.
+    if !Runner::find(&call.function).is_some_and(|runner| runner.work.only_reads()) {
+        add_all(&mut call.keywords, std::mem::take(&mut unknown))?;
+    }
+    Ok((Action::Runner(call), unknown))
 }
 
-/// Fails if any of the `options` is left.
-fn refuse_unknown(options: &Map) -> Result<(), Failure> {
-    let Some(option) = options.keys().next() else { return Ok(()) };
-    let remedy = match option.as_str() {
+/// Fails if ignoring one of the `options` could change what a job that runs `function` does.
+fn check_ignorable(options: &Map, function: &str) -> Result<(), Failure> {
+    let parameters = catalog::find(function).map_or(&[][..], |entry| entry.parameters);
+    let is_misspelled =
+        |name: &str| MISSPELLED_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    let matters = |name: &&str| {
+        OBEYED_BY_SALT.contains(name)
+            || STATE_OPTIONS.contains(name)
+            || is_misspelled(name)
+            || catalog::by_name(parameters, name).is_some()
+    };
+    let Some(option) = options.keys().map(String::as_str).find(matters) else { return Ok(()) };
+
+    let remedy = match option {
         "ret_config" | "ret_kwargs" => "define a second returner, and name it with `ret`",
         "batch_wait" | "failhard" => "set `batch` as well",
-        "token_expire" => "set it in the access rules",
+        _ if is_misspelled(option) => "use `arg`, `kwarg`, `batch`, `tgt` or `tgt_type`",
         _ => "remove it, or move it to `kwarg` if it is an argument of the function",
     };
     Err(Failure::invalid(format!("the option {option:?} is not supported here; {remedy}")))
+}
+
+/// Returns a warning for each of the `ignored` options. It leaves out the value, which may be a
+/// secret.
+fn warnings_for(ignored: &Map) -> Vec<String> {
+    let warning = |name: &String| {
+        let remedy = match name.as_str() {
+            "service" => "the master's configuration selects the PAM service",
+            "token_expire" => "set it in the access rules",
+            _ => "remove it, or check its spelling",
+        };
+        format!("the option {name:?} was ignored; {remedy}")
+    };
+    ignored.keys().map(warning).collect()
 }
 
 fn take_text(options: &mut Map, name: &str) -> Option<String> {

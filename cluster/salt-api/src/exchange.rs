@@ -1,8 +1,8 @@
 //! One request and its response: the caller's token, the body, the commands and their warnings.
 
-use crate::command::{Action, Command, Credentials, Mode, parse_login};
+use crate::command::{Action, Command, Credentials, Envelope, Mode, parse_login};
 use crate::native::{Native, NativeApi, internal};
-use crate::reply::{Failure, check_result_size, encode, header_text};
+use crate::reply::{Failure, check_accept, check_result_size, encode, header_text};
 use crate::{body, jobs, runners};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::FromRequestParts;
@@ -24,7 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) const TOKEN_HEADER: &str = "x-auth-token";
 
 /// The header for the warnings that Salt's shapes have no place for.
-const WARNING_HEADER: &str = "saltern-warning";
+pub(crate) const WARNING_HEADER: &str = "saltern-warning";
 
 /// The maximum number of warnings in a response. Proxies often allow only 4 KiB of headers.
 const WARNINGS_MAX: usize = 5;
@@ -44,7 +44,8 @@ pub(crate) struct Server {
     pub parser: Arc<Semaphore>,
 }
 
-/// A request in progress. Extracting it fails if a browser has sent the request for another site.
+/// A request in progress. Extracting it fails if a browser has sent the request for a site that is
+/// not allowed, or if the client would not accept the response.
 pub(crate) struct Exchange {
     pub config: Arc<SaltApiConfig>,
     pub headers: HeaderMap,
@@ -61,9 +62,10 @@ impl FromRequestParts<Server> for Exchange {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, server: &Server) -> Result<Self, Failure> {
-        if (server.api.is_cross_site)(&parts.headers) {
+        let origin = header_text(&parts.headers, "origin").unwrap_or_default();
+        if (server.api.is_cross_site)(&parts.headers) && !server.config.allows_origin(origin) {
             let message = "salt-api refuses requests from other sites; serve the web application \
-                           with `salt_api.app`, or from the same origin";
+                           with `salt_api.app`, or list its origin in `salt_api.cors_origins`";
             return Err(Failure::new(StatusCode::FORBIDDEN, message));
         }
         let has_query = parts.uri.query().is_some_and(|query| !query.is_empty());
@@ -71,6 +73,9 @@ impl FromRequestParts<Server> for Exchange {
             return Err(Failure::invalid(
                 "this route takes no query; put options in the body, and a token in X-Auth-Token",
             ));
+        }
+        if !parts.uri.path().starts_with("/events") {
+            check_accept(&parts.headers)?;
         }
 
         Ok(Self {
@@ -127,15 +132,18 @@ impl Exchange {
     pub async fn login_request(&mut self, body: Body) -> Result<LoginRequest, Failure> {
         let mappings = self.mappings(body).await?;
         self.permit = None;
-        self.count_failure(parse_login(mappings)).await
+        let (request, warnings) = self.count_failure(parse_login(mappings)).await?;
+        self.warnings.extend(warnings);
+        Ok(request)
     }
 
     /// Runs the commands in `mappings` in order, and returns their results. None of them runs if
     /// one cannot be parsed. The first failure ends the request.
     pub async fn run(&mut self, mappings: Vec<Map>) -> Result<Vec<Value>, Failure> {
-        let is_form = self.media_type() == FORM;
+        let envelope =
+            Envelope { is_form: self.media_type() == FORM, has_token: self.caller().is_ok() };
         let config = Arc::clone(&self.config);
-        let parse = move |options| Command::parse(options, is_form, config.clients());
+        let parse = move |options| Command::parse(options, envelope, config.clients());
         let commands: Vec<Command> =
             self.parse(move || mappings.into_iter().map(parse).collect()).await?;
         self.permit = None;
@@ -216,7 +224,9 @@ impl Exchange {
             }
         };
 
+        // A response has room for only a few warnings, and those about the result matter more.
         let result = self.perform(&caller, &command.action, command.mode).await;
+        self.warnings.extend(command.warnings);
 
         // A login that stays behind is harmless, because its secret never leaves this function.
         if matches!(command.credentials, Some(Credentials::Password(_)))

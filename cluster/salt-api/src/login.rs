@@ -8,9 +8,10 @@ use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use saltern_api_types::endpoints::LogOut;
-use saltern_model::access::{Grant, Role};
-use saltern_wire::{LogicalTime, Value};
+use saltern_model::access::{CallPattern, Grant, Role};
+use saltern_wire::{LogicalTime, Map, Value};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The text that precedes the token in Salt's session cookie.
@@ -74,23 +75,80 @@ fn cookie(exchange: &Exchange, token: &str, lifetime: Duration) -> String {
     format!("{COOKIE_PREFIX}{token}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}")
 }
 
-/// Summarises `grant` in the style of Salt's `external_auth`, for display. The list is never empty,
-/// because SaltGUI would refuse the login.
-fn permissions(grant: &Grant) -> Value {
+/// Summarises `grant` in the notation and the order of Salt's `external_auth`, from which clients
+/// build their menus. The list is never empty, because SaltGUI would refuse the login.
+pub(crate) fn permissions(grant: &Grant) -> Value {
     if grant.role == Role::Admin {
         return json!([".*", "@jobs", "@runner", "@wheel"]);
     }
 
-    let mut entries = Vec::new();
+    let mut texts = BTreeSet::new();
+    let mut mappings = Vec::new();
+    let mut has_read_access = grant.role == Role::Viewer;
     for set in grant.job_permissions() {
-        let calls = set.calls.iter().map(ToString::to_string);
-        let functions: Vec<String> = set.functions.into_iter().chain(calls).collect();
-        entries.extend(set.targets.iter().map(|target| json!({ target: functions })));
+        has_read_access |= set.functions.is_empty() && set.calls.is_empty();
+        let names = regexes_of(&set.functions);
+        let calls = sorted(set.calls.iter().map(call_entry).collect());
+
+        // A function that stands alone in the list applies to all minions.
+        for target in &set.targets {
+            let mut entries = Vec::new();
+            if target == "*" {
+                texts.extend(names.iter().cloned());
+            } else {
+                entries.extend(names.iter().map(|name| json!(name)));
+            }
+            entries.extend(calls.iter().cloned());
+            if !entries.is_empty() {
+                mappings.push(json!({ target: entries }));
+            }
+        }
     }
-    if !grant.runners.is_empty() {
-        entries.push(json!({"@runner": grant.runners}));
+
+    let has_all_runners = grant.runners.iter().any(|glob| glob == "*");
+    if has_all_runners {
+        texts.insert("@runner".to_owned());
+    } else if !grant.runners.is_empty() {
+        mappings.push(json!({"@runner": regexes_of(&grant.runners)}));
     }
-    if entries.is_empty() { json!(["@jobs"]) } else { entries.into() }
+    if grant.keys.iter().any(|glob| glob == "*") {
+        texts.insert("@wheel".to_owned());
+    }
+    if (has_read_access && !has_all_runners) || (texts.is_empty() && mappings.is_empty()) {
+        texts.insert("@jobs".to_owned());
+    }
+    texts.into_iter().map(Value::String).chain(sorted(mappings)).collect()
+}
+
+/// Returns Salt's entry for a function that may run only with certain arguments.
+fn call_entry(call: &CallPattern) -> Value {
+    let mut conditions = Map::new();
+    if !call.args.is_empty() {
+        conditions.insert("args".into(), json!(call.args));
+    }
+    if !call.kwargs.is_empty() {
+        conditions.insert("kwargs".into(), json!(call.kwargs));
+    }
+    Value::from_iter([(regex_of(&call.function), conditions)])
+}
+
+fn regexes_of(globs: &[String]) -> BTreeSet<String> {
+    globs.iter().map(|glob| regex_of(glob)).collect()
+}
+
+/// Converts the function pattern `glob` to a regular expression as in Salt's `external_auth`. This
+/// reverses the conversion that `saltern import` makes.
+fn regex_of(glob: &str) -> String {
+    // Salt matches only the beginning of a name, so the import has added `*` to a full name.
+    let name = glob.strip_suffix('*').filter(|name| name.contains('.') && !name.ends_with('.'));
+    name.unwrap_or(glob).replace(".*", "*").replace('*', ".*").replace('?', ".")
+}
+
+/// Returns the distinct `entries`, sorted by their JSON.
+fn sorted(mut entries: Vec<Value>) -> Vec<Value> {
+    entries.sort_by_cached_key(Value::to_string);
+    entries.dedup();
+    entries
 }
 
 fn unix_seconds(time: LogicalTime) -> f64 {

@@ -72,6 +72,16 @@ pub fn error_response(error: ApiError) -> Response {
     Failure::from(error).into_response()
 }
 
+/// Fails if the request's `headers` accept neither of the formats that [`encode`] writes.
+pub(crate) fn check_accept(headers: &HeaderMap) -> Result<(), Failure> {
+    let mut accepted = header_text(headers, "accept").unwrap_or(JSON).split(',').map(media_type);
+    if accepted.any(|each| [JSON, YAML, "application/*", "*/*"].contains(&each.as_str())) {
+        return Ok(());
+    }
+    let message = format!("salt-api has no format that `Accept` lists; accept {JSON} or {YAML}");
+    Err(Failure::new(StatusCode::NOT_ACCEPTABLE, message))
+}
+
 /// Encodes `value` in the format that the request's `headers` ask for. The default is JSON.
 pub(crate) fn encode(headers: &HeaderMap, value: &Value) -> Response {
     if prefers(headers, YAML) {

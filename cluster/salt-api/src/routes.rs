@@ -1,13 +1,13 @@
 //! The table of routes, and the routes that run commands.
 
-use crate::exchange::{Exchange, Server};
+use crate::exchange::{Exchange, Server, TOKEN_HEADER, WARNING_HEADER};
 use crate::native::NativeApi;
-use crate::reply::{Failure, Reply, encode, prefers};
+use crate::reply::{Failure, Reply, check_accept, encode, prefers};
 use crate::{events, login};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, get_service, post};
@@ -16,9 +16,14 @@ use saltern_config::salt_api::SaltApiConfig;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 use tower::ServiceExt;
+use tower_http::cors::{AllowOrigin, CorsLayer};
 use tower_http::services::{ServeDir, ServeFile};
+
+/// The time for which a browser may remember the response to a preflight request, as in Salt.
+const PREFLIGHT_LIFETIME: Duration = Duration::from_secs(1400);
 
 /// Builds the router of a salt-api with the options `config`, which does its work through `api`.
 pub fn router(config: SaltApiConfig, api: NativeApi) -> Router {
@@ -56,27 +61,46 @@ pub fn router(config: SaltApiConfig, api: NativeApi) -> Router {
         router = router.route(&format!("{path}/"), handler.clone()).route(path, handler);
     }
 
-    router
+    router = router
         .fallback(async |method: Method, uri: Uri| not_served(StatusCode::NOT_FOUND, &method, &uri))
         .method_not_allowed_fallback(async |method: Method, uri: Uri| {
             not_served(StatusCode::METHOD_NOT_ALLOWED, &method, &uri)
-        })
-        .layer(map_response(add_security_headers))
-        .with_state(Server {
-            api: Arc::new(api),
-            config: Arc::new(config),
-            parser: Arc::new(Semaphore::new(1)),
-        })
+        });
+    if !config.cors_origins.is_empty() {
+        router = router.layer(cors(&config.cors_origins));
+    }
+
+    router.layer(map_response(add_security_headers)).with_state(Server {
+        api: Arc::new(api),
+        config: Arc::new(config),
+        parser: Arc::new(Semaphore::new(1)),
+    })
+}
+
+/// Returns the layer that lets web pages at `origins` send requests and read the responses. The
+/// configuration has no wildcard among them.
+fn cors(origins: &[String]) -> CorsLayer {
+    let origins = origins.iter().filter_map(|origin| HeaderValue::from_str(origin).ok());
+    let request_headers = ["content-type", TOKEN_HEADER, "x-requested-with"];
+    CorsLayer::new()
+        .allow_origin(AllowOrigin::list(origins))
+        .allow_credentials(true)
+        .allow_methods([Method::GET, Method::POST])
+        .allow_headers(request_headers.map(HeaderName::from_static))
+        .expose_headers([TOKEN_HEADER, WARNING_HEADER].map(HeaderName::from_static))
+        .max_age(PREFLIGHT_LIFETIME)
 }
 
 /// Handles `GET /`: lists the clients, or gives a browser the web application.
-async fn welcome(State(server): State<Server>, request: Request) -> Response {
+async fn welcome(State(server): State<Server>, request: Request) -> Reply {
     if let Some(file) = &server.config.app
         && prefers(request.headers(), "text/html")
     {
-        return ServeFile::new(file).oneshot(request).await.into_response();
+        return Ok(ServeFile::new(file).oneshot(request).await.into_response());
     }
-    encode(request.headers(), &json!({"return": "Welcome", "clients": server.config.clients()}))
+
+    check_accept(request.headers())?;
+    Ok(encode(request.headers(), &json!({"return": "Welcome", "clients": server.config.clients()})))
 }
 
 /// Handles `POST /`: runs commands. Unlike `/run`, it requires the header with the token.

@@ -5,6 +5,7 @@ use crate::native::{Native, RETRY_PAUSE};
 use crate::reply::{Failure, check_result_size};
 use axum::http::StatusCode;
 use saltern_api_types::endpoints::{CallRunner, Endpoint, ShowCaller};
+use saltern_api_types::query::RunnerQuery;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::salt_api::{SaltApiConfig, SaltClient};
 use saltern_model::automation::runner_response::RunnerResponse;
@@ -29,15 +30,11 @@ pub(crate) async fn run(
     let work = Runner::find(&call.function).map(|runner| runner.work);
     let only_reads = work.is_some_and(|work| work.only_reads() || work == Work::ShowOrchestration);
     let is_async = matches!(mode.client, SaltClient::RunnerAsync | SaltClient::WheelAsync);
-    if only_reads && is_async {
-        return Err(Failure::invalid(format!(
-            "{} only reads, so its result is not stored; use the client `runner` or `wheel`",
-            call.function
-        )));
-    }
 
+    // The result of an asynchronous call is in its event, so even a read must leave a record.
+    let query = RunnerQuery { record: is_async, ..RunnerQuery::default() };
     let id = native.new_request_id();
-    let mut response = match send(native, call, id).await {
+    let mut response = match send(native, call, &query, id).await {
         Ok(response) => response,
         Err(error) => handle_refusal(call, work, error)?,
     };
@@ -80,7 +77,8 @@ pub(crate) async fn run(
     }
 
     // The call has been made, so a rate limit on this lookup must not hide its result.
-    let user = native.get(ShowCaller).await.ok().map(|answer| answer.value.name);
+    let caller = native.get(ShowCaller).await.ok().map(|answer| answer.value.name);
+    let user = caller.as_deref().map(without_provider);
     let mut data =
         json!({"fun": call.name(), "jid": jid, "user": user, "return": value, "success": success});
     if call.client == Client::Wheel {
@@ -92,12 +90,19 @@ pub(crate) async fn run(
     Ok(json!({"tag": format!("{tag}/ret"), "data": data}))
 }
 
+/// Returns the name under which Salt knows `caller`, such as `alice` for `pam:alice`. The name of
+/// an API token has no colon.
+fn without_provider(caller: &str) -> &str {
+    caller.split_once(':').map_or(caller, |(_, user)| user)
+}
+
 async fn send(
     native: &Native,
     call: &RunnerCall,
+    query: &RunnerQuery,
     id: RequestId,
 ) -> Result<RunnerResponse, ApiError> {
-    let answer = native.post_with_id(CallRunner.body(call), id).await?;
+    let answer = native.post_with_id(CallRunner.query_and_body(query, call), id).await?;
     let mut response = answer.value;
     if answer.stale_ms.is_some() {
         let warning =
@@ -116,7 +121,7 @@ async fn wait(
 ) -> Result<RunnerResponse, Failure> {
     let deadline = native.now() + timeout;
     while native.now() < deadline {
-        match send(native, call, id).await {
+        match send(native, call, &RunnerQuery::default(), id).await {
             Ok(response) if !response.running => return Ok(response),
             Err(error) if error.code != ApiErrorCode::Busy => return Err(error.into()),
             Ok(_) | Err(_) => tokio::time::sleep(RETRY_PAUSE).await,

@@ -20,6 +20,7 @@ use maud::{Markup, html};
 use saltern_api::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use saltern_api::routes::extract::{ClientRequestId, Fresh};
 use saltern_api::routes::{Api, job, saved_command};
+use saltern_api_types::query::SubmitQuery;
 use saltern_api_types::{JobState, JobSummary, SubmitJobRequest};
 use saltern_delivery::watch::Returns;
 use saltern_model::access::Role;
@@ -131,8 +132,10 @@ pub(super) async fn start_job(
 ) -> Result<Response, HttpError> {
     let request = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
     let state = State(Arc::clone(api));
+    let query = Query(SubmitQuery::default());
     let answer =
-        job::submit(state, Extension(operator), request, HeaderMap::new(), JsonBody(job)).await?;
+        job::submit(state, Extension(operator), request, HeaderMap::new(), query, JsonBody(job))
+            .await?;
     let (freshness, submitted) = Freshness::split(answer);
 
     // With `revision`, the next page waits until its master knows the job.

@@ -54,6 +54,7 @@ async fn imported_users_sign_in_and_get_no_more_than_in_salt() -> anyhow::Result
 
     check_rule_commands(&fixture)?;
     check_failed_logins(&fixture)?;
+    check_external_authentication(&fixture)?;
     check_permissions(&fixture)?;
     check_end_of_logins(&fixture)
 }
@@ -109,6 +110,32 @@ fn check_failed_logins(fixture: &Fixture) -> anyhow::Result<()> {
     as_user(fixture, "HOME= XDG_STATE_HOME= saltern login", 64, &["no directory for the login"])?;
     as_user(fixture, "echo wrong | saltern login --user operator1", 77, &[])?;
     as_user(fixture, "saltern key list", 77, &["Run `saltern login`"])?;
+    Ok(())
+}
+
+/// Checks Salt's `-a`. The shell uses the master's socket, where it is an admin without a login.
+fn check_external_authentication(fixture: &Fixture) -> anyhow::Result<()> {
+    let shell = &fixture.shell;
+    let salt = format!("echo '{PASSWORD}' | salt -a ldap --username operator1");
+    shell.check_output(&format!("{salt} minion-1 test.ping"), 0, &["True"])?;
+    shell.check_output(&format!("{salt} minion-1 cmd.run id"), 77, &[])?;
+    shell.check_output("salt --username operator1 minion-1 cmd.run id", 0, &["are ignored"])?;
+
+    let wrong = "--auth ldap --username operator1 --password wrong";
+    let line = format!("salt {wrong} minion-1 test.ping");
+    shell.check_output(&line, 77, &["Authentication error occurred.", "other users can read"])?;
+    shell.check_output(&format!("salt-key {wrong}"), 77, &["occurred for user operator1."])?;
+
+    // The job still runs after the command has exited.
+    let jid = shell.run(&format!("{salt} --async minion-1 cmd.run 'echo later' | cut -d: -f2"))?;
+    shell.retry(&format!("salt-run jobs.lookup_jid {jid} | grep later"))?;
+
+    // Only `-T` stores the login.
+    as_user(fixture, &format!("{salt} minion-1 test.ping"), 0, &[])?;
+    as_user(fixture, "salt minion-1 test.ping", 77, &[])?;
+    as_user(fixture, &format!("{salt} -T minion-1 test.ping"), 0, &[])?;
+    as_user(fixture, "salt -a ldap minion-1 test.ping </dev/null", 0, &["True"])?;
+    as_user(fixture, "saltern logout", 0, &["Signed out ldap:operator1"])?;
     Ok(())
 }
 

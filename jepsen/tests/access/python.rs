@@ -38,7 +38,7 @@ async fn testinfra_and_scripts_work_also_while_the_leader_is_killed() -> anyhow:
     pytest.current_dir(REPOSITORY).env("PYTHONPATH", "ops/python").env("URLS", urls.join(","));
     pytest.env("LEADER_PID", pid(fleet.masters[leader].process.as_ref())?.to_string());
     pytest.env("MINION_2_PID", pid(fleet.minions[1].process.as_ref())?.to_string());
-    check_command_output(&line, &pytest.output()?, 0, &["10 passed"])?;
+    check_command_output(&line, &pytest.output()?, 0, &["13 passed"])?;
     Ok(())
 }
 

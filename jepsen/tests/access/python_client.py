@@ -67,6 +67,38 @@ def test_results_have_the_shapes_of_salt():
     assert runner().cmd("jobs.lookup_jid", [jid]) == {"minion-1": True}
 
 
+def test_the_master_reads_written_keywords():
+    arg = ["1", [2], "a=off", "b={c: 3}"]
+    result = local().cmd("minion-1", "test.arg", arg, kwarg={"d": "4"})["minion-1"]
+    assert result["args"] == ["1", [2]]
+    assert [result["kwargs"][name] for name in ("a", "b", "d")] == [False, {"c": 3}, "4"]
+
+    result = runner().cmd("test.arg", arg, kwarg={"d": "4"})
+    assert result == {"args": [1, [2]], "kwargs": {"a": False, "b": {"c": 3}, "d": "4"}}
+
+
+def test_the_other_methods_have_the_shapes_of_salt(capsys):
+    client = local()
+    progress, result = client.cmd_cli("minion-1", "test.ping", progress=True, show_jid=True)
+    assert progress == {"minion_count": 1, "return_count": 1}
+    assert capsys.readouterr().out == f"jid: {result['minion-1']['jid']}\n"
+    assert list(client.cmd_cli("absent", "test.ping")) == [{}]
+
+    expected = {"minion-1": {"ret": True, "success": True}}
+    assert client.cmd_full_return("minion-1", "test.ping") == expected
+    assert client.cmd_full_return("absent", "test.ping") == {}
+
+    (event,) = client.cmd_batch("minion-1", "test.ping", raw=True)
+    assert event["tag"] == f"salt/job/{event['data']['jid']}/ret/minion-1"
+    assert event["data"]["success"] is True
+
+
+def test_an_iterator_that_does_not_block_yields_none_meanwhile():
+    results = list(local().cmd_iter_no_block("minion-1", "test.sleep", [1]))
+    assert None in results
+    assert [result["minion-1"]["ret"] for result in results if result] == [True]
+
+
 def test_a_batch_stops_at_a_failure():
     command = f"echo >> {LAB}/batch; echo failed; false"
     first, second = local().cmd_batch("*", "cmd.run", [command], batch=1, failhard=True)
@@ -89,12 +121,10 @@ def test_unsupported_arguments_are_refused():
         "eauth": lambda: local().cmd("*", "test.ping", eauth="pam"),
         "jid": lambda: local().cmd_async("*", "test.ping", jid="1"),
         "range": lambda: local().cmd("*", "test.ping", tgt_type="range"),
-        "a=": lambda: local().cmd("*", "test.arg", ["a=1"], kwarg={"b": 2}),
-        "b=": lambda: local().cmd("*", "test.arg", ["1", "b=2"]),
+        "twice": lambda: local().cmd("*", "test.arg", ["a=1"], kwarg={"a": 2}),
         "one function": lambda: local().cmd("*", ["test.ping"], [[]]),
         "/srv/master": lambda: salt.client.LocalClient("/srv/master"),
         "sock_dir": lambda: salt.runner.RunnerClient({"sock_dir": "/run"}),
-        "not JSON": lambda: runner().cmd("event.send", ["tag", "{a: 1}"]),
     }.items():
         with pytest.raises(exceptions.SaltInvocationError, match=name):
             call()
@@ -156,3 +186,7 @@ def test_the_timeout_applies_only_to_a_minion_that_is_not_running_the_job():
     results = local().cmd("*", "test.sleep", [4], timeout=1)
     assert results["minion-1"] is True
     assert results["minion-2"].startswith("Minion did not return.")
+
+    (result,) = local().cmd_cli("minion-2", "test.ping", timeout=1)
+    assert result["minion-2"]["out"] == "no_return"
+    assert list(local().cmd_full_return("*", "test.ping", timeout=1)) == ["minion-1"]

@@ -93,6 +93,7 @@ async fn salt_api_allows_a_limited_user_exactly_what_the_native_api_does() -> Re
 
     let jid = check_events(&setup)?;
     check_read_routes(&setup, &jid)?;
+    check_asynchronous_read(&setup)?;
 
     // Without minions, even a job that is wrongly allowed cannot change this machine.
     for minion in &mut setup.fixture.real.cluster.fleet.minions {
@@ -148,6 +149,21 @@ fn check_read_routes(setup: &Setup, jid: &str) -> Result<()> {
     for path in ["/minions", "/minions/minion-2", &format!("/jobs/{hidden}")] {
         setup.signed_in(path, &[])?.expect_status(401)?;
     }
+    Ok(())
+}
+
+/// Checks that the stored result of an asynchronous read-only runner, which needs no permission of
+/// its own, lists only the user's minions.
+fn check_asynchronous_read(setup: &Setup) -> Result<()> {
+    let started = setup.signed_in("/", &["-d", "client=runner_async&fun=manage.up"])?;
+    let started: Value = serde_json::from_str(&started.expect_status(200)?.body)?;
+    let jid = started["return"][0]["jid"].as_str().context("no jid")?;
+    let lookup = format!("salt-run jobs.lookup_jid {jid}");
+    setup.fixture.shell.retry(&format!("{lookup} | grep minion-1"))?;
+    setup.fixture.shell.run(&format!("! {lookup} | grep minion-2"))?;
+
+    let listed = setup.signed_in("/", &["-d", "client=wheel&fun=key.list_all"])?;
+    ensure!(listed.body.contains(r#""user":"operator1""#), "{listed:?}");
     Ok(())
 }
 
@@ -232,6 +248,37 @@ fn check_functions(setup: &Setup) -> Result<()> {
         let command = json!({"tgt": "minion-1", "fun": "cmd.run", "arg": ["uptime", extra]});
         setup.signed_in("/minions", &["--json", &command.to_string()])?.expect_status(401)?;
     }
+
+    // The native API also authorises a positional `name=value` as a keyword argument.
+    let jobs = ["cmd=uptime", "cmd=reboot"].map(|word| {
+        let target = json!({"kind": "glob", "expression": "minion-1"});
+        json!({"target": target, "function": "cmd.run", "arguments": [word]})
+    });
+    let url = format!("{}?written=true", setup.fixture.url(0, SubmitJob::PATH));
+    let responses = setup.post_all(&url, &jobs)?;
+    ensure!(responses[0].0 == 200 && responses[1].0 == 403, "{responses:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_asynchronous_read_stores_no_pillar_and_needs_the_role_operator() -> Result<()> {
+    let mut setup = Setup::start(0, "", "").await?;
+    setup.token = setup.fixture.create_token("ci --role admin")?;
+
+    setup.signed_in("/", &["-d", "client=wheel_async&fun=key.list_all"])?.expect_status(200)?;
+    for form in [
+        "client=runner_async&fun=cache.pillar",
+        "client=runner_async&fun=pillar.show_pillar&minion=a",
+        "client=runner_async&fun=pillar.show_top",
+        "client=runner_async&fun=state.orchestrate_show_sls&mods=a",
+        "client=wheel_async&fun=pillar_roots.read&path=top.sls",
+    ] {
+        setup.signed_in("/", &["-d", form])?.expect_status(400).context(form)?;
+    }
+
+    setup.token = setup.fixture.create_token("reader --role viewer")?;
+    setup.signed_in("/", &["-d", "client=runner&fun=manage.up"])?.expect_status(200)?;
+    setup.signed_in("/", &["-d", "client=runner_async&fun=manage.up"])?.expect_status(401)?;
     Ok(())
 }
 

@@ -22,8 +22,15 @@ esac
 "#;
 
 const SALTERN_NOTES: &str = "\
-`salt`, `salt-key`, `salt-run`, `salt-cp`, `salt-ssh` and `salt-cloud` use the same codes.
-`salt-call` exits with the code of `saltern-minion call`.
+`salt`, `salt-key`, `salt-run`, `salt-cp`, `salt-ssh` and `salt-cloud` use the same codes, and
+`salt-call` those of `saltern-minion call`. In these cases, they use Salt's codes instead:
+
+- `salt` and `salt-cp` exit with 1 if a minion did not return or was left out.
+- `salt` exits with 42 if the target or the function is missing, and `salt-cp` if it cannot read a
+  source.
+- `salt-ssh` exits with 20 if a host failed, was not reached or has an unknown result.
+- `salt-call` exits with 255 if the function does not exist.
+- `salt-key` exits with 0 if there is no key to delete, or if a key to accept is already accepted.
 
 Some commands give the codes 1 and 2 a more specific meaning, which their
 [pages](commands/saltern/index.md) explain. For example, `saltern drill run` exits with 2 if a

@@ -10,7 +10,7 @@ use saltern_cli::cli::Cli;
 use saltern_modules::{Args, all_states, find_state};
 use saltern_reference::{Kind, split_page};
 use saltern_sls::data::{load, to_json};
-use saltern_wire::catalog::{self, Accepts, Entry, Flag, Parameter, ParameterKind};
+use saltern_wire::catalog::{self, Accepts, Entry, Flag, Parameter, ParameterKind, Support};
 use saltern_wire::cloud::driver;
 use saltern_wire::function::Invocation;
 use saltern_wire::stock::MinionKind;
@@ -49,7 +49,7 @@ fn functions_by_module(kind: Kind) -> BTreeMap<&'static str, Vec<Function>> {
             .map(|state| Function {
                 name: state.name,
                 parameters: state.parameters,
-                properties: Vec::new(),
+                properties: unsupported(state.parameters),
             })
             .collect(),
     };
@@ -94,8 +94,24 @@ fn properties(entry: &Entry) -> Vec<String> {
             | Flag::ReturnsStates => continue,
         });
     }
+    sentences.extend(unsupported(entry.parameters));
     sentences.extend(declarations(entry));
     sentences
+}
+
+/// Describes the `parameters` that a function has only because Salt's function has them.
+fn unsupported(parameters: &[Parameter]) -> Vec<String> {
+    let describe = |support: Support, label: &str, consequence: &str| {
+        let marked = parameters.iter().filter(|parameter| parameter.support == support);
+        let names: Vec<String> = marked.map(|parameter| format!("`{}`", parameter.name)).collect();
+        let sentence = format!("{label}: {}.{consequence}", names.join(", "));
+        (!names.is_empty()).then(|| wrap_item(&sentence))
+    };
+
+    let consequence = " Another value than the default needs the bridge, or is refused.";
+    let refused = describe(Support::Refused, "Not built in", consequence);
+    let ignored = describe(Support::Ignored, "Accepted without effect", "");
+    refused.into_iter().chain(ignored).collect()
 }
 
 /// Describes the calls of an execution function that its row declares for limited callers.
@@ -107,8 +123,9 @@ fn declarations(entry: &Entry) -> Vec<String> {
     }
 
     let native = |parameter: &Parameter| parameter.accepts(MinionKind::Native);
+    let obeyed = || entry.parameters.iter().filter(|parameter| parameter.is_obeyed());
     let (undeclared, declared): (Vec<&Parameter>, Vec<&Parameter>) =
-        entry.parameters.iter().partition(|parameter| native(parameter) == Accepts::Nothing);
+        obeyed().partition(|parameter| native(parameter) == Accepts::Nothing);
     let mut sentences = vec![if declared.is_empty() {
         format!("A {LIMITED} may call it.")
     } else {
@@ -123,7 +140,7 @@ fn declarations(entry: &Entry) -> Vec<String> {
 
     let differs =
         |parameter: &&Parameter| parameter.accepts(MinionKind::Stock) != native(parameter);
-    let different: Vec<&Parameter> = entry.parameters.iter().filter(differs).collect();
+    let different: Vec<&Parameter> = obeyed().filter(differs).collect();
     if !entry.is_open(MinionKind::Stock) {
         sentences.push("On a stock minion, a limited caller may not call it.".to_owned());
     } else if !different.is_empty() {
@@ -261,6 +278,7 @@ fn check_section(kind: Kind, function: &Function, section: &str) -> Result<(), S
     let mut declared: Vec<String> = function
         .parameters
         .iter()
+        .filter(|parameter| parameter.is_obeyed())
         .map(|parameter| match parameter.form {
             ParameterKind::Optional(_) => parameter.name.to_owned(),
             ParameterKind::Required | ParameterKind::Rest | ParameterKind::Keywords => {

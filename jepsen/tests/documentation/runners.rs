@@ -2,7 +2,7 @@
 
 use crate::markdown::{begin_page, sentence, table};
 use crate::page;
-use saltern_wire::catalog::usage;
+use saltern_wire::catalog::{Support, usage};
 use saltern_wire::runner::catalog::{Cloud, REFUSED, RUNNERS, Runner, Work};
 
 const INTRODUCTION: &str = "\
@@ -10,9 +10,10 @@ Runners and wheel functions run on the masters. `salt-run`, `saltern runner`, `P
 templates and reactions all call the functions on this page. [Call runners](../how-to/runners.md)
 shows how, and explains the permissions.
 
-The functions of `config`, `key` and `minions` are also wheel functions, as in `wheel.key.accept`. A
-function refuses an argument that is not listed here. [Orchestration](orchestration.md) describes
-the functions of `state`, and the states with which an orchestration calls a runner.
+The functions of `config`, `error`, `key`, `minions` and `pillar_roots` are also wheel functions, as
+in `wheel.key.accept`. Each function has Salt's parameters in Salt's order, and refuses an argument
+that is not listed here. [Orchestration](orchestration.md) describes the functions of `state`, and
+the states with which an orchestration calls a runner.
 ";
 
 const REFUSED_INTRODUCTION: &str = "\
@@ -23,9 +24,10 @@ name is left to [Python](../how-to/runners.md#run-python-runners).
 /// Returns what a caller needs in order to call `runner`.
 fn requirement(runner: &Runner) -> &'static str {
     match runner.work {
-        Work::Read(_) | Work::Stream => "Read access",
-        Work::ListFiles(_) => "Read access to the files",
-        Work::ShowPillar | Work::ShowPillars => "The role admin",
+        Work::Read(_) | Work::GenerateKey | Work::Stream => "Read access",
+        Work::ListFiles(_) | Work::ListModules => "Read access to the files",
+        Work::ReadPillarFiles(_) => "The permission to push pillar",
+        Work::ShowPillar | Work::ShowPillars | Work::ShowTop => "The role admin",
         Work::Keys(_) => "`keys`",
         Work::SendEvent => "`events`",
         Work::Cloud(Cloud::Profile) => "`create_machines`",
@@ -33,11 +35,33 @@ fn requirement(runner: &Runner) -> &'static str {
         Work::Cloud(Cloud::Destroy) => "`destroy_machines`",
         Work::Cloud(Cloud::Action) => "`create_machines` to start, `destroy_machines` to stop",
         Work::Cloud(Cloud::Query) => "The role operator",
+        Work::ClearMine => "`runners`, and read access to the minions",
         Work::Http => "`urls`",
         Work::UpdateFiles | Work::Sleep | Work::Orchestrate(_) | Work::ShowOrchestration => {
             "`runners`"
         }
     }
+}
+
+/// Returns the summary of `runner`, followed by the parameters that are limited in some way.
+fn description(runner: &Runner) -> String {
+    let (first, rest) = runner.summary.split_at(1);
+    let mut text = sentence(&(first.to_uppercase() + rest));
+
+    let all = runner.parameters;
+    let by_keyword = &all[runner.positional..];
+    for (label, parameters, support) in [
+        ("Only by keyword", by_keyword, Support::Obeyed),
+        ("Without effect", all, Support::Ignored),
+        ("Only the default is accepted", all, Support::Refused),
+    ] {
+        let listed = parameters.iter().filter(|each| each.is_single() && each.support == support);
+        let names: Vec<String> = listed.map(|each| format!("`{}`", each.name)).collect();
+        if !names.is_empty() {
+            text += &format!(" {label}: {}.", names.join(", "));
+        }
+    }
+    text
 }
 
 #[test]
@@ -47,8 +71,7 @@ fn the_runner_reference_is_up_to_date() {
         let selected = RUNNERS.iter().filter(|runner| runner.work.only_reads() == only_reads);
         let rows = selected.map(|runner| {
             let signature = format!("`{}`", usage(runner.name, runner.parameters));
-            let (first, rest) = runner.summary.split_at(1);
-            [signature, sentence(&(first.to_uppercase() + rest)), requirement(runner).to_owned()]
+            [signature, description(runner), requirement(runner).to_owned()]
         });
         text += &format!("\n## {heading}\n{}", table(["Function", "Description", "Needs"], rows));
     }

@@ -26,6 +26,7 @@ mod reports;
 mod restore;
 #[path = "../real/support/shell.rs"]
 mod shell;
+mod signatures;
 mod silence;
 mod states;
 mod visibility;

@@ -113,10 +113,10 @@ fn check_limited_token(fleet: &StockFleet) -> anyhow::Result<()> {
         run_with("limited", "--function 'state.*' --function 'test.*' --function 'config.*'")?;
     let unlimited = run_with("unlimited", "--function '*'")?;
 
-    // `state.low` runs any command, and only Salt has it. Its exit code is unreliable.
+    // `state.low` runs any command. In Salt, its exit code is unreliable.
     let low = r#"state.low "{__id__: a, state: cmd, fun: run, name: touch $LAB/mark}""#;
     for (call, code, reason) in [
-        (low, 77, "state.low, which is not built in"),
+        (low, 77, "state.low"),
         ("state.apply mark localconfig=/dev/null", 77, r#""localconfig" to state.apply"#),
         ("config.items", 1, "on a stock minion, the caller is not allowed to run config.items"),
     ] {

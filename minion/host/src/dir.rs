@@ -6,6 +6,7 @@
 //!   minion_id    the ID under which the minion last ran, as text
 //!   born         the incarnation, generated when the directory was created
 //!   directory    the newest verified master list, with the CA key that verified it
+//!   masterless   a digest of the state and pillar settings, if the agent runs without masters
 //!   routes       which master answered at which address, if that differs from the master list
 //!   facts        a digest of the grains last reported to the masters, and the ordinal used
 //!   mine         the counter of mine reports, and the names that were reported
@@ -390,6 +391,29 @@ impl MinionDataDir {
     /// Fails if the file cannot be written.
     pub fn store_record<T: Encoded>(&self, name: &str, record: &T) -> Result<(), DataDirError> {
         self.write(&self.root.join(name), &encode(record))
+    }
+
+    /// Returns whether the agent that last used this directory ran without masters, and its state
+    /// and pillar settings had the digest `trees`. Returns `false` if the marker cannot be read.
+    pub fn is_masterless_with(&self, trees: &[u8; 32]) -> bool {
+        let stored = self.read(&self.root.join("masterless"), FILE_BYTES_MAX);
+        stored.ok().flatten().as_deref() == Some(trees.as_slice())
+    }
+
+    /// Records `trees`, the digest of the state and pillar settings of an agent without masters.
+    /// `None` means that the agent has masters, and removes the marker file.
+    ///
+    /// Fails if the marker file cannot be written or removed.
+    pub fn mark_masterless(&self, trees: Option<&[u8; 32]>) -> Result<(), DataDirError> {
+        let path = self.root.join("masterless");
+        match trees {
+            Some(trees) if !self.is_masterless_with(trees) => self.write(&path, trees),
+            None if !matches!(self.read(&path, FILE_BYTES_MAX), Ok(None)) => {
+                self.disk.remove(&path).map_err(|source| DataDirError::Disk { path, source })?;
+                Ok(())
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Removes the marker files of a job that is finished.

@@ -12,7 +12,7 @@
 
 use crate::{Args, python};
 use saltern_wire::Value;
-use saltern_wire::catalog::{self, Parameter, ParameterKind};
+use saltern_wire::catalog::{self, Parameter};
 
 /// The arguments of `cmd.run_all` that change how a program runs. Some functions of Salt pass their
 /// `**kwargs` on to it.
@@ -72,6 +72,8 @@ pub struct Query<'a> {
     /// The arguments of the call. They are not validated yet, and may include names that the
     /// function does not declare.
     pub args: &'a Args,
+    /// The number of arguments that the call passes by position.
+    pub positional: usize,
     /// The source of the minion's configuration, grains and pillar.
     pub lookup: Lookup<'a>,
 }
@@ -138,7 +140,7 @@ impl Limit {
         let features: Vec<String> = match self.rule {
             Rule::Arguments(names) => {
                 let requested = names.iter().filter(|name| query.differs_from_default(name));
-                requested.map(|name| format!("the argument '{name}' of {function}")).collect()
+                requested.map(|name| query.describe_argument(name)).collect()
             }
             Rule::Settings(layers, names) => {
                 let describe = |name: &&str| {
@@ -187,6 +189,15 @@ impl Query<'_> {
         self.args.non_empty(name).map(python::text)
     }
 
+    /// Returns the arguments that the function's own signature [refuses](Parameter::refuses).
+    pub fn refused_arguments(&self) -> Vec<Unsupported> {
+        let refused = self.parameters.iter().filter(|parameter| {
+            self.args.get(parameter.name).is_some_and(|value| parameter.refuses(value))
+        });
+        let features = refused.map(|parameter| self.describe_argument(parameter.name));
+        features.map(|feature| Unsupported { feature, remedy: None }).collect()
+    }
+
     /// Returns the first of `layers` that has the key `name`, with its value.
     fn find_setting(&self, layers: &[Layer], name: &str) -> Option<(Layer, Value)> {
         layers.iter().find_map(|layer| Some((*layer, (self.lookup)(*layer, name)?)))
@@ -195,14 +206,15 @@ impl Query<'_> {
     /// Returns whether the argument `name` asks for something else than omitting it would.
     fn differs_from_default(&self, name: &str) -> bool {
         let Some(value) = self.args.get(name) else { return false };
-        match catalog::by_name(self.parameters, name).map(|parameter| parameter.form) {
-            Some(ParameterKind::Optional(default))
-                if !matches!(default, "None" | "False" | "''" | "[]" | "{}" | "()") =>
-            {
-                python::text(value) != default.trim_matches('\'')
-            }
-            Some(_) | None => self.args.non_empty(name).is_some(),
+        match catalog::by_name(self.parameters, name) {
+            Some(parameter) => parameter.differs_from_default(value),
+            None => self.args.non_empty(name).is_some(),
         }
+    }
+
+    /// Returns the argument `name` as the noun phrase of an [`Unsupported`].
+    fn describe_argument(&self, name: &str) -> String {
+        format!("the argument '{name}' of {}", self.function)
     }
 }
 
@@ -247,7 +259,8 @@ mod tests {
         let pillar = json!({"on": true, "off": false});
         let lookup = |layer, key: &str| pillar.get(key).filter(|_| layer == Layer::Pillar).cloned();
 
-        let query = Query { function: "m.f", parameters, args: &args, lookup: &lookup };
+        let query =
+            Query { function: "m.f", parameters, args: &args, positional: 0, lookup: &lookup };
         limit.evaluate(&query).into_iter().map(|unsupported| unsupported.feature).collect()
     }
 

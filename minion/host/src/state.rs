@@ -79,10 +79,11 @@ impl StateFunction {
         usage(self.name, self.parameters)
     }
 
-    /// Returns whether the function declares a parameter called `name`. `*args` and `**kwargs` do
-    /// not count.
+    /// Returns whether the function declares and implements a parameter called `name`. `*args` and
+    /// `**kwargs` do not count.
     pub fn has_parameter(&self, name: &str) -> bool {
-        self.parameters.iter().any(|parameter| parameter.is_single() && parameter.name == name)
+        let mut obeyed = self.parameters.iter().filter(|parameter| parameter.is_obeyed());
+        obeyed.any(|parameter| parameter.is_single() && parameter.name == name)
     }
 
     /// Binds the arguments of a state declaration to the function's parameters, and converts its

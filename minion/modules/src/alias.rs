@@ -2,7 +2,7 @@
 //!
 //! **Invariant.** If `newaliases` did not succeed after a change, the next run calls it again.
 
-use crate::host::CACHE_DIR;
+use crate::host::cache_dir;
 use crate::validate::{checked_line, join_lines};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
@@ -147,7 +147,7 @@ fn check_alias(host: &Host, args: &Args, target: Option<String>) -> CheckResult 
         // Write the marker before the aliases, so that the next run retries a failed rebuild.
         let has_database = host.has_tool("newaliases");
         if has_database {
-            host.create_dirs(CACHE_DIR)?;
+            host.create_dirs(cache_dir())?;
             host.write(outdated_marker_path(), "", 0o600)?;
         }
 
@@ -192,5 +192,5 @@ fn rebuild(host: &HostMut) -> Result<(), FunctionError> {
 /// Returns the path of the marker file that exists while the mail server's database may be older
 /// than the aliases file.
 fn outdated_marker_path() -> String {
-    format!("{CACHE_DIR}/aliases-outdated")
+    format!("{}/aliases-outdated", cache_dir())
 }

@@ -6,7 +6,7 @@
 use crate::file::absolute_path_arg;
 use crate::file::cache::{self, cache_path};
 use crate::file::clean::Patterns;
-use crate::host::{CACHE_DIR, Permissions, Source, cannot};
+use crate::host::{Permissions, Source, cache_dir, cannot};
 use crate::source::{self, Algorithm, ContentSource};
 use crate::{
     Args, ArgumentError, Function, FunctionError, FunctionOutput, FunctionResult, Host, HostMut,
@@ -20,7 +20,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::writes("cp.cache_dir", cache_dir),
+    Function::writes("cp.cache_dir", cache_directory),
     Function::writes("cp.cache_file", cache_file),
     Function::writes("cp.cache_files", cache_files),
     Function::writes("cp.cache_local_file", cache_local_file),
@@ -69,7 +69,7 @@ fn get_template(host: &HostMut, args: &Args) -> FunctionResult {
         dest
     } else {
         let key = blake3::hash(format!("{} {url}", args.saltenv()).as_bytes());
-        let dest = PathBuf::from(format!("{CACHE_DIR}/rendered/{key}"));
+        let dest = PathBuf::from(format!("{}/rendered/{key}", cache_dir()));
         cache::store(host, &dest, &mut rendered.as_slice())?;
         dest
     };
@@ -149,7 +149,7 @@ fn cache_master(host: &HostMut, args: &Args) -> FunctionResult {
     if cache::environment_dir(args.saltenv()).is_err() {
         return not_found(json!([]));
     }
-    cache_dir(host, &args.clone().with("path", "salt://"))
+    cache_directory(host, &args.clone().with("path", "salt://"))
 }
 
 /// Implements `cp.list_minion`, which lists the cached files of an environment and of the host.
@@ -160,9 +160,9 @@ fn list_minion(host: &Host, args: &Args) -> FunctionResult {
     Ok(Value::from_iter(files.map(|(path, _)| path.to_string_lossy())).into())
 }
 
-fn cache_dir(host: &HostMut, args: &Args) -> FunctionResult {
+fn cache_directory(host: &HostMut, args: &Args) -> FunctionResult {
     let url = args.required_text("path")?;
-    host.create_cache_dir(&Path::new(CACHE_DIR).join("files"))?;
+    host.create_cache_dir(&Path::new(cache_dir()).join("files"))?;
     copy_dir(
         host,
         &args.clone().with_default("include_empty", false),
@@ -209,7 +209,7 @@ fn recv_chunked(host: &HostMut, args: &Args) -> FunctionResult {
     })?;
 
     // Append the chunk to the partial file for this destination. The first chunk starts a new file.
-    let dir = Path::new(CACHE_DIR).join("received");
+    let dir = Path::new(cache_dir()).join("received");
     host.create_cache_dir(&dir)?;
     let partial = dir.join(blake3::hash(dest.as_os_str().as_encoded_bytes()).to_string());
     if !args.flag("append", false)? {

@@ -3,7 +3,7 @@
 //! Each change replaces the whole file. A lock on its directory keeps concurrent jobs from losing
 //! each other's changes.
 
-use crate::host::{CACHE_DIR, Permissions, cannot};
+use crate::host::{Permissions, cache_dir, cannot};
 use crate::limit::Layer;
 use crate::{Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut, python};
 use saltern_wire::{Decoder, Map, Value};
@@ -57,7 +57,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 /// Returns the directory of the file, which is the minion's option `cachedir`.
 fn directory(host: &Host) -> PathBuf {
     let configured = host.tree().setting(Layer::Config, "cachedir");
-    Path::new(configured.as_ref().and_then(Value::as_str).unwrap_or(CACHE_DIR)).to_owned()
+    Path::new(configured.as_ref().and_then(Value::as_str).unwrap_or(cache_dir())).to_owned()
 }
 
 /// Reads the mapping, which is empty if nothing was stored yet.

@@ -18,7 +18,15 @@ const SEND: StateFunction = StateFunction {
 pub(super) const STATES: &[StateFunction] = &[
     SEND,
     StateFunction { name: "event.fire_master", ..SEND },
-    StateFunction { name: "event.wait", check: |_, _| CheckOutcome::in_sync(""), ..SEND },
+    StateFunction {
+        name: "event.wait",
+        parameters: parameters!(
+            "name, ~sfun=None, data=None, preload=None, with_env=False, with_grains=False, \
+             with_pillar=False, show_changed=True, **kwargs"
+        ),
+        check: |_, _| CheckOutcome::in_sync(""),
+        ..SEND
+    },
 ];
 
 fn check_send(_: &Host, args: &Args) -> CheckResult {

@@ -58,6 +58,7 @@ mod pkg;
 mod postgres;
 pub mod preflight;
 mod ps;
+mod saltutil;
 mod schedule;
 mod service;
 mod slsutil;
@@ -136,6 +137,7 @@ const FUNCTIONS: &[&[Function]] = &[
     pkg::FUNCTIONS,
     pkg::repo::FUNCTIONS,
     ps::FUNCTIONS,
+    saltutil::FUNCTIONS,
     service::FUNCTIONS,
     ssh::FUNCTIONS,
     ssh_auth::FUNCTIONS,
@@ -284,6 +286,9 @@ pub fn call(host: &HostMut, call: &Invocation) -> FunctionResult {
 ///
 /// Fails if the function is unknown, if the arguments are invalid, or if the function fails.
 pub fn call_directly(host: &HostMut, call: &Invocation) -> FunctionResult {
+    if let Some(reason) = host.tree().refusal(&call.function) {
+        return Err(FunctionError::Failed(reason));
+    }
     if limits::exist_for(&call.function)
         && let Some(result) = limits::divert(host, call)
     {
@@ -325,16 +330,23 @@ pub fn unavailable(function: &str) -> Outcome {
         "state.pause" | "state.resume" | "state.soft_kill" | "state.get_pauses" => {
             " To stop state runs on a host, including one in progress, use `saltern freeze`."
         }
-        "event.fire" => {
-            " A minion has no event bus of its own; send the event to the masters with event.send."
+        "state.event" => " To watch events, use `saltern event watch`.",
+        "state.orchestrate" | "saltutil.runner" | "saltutil.wheel" => {
+            " Run it on the masters with `salt-run`, or send an event that a reactor rule answers."
         }
+        "saltutil.cmd" | "saltutil.cmd_iter" => " To call other minions, use publish.publish.",
+        "saltutil.revoke_auth" => " To remove a minion's key, use `saltern key delete`.",
+        "saltutil.update" => " To upgrade a minion, use agent.upgrade.",
         _ => "",
     };
+    let is_beyond_bridge =
+        function.contains('.') && !catalog::salt_modules::is_bridgeable(function);
+    let bridge = if is_beyond_bridge { " The bridge to Salt does not run it either." } else { "" };
     Outcome {
         kind: OutcomeKind::Finished,
         success: false,
         retcode: RETCODE_UNAVAILABLE,
-        value: Value::String(format!("'{function}' is not available.{advice}")),
+        value: Value::String(format!("'{function}' is not available.{bridge}{advice}")),
         duration_ms: 0,
     }
 }

@@ -103,7 +103,7 @@ fn parse_old_syntax(args: &Args) -> Result<Invocation, ArgumentError> {
             }
             ParameterKind::Rest => {
                 // `*args` can only follow positional arguments, so pass the named ones by position.
-                let named = parameters.iter().filter(|parameter| parameter.is_single());
+                let named = parameters.iter().take_while(|parameter| parameter.is_single());
                 call.arguments = named
                     .map(|named_parameter| {
                         call.keywords.shift_remove(named_parameter.name).unwrap_or_default()

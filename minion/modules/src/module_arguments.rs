@@ -6,30 +6,8 @@ use saltern_wire::Value;
 use saltern_wire::catalog::{self, Entry};
 
 /// The parameters that some of Salt's functions have and the built-in ones lack, by module.
-const PARAMETERS_ONLY_IN_SALT: &[(&str, &str)] = &[
-    ("cmd", "encoded_cmd log_callback"),
-    ("cp", "compressed"),
-    ("file", "preserve_inode"),
-    ("file grains pillar pkg state status sys", "args"),
-    ("git", "identity redact_auth versioninfo"),
-    ("group service shadow user", "local root"),
-    ("mine", "mine_functions"),
-    ("pillar", "pillar pillar_enc"),
-    (
-        "pip",
-        "allow_all_external allow_external allow_unverified build cwd disable_version_check \
-         download download_cache env_vars extra_args mirrors no_download no_install \
-         process_dependency_links use_vt",
-    ),
-    (
-        "pkg",
-        "basedir diff_attr dryrun force gpgautoimport includes m_name minimal normalize obsoletes \
-         pkgs purge_desired root skip_verify sources ver1 ver2",
-    ),
-    ("saltutil", "clean_pillar_cache extmod_blacklist extmod_whitelist"),
-    ("state", "concurrent queue test"),
-    ("sysctl", "config_file"),
-];
+const PARAMETERS_ONLY_IN_SALT: &[(&str, &str)] =
+    &[("file grains pillar pkg state status sys", "args"), ("pkg", "ver1 ver2")];
 
 /// Returns whether `module.run` in its old syntax (`name: FUNCTION`) drops the argument `key`, both
 /// in Saltern and in Salt.

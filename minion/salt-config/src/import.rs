@@ -348,6 +348,13 @@ fn minion_steps(conversion: &Conversion, output_dir: &Path) -> Vec<String> {
 
     if conversion.keys.get("file_client").is_some_and(|client| client == "local") {
         steps.push("Compare a dry run with Salt's: saltern-minion call state.shadow".into());
+        if !conversion.keys.contains_key("master") {
+            steps.push(
+                "If the host has schedules, beacons or `startup_states`, stop salt-minion and \
+                 start the service saltern-minion."
+                    .into(),
+            );
+        }
         return steps;
     }
 

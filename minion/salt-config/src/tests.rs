@@ -150,6 +150,41 @@ fn arbitrary_keys_stay_readable_and_our_own_keys_take_effect() {
 }
 
 #[test]
+fn a_disabled_master_becomes_a_local_client_without_masters() {
+    let conversion = convert_files(&[("minion", "master: m1\nmaster_type: disable")]);
+
+    assert_eq!(conversion.keys["file_client"], "local");
+    assert_eq!(conversion.keys.get("master"), None);
+    assert_eq!(conversion.keys["grains"]["master"], "m1");
+}
+
+#[test]
+fn a_local_client_does_not_gain_salts_default_master() {
+    let alone = convert_files(&[("minion", "file_client: local")]);
+    let member = convert_files(&[("minion", "file_client: local\nmaster: m1")]);
+
+    assert_eq!(alone.keys.get("master"), None);
+    assert_eq!(alone.keys["grains"]["master"], "salt");
+    assert!(member.keys.contains_key("master"));
+}
+
+#[test]
+fn the_git_remotes_of_a_minion_keep_their_credentials() {
+    let text = "fileserver_backend: [git]\n\
+                gitfs_remotes: ['https://ada:hunter2@git.test/salt']\n\
+                ext_pillar: [git: ['master git@git.test:pillar']]\n\
+                git_pillar_privkey: /etc/salt/key";
+
+    let conversion = convert_files(&[("minion", text)]);
+
+    let options = json!([{"user": "ada"}, {"password": "hunter2"}]);
+    assert_eq!(conversion.keys["gitfs_remotes"], json!([{"https://git.test/salt": options}]));
+    assert_eq!(conversion.keys["git_pillar"], json!(["master git@git.test:pillar"]));
+    assert_eq!(conversion.keys["git_pillar_privkey"], "/etc/salt/key");
+    assert_eq!(conversion.unsupported().count(), 0);
+}
+
+#[test]
 fn the_key_local_keeps_salt_call_away_from_the_masters() {
     for (text, class, file_client) in [
         ("local: true", Class::Converted, json!("local")),
@@ -310,6 +345,17 @@ fn a_function_of_the_mine_or_of_a_schedule_is_named_unless_it_is_built_in() {
 
     assert_eq!(lost, ["mine_functions:groups minion:4"]);
     assert_eq!(class_of(&conversion, "schedule:a:function"), Some(Class::Differs));
+}
+
+#[test]
+fn a_disabled_module_that_salt_has_ignored_is_named() {
+    let main = "disable_modules: [cmd, useradd]\ndisable_states: [pip_state]";
+
+    let (conversion, lost) = places(&[("minion", main)], Class::Unsupported);
+
+    assert!(lost.is_empty(), "{lost:?}");
+    assert_eq!(class_of(&conversion, "disable_modules:cmd"), Some(Class::Differs));
+    assert_eq!(class_of(&conversion, "disable_modules:useradd"), None);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::statistics::SAMPLE_FUNCTION;
 use futures::FutureExt;
 use saltern_sls::secrets::Secrets;
 use saltern_states::masters::{Relay, Request, Response};
-use saltern_states::{MineQuery, fill_sealed_arguments, sealed_arguments_request};
+use saltern_states::{MineQuery, fill_sealed_arguments, policy, sealed_arguments_request};
 use saltern_wire::cast;
 use saltern_wire::catalog;
 use saltern_wire::job::Outcome;
@@ -192,6 +192,10 @@ async fn evaluate(
         arguments: entry.arguments.clone(),
         keywords: entry.keywords.clone(),
     };
+
+    if let Some(reason) = policy::disabled_refusal(&loop_handle.states.salt, &call.function) {
+        return Err(FunctionError::Failed(reason));
+    }
 
     let feature = unsupported_feature(&loop_handle.states.options, context, &call);
     if feature.is_some() || !mine::is_available(&entry.function) {

@@ -38,8 +38,8 @@ use futures::stream::FuturesUnordered;
 use saltern_states::definitions::DefinitionStore;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::catalog::{self, Runner};
-use saltern_wire::crypto::Identity;
 use saltern_wire::crypto::seal::Sealer;
+use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::io::{Io, draw};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::session::KeyStatus;
@@ -181,27 +181,28 @@ impl AgentCore {
     /// Builds the agent's state from the data directory, and recovers the jobs that an earlier
     /// agent process left unfinished.
     ///
-    /// Fails if the configuration has no CA fingerprint or no master, or if the files in the data
-    /// directory cannot be opened.
+    /// Fails like [`super::check_masters`], or if the files in the data directory cannot be opened.
     pub(super) fn open(
         config: Config,
         io: Io,
         executor: Arc<dyn Executor>,
     ) -> Result<(Self, LoopReceivers), StartError> {
-        let pinned = config.ca_fingerprint.ok_or(StartError::NoCaFingerprint)?;
-        if config.masters.is_empty() {
-            return Err(StartError::NoMaster);
-        }
+        super::check_masters(&config)?;
+
+        // A minion without masters trusts no cluster, even if it belonged to one earlier.
+        let has_masters = !config.states.is_masterless;
+        let pinned = config.ca_fingerprint.filter(|_| has_masters).unwrap_or(Fingerprint([0; 32]));
 
         let dir = MinionDataDir::open(io.disk.clone(), &config.data_dir)?;
         let identity = dir.identity(io.entropy.as_ref())?;
         let (mut incarnation_record, is_new_dir) =
             dir.load_or_create_incarnation(io.clock.as_ref(), io.entropy.as_ref())?;
         let (mut journal, ledger, health) = Journal::open(io.disk.clone(), dir.journal())?;
+        dir.mark_masterless(config.masterless_trees().as_ref())?;
 
         // Start from the master list that was stored on disk, if there is one.
         let mut trust = Trust::new(pinned);
-        if let Some(stored) = dir.master_list()? {
+        if has_masters && let Some(stored) = dir.master_list()? {
             // The list may have been stored under another `ca_fingerprint`. The current
             // configuration takes precedence.
             if let Err(error) = trust.handle_master_list(stored.ca, &stored.master_list) {
@@ -758,11 +759,16 @@ impl AgentCore {
             self.finish_settled(now);
         }
 
-        // Start the periodic mine update.
+        // Start the periodic mine update, which also reads the pillar's schedules and beacons. A
+        // minion without masters has no mine, so it only refreshes the pillar.
         if self.next_mine_update().is_some_and(|due| now >= due) {
             self.mine_due = self.config.mine_interval.map(|interval| now + interval);
-            let update =
-                agent_functions::periodic_mine_update(self.loop_handle.clone(), self.context());
+            let handle = self.loop_handle.clone();
+            let update = if self.is_masterless() {
+                super::masterless::refresh_pillar(handle, self.context()).boxed()
+            } else {
+                agent_functions::periodic_mine_update(handle, self.context()).boxed()
+            };
             self.futures.push(update.map(|()| FinishedWork::Nothing).boxed());
         }
     }
@@ -770,7 +776,7 @@ impl AgentCore {
     /// Returns the time of the next periodic mine update, or `None` if none can start now.
     fn next_mine_update(&self) -> Option<Duration> {
         let awaits_grains = self.mine_awaits_grains && !self.facts.was_refused();
-        self.mine_due.filter(|_| self.is_accepted() && !awaits_grains)
+        self.mine_due.filter(|_| self.is_masterless() || (self.is_accepted() && !awaits_grains))
     }
 
     /// Returns the running jobs whose function is in the `state` module.

@@ -223,7 +223,8 @@ impl GrainStore {
         self.notify_waiters(&Err(format!("cannot report the grains to the masters: {reason}")));
     }
 
-    fn notify_waiters(&mut self, result: &Result<(), AgentLoopError>) {
+    /// Gives `result` to the callers that wait for their changes to be committed.
+    pub(super) fn notify_waiters(&mut self, result: &Result<(), AgentLoopError>) {
         for waiter in self.waiters.drain(..) {
             // The caller may have stopped waiting.
             let _ = waiter.send(result.clone());

@@ -3,7 +3,9 @@
 
 use super::core::AgentCore;
 use super::loop_handle::LoopRequest;
+use super::masterless;
 use crate::executor::JobSpec;
+use crate::mine::MineError;
 use saltern_states::definitions;
 use saltern_wire::JobId;
 use saltern_wire::session::{Call, CallResponse};
@@ -19,7 +21,28 @@ impl AgentCore {
 
         // Errors from sending a reply are ignored, because the requesting function may have been
         // killed in the meantime.
+        let is_masterless = self.is_masterless();
         match request {
+            // A minion without masters answers these requests at once, and queues nothing.
+            LoopRequest::Master(call, reply) | LoopRequest::Interactive(call, reply)
+                if is_masterless =>
+            {
+                drop(reply.send(masterless::answer(&call)));
+            }
+            LoopRequest::Report(_, waiter) if is_masterless => {
+                drop(waiter.send(Err(MineError::NoMaster)));
+            }
+            LoopRequest::Event(event, reply) if is_masterless => {
+                self.log_event(*event);
+                drop(reply.send(Ok(())));
+            }
+            LoopRequest::BeaconEvents(events, reply) if is_masterless => {
+                for event in events {
+                    self.log_event(event);
+                }
+                drop(reply.send(Ok(())));
+            }
+
             // Publish mine values. `ReportChanged` leaves out unchanged values, and no caller waits
             // for it.
             LoopRequest::Report(values, waiter) => self.mine.report(values, Some(waiter)),
@@ -89,6 +112,11 @@ impl AgentCore {
                 drop(reply.send(result.map(|()| problems.collect())));
             }
             LoopRequest::NewFacts(facts, reply) => self.facts.update_host_facts(facts, reply),
+        }
+
+        // No master will commit a change of the grains, so it is complete now.
+        if is_masterless {
+            self.facts.notify_waiters(&Ok(()));
         }
     }
 

@@ -13,6 +13,7 @@
 //! - `definitions` runs `schedule.*` and `beacons.*`, and reports invalid schedules and beacons.
 //! - `events` takes events into the event outbox, and sends the start event.
 //! - `scheduler` starts the runs of the minion's own schedules, and reports them.
+//! - `masterless` stands in for the masters of a minion that has none.
 //! - `beacons` connects the beacons to the loop.
 //! - `statistics` starts the samples of the host's statistics, and sends their rows.
 //! - `calls` sends requests to the master and handles the responses.
@@ -40,6 +41,7 @@ mod incoming;
 mod last_good;
 mod loop_handle;
 mod loop_requests;
+mod masterless;
 mod outcomes;
 mod reboot;
 mod relay;
@@ -85,7 +87,8 @@ pub enum StartError {
     /// The configuration names no master.
     #[error(
         "no master is configured; set `master: [HOST, …]` in the minion's configuration, or pass \
-         --master; /etc/salt is not read, so convert it with `saltern-minion import`"
+         --master, or set `file_client: local` to run without masters; /etc/salt is not read, so \
+         convert it with `saltern-minion import`"
     )]
     NoMaster,
     /// The data directory could not be read or written.
@@ -97,6 +100,17 @@ pub enum StartError {
     /// The outbox of job outcomes or of events could not be read or written.
     #[error(transparent)]
     Outbox(#[from] OutboxError),
+}
+
+/// Fails if `config` has no master or no CA fingerprint, unless the minion runs without masters.
+pub(crate) fn check_masters(config: &Config) -> Result<(), StartError> {
+    if config.states.is_masterless {
+        return Ok(());
+    }
+    if config.masters.is_empty() {
+        return Err(StartError::NoMaster);
+    }
+    config.ca_fingerprint.map(drop).ok_or(StartError::NoCaFingerprint)
 }
 
 /// A snapshot of the agent's connection to the masters and of its jobs.

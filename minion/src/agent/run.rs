@@ -122,6 +122,10 @@ pub(super) async fn run(
         dial_warnings: DialWarnings::default(),
     };
 
+    if agent.core.is_masterless() {
+        agent.core.start_without_masters();
+    }
+
     let mut now = agent.core.io.clock.monotonic();
     loop {
         // Do the work that is due.
@@ -228,6 +232,7 @@ impl AgentLoop {
         self.core.poll_calls(now);
         if let PrimarySession::Disconnected { at } = self.primary
             && now >= at
+            && !self.core.is_masterless()
         {
             self.dial(now);
         }
@@ -333,7 +338,7 @@ impl AgentLoop {
     /// Returns the next time at which [`Self::poll`] has work to do.
     fn deadline(&self, now: Duration) -> Duration {
         let primary_deadline = match &self.primary {
-            PrimarySession::Disconnected { at } => Some(*at),
+            PrimarySession::Disconnected { at } => (!self.core.is_masterless()).then_some(*at),
             PrimarySession::Dialling { .. } => None,
             PrimarySession::Attached(connection) => {
                 Some(connection.admit_by.map_or(connection.vitals.deadline(), |by| {

@@ -22,6 +22,7 @@ use saltern_states::policy;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::job::ScheduledRun;
 use saltern_wire::pillar::PillarVersion;
+use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::run_report::{RunReport, RunVerdict, SALT_CALL, USER};
 use saltern_wire::schedule::TimeZone;
 use saltern_wire::session::Call;
@@ -189,11 +190,6 @@ fn count_runs(
     specs.filter_map(|spec| spec.scheduled.as_ref()).filter(|run| run.name == name).count()
 }
 
-/// Returns whether `function` cannot run without the masters.
-fn needs_masters(function: &str) -> bool {
-    catalog::is_in_state_module(function)
-}
-
 /// Adds the three times to `metadata` that Salt adds: the offset of `zone`, the local time and the
 /// time in UTC. Empty metadata stays empty.
 fn add_salt_times(metadata: &mut Map, zone: TimeZone, now_ms: u64) {
@@ -210,6 +206,11 @@ fn add_salt_times(metadata: &mut Map, zone: TimeZone, now_ms: u64) {
 }
 
 impl AgentCore {
+    /// Returns whether a run of `function` must wait for the masters.
+    fn needs_masters(&self, function: &str) -> bool {
+        catalog::is_in_state_module(function) && !self.is_masterless()
+    }
+
     /// Takes over the schedules and the runs that an earlier agent process left unfinished, and
     /// follows later changes of the schedules.
     pub(super) fn recover_schedules(&mut self) -> Result<(), OutboxError> {
@@ -230,7 +231,7 @@ impl AgentCore {
                 self.handle_run_finished(id);
             } else if reporting == Some(id) {
                 // The response to the repeated report settles this run.
-            } else if return_job && needs_masters(&report.call.function) {
+            } else if return_job && self.needs_masters(&report.call.function) {
                 self.scheduled.scheduler.miss(&report.scheduled.name, 1, NO_MASTER);
                 self.scheduled.scheduler.end(id, None);
             } else {
@@ -383,10 +384,11 @@ impl AgentCore {
         let Occurrence { schedule, due_ms, is_startup } = occurrence;
 
         // The stock salt-minion runs the same schedule, so a refusal is not worth a failed job.
-        if let Some(reason) = policy::shadow_refusal(&self.config.states.salt, &schedule.call) {
+        if let Some(reason) = policy::refusal(&self.config.states.salt, &schedule.call) {
             return Err(reason);
         }
-        if schedule.return_job {
+        let return_job = schedule.return_job && !self.is_masterless();
+        if return_job {
             self.check_outbox_room()?;
         }
         if let Some(reason) = self.refusal_of_host() {
@@ -410,15 +412,32 @@ impl AgentCore {
         }
         report.shorten();
         report.check().map_err(|error| error.to_string())?;
-        self.scheduled.scheduler.begin(Run { report, return_job: schedule.return_job })?;
+        self.scheduled.scheduler.begin(Run { report, return_job })?;
         fault_point!("schedule.start.before");
 
-        if needs_masters(&spec.function) {
+        if self.needs_masters(&spec.function) {
             let deadline = self.io.clock.monotonic() + STATE_RUN_WAIT;
             self.scheduled.waiting.insert(id, WaitingRun { spec, deadline });
         } else {
             self.start_run(spec);
         }
+        Ok(())
+    }
+
+    /// Starts `call`, the `startup_states` of a minion without masters, like a run of a schedule.
+    ///
+    /// Fails with the reason if the run cannot be recorded.
+    pub(super) fn begin_startup_run(&mut self, call: Invocation) -> Result<(), String> {
+        let due_ms = self.wall_ms();
+        let id = self.scheduled.scheduler.next_local_jid(due_ms);
+        let scheduled = ScheduledRun { name: STARTUP_USER.into(), due_ms, metadata: Map::new() };
+        let spec = JobSpec { is_startup: true, ..self.run_spec(id, call, scheduled.clone()) };
+
+        let call = self.shown_call(&spec);
+        let mut report = RunReport { run: id, call, scheduled, returners: Vec::new(), age_ms: 0 };
+        report.shorten();
+        self.scheduled.scheduler.begin(Run { report, return_job: false })?;
+        self.start_run(spec);
         Ok(())
     }
 
@@ -468,7 +487,7 @@ impl AgentCore {
             minion: self.config.id.clone(),
             // A state run checks the current pillar for a blackout. A function must run without a
             // master, so the minion's last knowledge of a blackout decides.
-            pillar_version: needs_masters(&call.function).then_some(PillarVersion::UNKNOWN),
+            pillar_version: self.needs_masters(&call.function).then_some(PillarVersion::UNKNOWN),
             function: call.function,
             arguments: call.arguments,
             keywords: call.keywords,
@@ -489,7 +508,7 @@ impl AgentCore {
     /// Returns the call of the scheduled run `spec` as operators may see it. Secrets are masked,
     /// and a state run omits its mappings, which may be pillar data.
     pub(super) fn shown_call(&self, spec: &JobSpec) -> Invocation {
-        let mut call = if needs_masters(&spec.function) {
+        let mut call = if catalog::is_in_state_module(&spec.function) {
             spec.for_disk().invocation()
         } else {
             spec.invocation()
@@ -527,7 +546,11 @@ impl AgentCore {
 
     /// Handles the end of the run with the local jid `id`, whose outcome is in the outbox.
     pub(super) fn handle_run_finished(&mut self, id: JobId) {
-        if self.scheduled.scheduler.run(id).is_some_and(|run| run.return_job) {
+        if self.is_masterless() {
+            if let Some(run) = self.scheduled.scheduler.run(id).cloned() {
+                self.log_outcome(&run.report);
+            }
+        } else if self.scheduled.scheduler.run(id).is_some_and(|run| run.return_job) {
             self.scheduled.finished.insert(id);
             return;
         }
@@ -591,7 +614,7 @@ impl AgentCore {
         fault_point!("schedule.verdict.before");
 
         // A state run of `salt-call` has its outcome already.
-        if needs_masters(&report.call.function) && !self.outbox.contains(id) {
+        if self.needs_masters(&report.call.function) && !self.outbox.contains(id) {
             self.start_state_run(id, jid, revisions, &report.scheduled.name);
         } else if let Err(error) = self.hand_over_outcome(id, jid) {
             self.log_refusal(UNWRITABLE_COUNTER, &error);

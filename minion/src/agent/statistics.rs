@@ -172,7 +172,9 @@ impl AgentCore {
         let schema = arranged.schema;
         let row = Row { sampled_ms: started.wall_ms, schema: schema.id, values: arranged.values };
 
-        sampling.backlog.push(row.clone(), schema.clone(), Moment::of(self.io.clock.as_ref()));
+        if !self.config.states.is_masterless {
+            sampling.backlog.push(row.clone(), schema.clone(), Moment::of(self.io.clock.as_ref()));
+        }
         sampling.newest.set(SampledRow { taken_at: started.monotonic, schema, row, problems });
     }
 }

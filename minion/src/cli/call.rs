@@ -10,7 +10,7 @@ use crate::statistics::{SAMPLE_FUNCTION, sample_locally};
 use clap::{Args, ValueEnum};
 use saltern_salt_cli::{nested, style};
 use saltern_sls::BASE;
-use saltern_states::masters::SocketMasters;
+use saltern_states::masters::{Masters, SocketMasters};
 use saltern_states::{KnownSecrets, RunLocation};
 use saltern_system::clock::SystemClock;
 use saltern_system::disk::SystemDisk;
@@ -73,7 +73,9 @@ pub(super) fn dir(text: &str) -> std::io::Result<PathBuf> {
 pub(super) fn run(args: CallArgs, reference: Reference) -> Result<ExitCode, MinionCliError> {
     start_logging(args.settings.log_level.as_deref().unwrap_or("warn"), "text")?;
     let config = Config { reference, ..args.settings.load_or_hand_over()? };
-    let outcome = run_function(config, args.trees, &args.function, &args.arguments)?;
+    let call = Invocation::from_words(&args.function, &args.arguments)
+        .map_err(|error| MinionCliError { message: error.to_string(), code: EXIT_USAGE })?;
+    let outcome = run_function(config, args.trees, call)?;
 
     let text = match args.output {
         Output::Nested => {
@@ -93,19 +95,18 @@ pub(super) fn exit_code(outcome: &Outcome, passes_through: bool) -> u8 {
     }
 }
 
-/// Runs `function` with the unparsed `arguments` in this process, and returns its outcome.
+/// Runs `call` in this process, and returns its outcome.
 ///
-/// Fails if the arguments are malformed, or if a signal interrupts the call.
+/// Fails if the runtime or the signal handlers cannot be set up, or if a signal interrupts the
+/// call.
 pub(super) fn run_function(
     config: Config,
     trees: Trees,
-    function: &str,
-    arguments: &[String],
+    call: Invocation,
 ) -> Result<Outcome, MinionCliError> {
-    let call = Invocation::from_words(function, arguments);
-    let call =
-        call.map_err(|error| MinionCliError { message: error.to_string(), code: EXIT_USAGE })?;
     let dir = MinionDataDir::at(Arc::new(SystemDisk), &config.data_dir);
+    let has_trees_of_service =
+        config.masterless_trees().is_some_and(|digest| dir.is_masterless_with(&digest));
 
     // A user who cannot read the data directory gets the grains without those that were set by
     // hand.
@@ -133,23 +134,31 @@ pub(super) fn run_function(
     let mut settings = config.states;
     let mut location = RunLocation::local(config.data_dir);
     location.source = crate::supervisor::source_of_enclosing_job(&dir);
-    if trees.local
-        || config.masters.is_empty()
-        || !trees.file_root.is_empty()
-        || !trees.pillar_root.is_empty()
-    {
+    let has_other_roots = !trees.file_root.is_empty() || !trees.pillar_root.is_empty();
+    if trees.local || config.masters.is_empty() || has_other_roots {
         settings.local = true;
     } else {
         location.masters = Some(Arc::new(SocketMasters::interactive(&location.data_dir)));
     }
 
-    // Roots on the command line replace the configured ones.
-    for (flag_dirs, roots) in [
-        (trees.file_root, &mut settings.file_roots),
-        (trees.pillar_root, &mut settings.pillar_roots),
+    // The running agent of a minion without masters must learn of changes to its schedules, beacons
+    // and grains. But a call with other trees or another id sees another pillar, which must not
+    // replace the agent's schedules and blackout settings.
+    if has_trees_of_service && !has_other_roots {
+        let agent = SocketMasters::interactive(&location.data_dir);
+        if agent.is_running() {
+            location.masters = Some(Arc::new(agent));
+        }
+    }
+
+    // Roots on the command line replace the configured roots and git remotes.
+    for (flag_dirs, roots, remotes) in [
+        (trees.file_root, &mut settings.file_roots, &mut settings.git.remotes.files),
+        (trees.pillar_root, &mut settings.pillar_roots, &mut settings.git.remotes.pillar),
     ] {
         if !flag_dirs.is_empty() {
             *roots = vec![(BASE.into(), flag_dirs)];
+            remotes.clear();
         }
     }
 

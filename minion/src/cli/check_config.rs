@@ -31,10 +31,11 @@ pub(super) fn run(settings: SettingsArgs) -> Result<ExitCode, MinionCliError> {
     // After an upgrade, it is the new program that has to start with this configuration.
     super::upgrade::hand_over(&config.data_dir);
 
-    if config.masters.is_empty() && (!has_master || problems.is_empty()) {
+    let needs_masters = !config.states.is_masterless;
+    if needs_masters && config.masters.is_empty() && (!has_master || problems.is_empty()) {
         problems.push(StartError::NoMaster.to_string());
     }
-    if config.ca_fingerprint.is_none() && !has_fingerprint {
+    if needs_masters && config.ca_fingerprint.is_none() && !has_fingerprint {
         problems.push(StartError::NoCaFingerprint.to_string());
     }
 

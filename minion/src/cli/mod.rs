@@ -457,12 +457,7 @@ fn check_id(id: &MinionId, config: &Config) -> Result<(), MinionCliError> {
 /// Runs the minion until it is stopped, holding the lock on its data directory.
 fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
     start_logging(&config.log_level, &config.log_format)?;
-    if config.masters.is_empty() {
-        return Err(MinionCliError::config(crate::agent::StartError::NoMaster));
-    }
-    if config.ca_fingerprint.is_none() {
-        return Err(MinionCliError::config(crate::agent::StartError::NoCaFingerprint));
-    }
+    crate::agent::check_masters(&config).map_err(MinionCliError::config)?;
 
     let lock = lock(&config.data_dir).map_err(MinionCliError::config)?;
     config.id = resolve_id(&config)?;
@@ -524,6 +519,14 @@ async fn run_agent(
     let mut transport = ZmqTransport::new(limits).map_err(MinionCliError::other)?;
     if config.transport == TransportKind::Quic {
         transport.prefer_quic();
+    }
+
+    for name in saltern_states::policy::unknown_disabled_names(&config.states.salt) {
+        tracing::warn!(
+            name,
+            "disable_modules or disable_states lists a name that no built-in module has; correct \
+             or remove it"
+        );
     }
 
     // Start the agent, and report readiness to systemd.

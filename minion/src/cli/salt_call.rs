@@ -8,13 +8,13 @@ use super::{EXIT_USAGE, MinionCliError, build_config_or_hand_over, log_filter};
 use crate::config::Config;
 use crate::config::keys::MinionKeys;
 use crate::config::source::Configured;
-use crate::grains::SALT_VERSION;
 use crate::modules::Reference;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use saltern_salt_cli::log::LogFile;
-use saltern_salt_cli::salt_call::{Arguments, REFUSED, bridge_hint};
-use saltern_salt_cli::{form, options, style};
+use saltern_salt_cli::salt_call::{Arguments, REFUSED, bridge_hint, is_unavailable};
+use saltern_salt_cli::{form, options, style, versions};
+use saltern_sls::SALT_WORDS;
 use saltern_states::masters::{FinishedCall, Masters, SocketMasters};
 use saltern_system::clock::SystemClock;
 use saltern_system::stdio::{self, StderrLog};
@@ -29,6 +29,9 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
+/// Salt's exit code for a function that does not exist.
+const EXIT_UNAVAILABLE: u8 = 255;
+
 /// Salt's default pillar tree, which Packer names even if it has uploaded none.
 const PILLAR_ROOT_DEFAULT: &str = "/srv/pillar";
 
@@ -36,11 +39,8 @@ const PILLAR_ROOT_DEFAULT: &str = "/srv/pillar";
 pub(super) fn main(words: &[OsString], reference: Reference) -> ExitCode {
     let result = match Arguments::try_parse_from(words) {
         Ok(arguments) => run_with_log(&arguments, words, reference),
-        // Provisioning tools compare the second word with the Salt version that they need.
         Err(error) if error.kind() == ErrorKind::DisplayVersion => {
-            let version = env!("CARGO_PKG_VERSION");
-            let printed =
-                stdio::print_line(format!("salt-call {SALT_VERSION} (Saltern {version})"));
+            let printed = stdio::print(versions::text("salt-call", words));
             printed.map(|()| ExitCode::SUCCESS).map_err(MinionCliError::other)
         }
         Err(error) => match options::explain_unsupported("salt-call", REFUSED, &error) {
@@ -95,6 +95,7 @@ fn run(
     reference: Reference,
 ) -> Result<ExitCode, MinionCliError> {
     let (function, function_arguments) = arguments.call().map_err(usage)?;
+    let call = Invocation::read_words(SALT_WORDS, &function, &function_arguments).map_err(usage)?;
     let trees = Trees {
         local: arguments.local,
         file_root: roots("--file-root", &arguments.file_root)?,
@@ -122,8 +123,11 @@ fn run(
     let out_file = common.open_out_file().map_err(|error| {
         usage(format!("cannot open the --out-file: {error}; check its directory"))
     })?;
-    let outcome = call::run_function(config, trees, &function, &function_arguments)?;
+    let outcome = call::run_function(config, trees, call.clone())?;
     let mut code = call::exit_code(&outcome, retcode_passthrough);
+    if !outcome.success && is_unavailable(&function, &outcome.value) {
+        code = EXIT_UNAVAILABLE;
+    }
 
     let text = if let Some(name) = arguments.missing_function() {
         let mut texts = outcome.value.as_object().cloned().unwrap_or_default();
@@ -146,8 +150,6 @@ fn run(
     }
 
     if !returners.is_empty() {
-        let call = Invocation::from_words(&function, &function_arguments);
-        let call = call.map_err(|error| usage(error.to_string()))?;
         let finished = FinishedCall { call, outcome, returners };
         SocketMasters::interactive(&data_dir).record(finished).map_err(|reason| {
             MinionCliError::other(format!(

@@ -140,6 +140,7 @@ impl TreeArgs {
 
         config.states.file_roots = roots(&self.file_root);
         config.states.pillar_roots = roots(&self.pillar_root);
+        config.states.git = saltern_states::GitSettings::default();
         config.states.options.retain(|key, _| !["saltenv", "pillarenv"].contains(&key.as_str()));
         Ok(config)
     }

@@ -5,6 +5,7 @@
 
 use saltern_config_loader::salt::Role;
 use saltern_config_loader::{KeySet, Schema};
+use saltern_repository::remote::{Backend, Locations, Password, RefType, RemoteEntry};
 use saltern_wire::config::list_items;
 use saltern_wire::value::from_yaml;
 use saltern_wire::{Map, Value};
@@ -377,6 +378,17 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "false")]
             strict: bool,
 
+            /// The execution modules that the minion refuses to run, together with the states of
+            /// the same name. Each is the name of a module, such as `cmd`, or of its file in Salt,
+            /// such as `cmdmod`.
+            #[key(List, default = "[]", example = "[cmd, shadow]")]
+            disable_modules: Vec<String>,
+
+            /// The state modules whose states fail on this minion. Each is the name of a module,
+            /// such as `pip`, or of its file in Salt, such as `pip_state`.
+            #[key(List, default = "[]", example = "[cmd, user]")]
+            disable_states: Vec<String>,
+
             /// The defaults for the flags of `salt-call`, under the names that they have in Salt's
             /// configuration.
             #[key(Mapping, default = "{}", example = "{state_output: changes}")]
@@ -488,7 +500,8 @@ saltern_config_loader::keys! {
 
         section "Local files and pillar" {
             /// Where jobs get states and pillar from: `remote` for the masters, or `local` for this
-            /// host's `file_roots` and `pillar_roots`.
+            /// host's own directories and git remotes. With `local` and no `master`, the minion
+            /// runs without masters.
             #[key(Text, default = "remote", example = "local")]
             file_client: String,
 
@@ -526,6 +539,201 @@ saltern_config_loader::keys! {
             /// includes it.
             #[key(Boolean, default = "false")]
             pillar_includes_override_sls: bool,
+        }
+
+        section "Git remotes of local runs" {
+            /// The sources of local runs, out of `roots` (the key `file_roots`) and `gitfs` (the
+            /// key `gitfs_remotes`). If both have a file, the first one wins.
+            #[key(
+                List,
+                unset = "Both are used, and `roots` comes first.",
+                example = "[gitfs, roots]"
+            )]
+            fileserver_backend: Vec<Backend>,
+
+            /// The git repositories from which local runs fetch states. Each item is a URL, or a
+            /// URL with a list of options as in Salt.
+            #[key(List, default = "[]", example = "['https://git.example.org/states.git']")]
+            gitfs_remotes: Vec<RemoteEntry>,
+
+            /// The branch or tag that becomes the environment `base`. It applies to items of
+            /// `gitfs_remotes` without the option `base`.
+            #[key(
+                Text,
+                unset = "`master`, or `main` if there is no such branch.",
+                example = "production"
+            )]
+            gitfs_base: String,
+
+            /// The subdirectory of a repository that holds the states. It applies to items of
+            /// `gitfs_remotes` without the option `root`.
+            #[key(Text, unset = "The whole repository is used.", example = "salt")]
+            gitfs_root: String,
+
+            /// The path under `salt://` at which the files of a repository appear. It applies to
+            /// items of `gitfs_remotes` without the option `mountpoint`.
+            #[key(
+                Text,
+                unset = "The files appear at the top of the environment.",
+                example = "vendor"
+            )]
+            gitfs_mountpoint: String,
+
+            /// The list of globs or regular expressions of the environments that a repository may
+            /// serve. It applies to items of `gitfs_remotes` without the option
+            /// `saltenv_whitelist`.
+            #[key(List, unset = "All environments are served.", example = "[base, 'release-*']")]
+            gitfs_saltenv_whitelist: Vec<String>,
+
+            /// The list of globs or regular expressions of the environments that a repository must
+            /// not serve. It applies to items of `gitfs_remotes` without the option
+            /// `saltenv_blacklist`.
+            #[key(List, default = "[]", example = "['wip-*']")]
+            gitfs_saltenv_blacklist: Vec<String>,
+
+            /// The list of the kinds of refs that become environments: `branch` and `tag`. It
+            /// applies to items of `gitfs_remotes` without the option `ref_types`.
+            #[key(List, default = "[branch]", example = "[branch, tag]")]
+            gitfs_ref_types: Vec<RefType>,
+
+            /// Whether a repository serves only `base` and the environments that its options name.
+            /// It applies to items of `gitfs_remotes` without the option `disable_saltenv_mapping`.
+            #[key(Boolean, default = "false")]
+            gitfs_disable_saltenv_mapping: bool,
+
+            /// The branch or tag that serves an environment for which a repository has no branch.
+            /// It applies to items of `gitfs_remotes` without the option `fallback`.
+            #[key(
+                Text,
+                unset = "The repository does not serve that environment.",
+                example = "main"
+            )]
+            gitfs_fallback: String,
+
+            /// The user name for HTTPS. It applies to items of `gitfs_remotes` without the option
+            /// `user`.
+            #[key(Text, unset = "The user is `git`.", example = "deploy")]
+            gitfs_user: String,
+
+            /// The password for HTTPS. It applies to items of `gitfs_remotes` without the option
+            /// `password`.
+            #[key(Text, unset = "No password is sent.", example = "example-token")]
+            gitfs_password: Password,
+
+            /// The file with the private key for SSH, which must have no passphrase. It applies to
+            /// items of `gitfs_remotes` without the option `privkey`.
+            #[key(
+                Path,
+                unset = "The keys that `ssh` finds are offered.",
+                example = "/etc/saltern/deploy_key"
+            )]
+            gitfs_privkey: PathBuf,
+
+            /// Whether a password may be sent over plain HTTP. It applies to items of
+            /// `gitfs_remotes` without the option `insecure_auth`.
+            #[key(Boolean, default = "false")]
+            gitfs_insecure_auth: bool,
+
+            /// Whether the certificate of an HTTPS server is verified. It applies to items of
+            /// `gitfs_remotes` without the option `ssl_verify`.
+            #[key(Boolean, default = "true")]
+            gitfs_ssl_verify: bool,
+
+            /// The proxy for HTTP and HTTPS. It applies to items of `gitfs_remotes` without the
+            /// option `proxy`.
+            #[key(
+                Text,
+                unset = "Environment variables such as `https_proxy` apply.",
+                example = "http://proxy.example.org:3128"
+            )]
+            gitfs_proxy: String,
+
+            /// The `ref`, `root` and `mountpoint` of some environments, for all items of
+            /// `gitfs_remotes`. The option `saltenv` of an item overrides them.
+            #[key(List, default = "[]", example = "[{dev: [{ref: develop}]}]")]
+            gitfs_saltenv: Locations,
+
+            /// The git repositories from which local runs fetch pillar files. Each item is `BRANCH
+            /// URL`, optionally with a list of options. The branch `__env__` stands for the
+            /// environment that a run selects.
+            #[key(List, default = "[]", example = "['main https://git.example.org/pillar.git']")]
+            git_pillar: Vec<RemoteEntry>,
+
+            /// Whether the data of `git_pillar` is merged before that of `pillar_roots`, which then
+            /// overrides it.
+            #[key(Boolean, default = "false")]
+            ext_pillar_first: bool,
+
+            /// Whether a repository of `git_pillar` can use the files of the others in its
+            /// environment.
+            #[key(Boolean, default = "true")]
+            git_pillar_includes: bool,
+
+            /// The branch of the items of `git_pillar` that are only a URL.
+            #[key(Text, unset = "Every item must name its branch.", example = "main")]
+            git_pillar_branch: String,
+
+            /// The branch that serves the pillar environment `base`. It applies to items of
+            /// `git_pillar` without the option `base`.
+            #[key(Text, unset = "`master` or `main`.", example = "production")]
+            git_pillar_base: String,
+
+            /// The pillar environment that a branch serves. It applies to items of `git_pillar`
+            /// without the option `env`.
+            #[key(Text, unset = "The name of the branch decides.", example = "base")]
+            git_pillar_env: String,
+
+            /// The subdirectory of a repository that holds the pillar. It applies to items of
+            /// `git_pillar` without the option `root`.
+            #[key(Text, unset = "The whole repository is used.", example = "pillar")]
+            git_pillar_root: String,
+
+            /// The branch or tag that serves an environment for which a repository has no branch.
+            /// It applies to items of `git_pillar` without the option `fallback`.
+            #[key(
+                Text,
+                unset = "The repository does not serve that environment.",
+                example = "main"
+            )]
+            git_pillar_fallback: String,
+
+            /// The user name for HTTPS. It applies to items of `git_pillar` without the option
+            /// `user`.
+            #[key(Text, unset = "The user is `git`.", example = "deploy")]
+            git_pillar_user: String,
+
+            /// The password for HTTPS. It applies to items of `git_pillar` without the option
+            /// `password`.
+            #[key(Text, unset = "No password is sent.", example = "example-token")]
+            git_pillar_password: Password,
+
+            /// The file with the private key for SSH, which must have no passphrase. It applies to
+            /// items of `git_pillar` without the option `privkey`.
+            #[key(
+                Path,
+                unset = "The keys that `ssh` finds are offered.",
+                example = "/etc/saltern/deploy_key"
+            )]
+            git_pillar_privkey: PathBuf,
+
+            /// Whether a password may be sent over plain HTTP. It applies to items of `git_pillar`
+            /// without the option `insecure_auth`.
+            #[key(Boolean, default = "false")]
+            git_pillar_insecure_auth: bool,
+
+            /// Whether the certificate of an HTTPS server is verified. It applies to items of
+            /// `git_pillar` without the option `ssl_verify`.
+            #[key(Boolean, default = "true")]
+            git_pillar_ssl_verify: bool,
+
+            /// The proxy for HTTP and HTTPS. It applies to items of `git_pillar` without the option
+            /// `proxy`.
+            #[key(
+                Text,
+                unset = "Environment variables such as `https_proxy` apply.",
+                example = "http://proxy.example.org:3128"
+            )]
+            git_pillar_proxy: String,
         }
 
         section "Stock Salt" {

@@ -5,6 +5,7 @@
 //! mean the same.
 
 mod collectors;
+mod git;
 pub mod id;
 pub mod keys;
 pub mod load;
@@ -207,5 +208,27 @@ impl Config {
             startup: startup::StartupSettings::default(),
             reference: Reference::default(),
         }
+    }
+
+    /// Returns a digest of the settings that select the states and the pillar of a minion without
+    /// masters, or `None` if the minion has masters.
+    pub(crate) fn masterless_trees(&self) -> Option<[u8; 32]> {
+        let states = &self.states;
+        if !states.is_masterless {
+            return None;
+        }
+
+        // A derived id is stored in the data directory, so all processes that use the directory
+        // have the same one.
+        let id = (!self.id_is_hostname).then_some(&self.id);
+        let options = states.options.iter().filter(|(name, _)| {
+            name.starts_with("pillar") || matches!(name.as_str(), "saltenv" | "nodegroups")
+        });
+        let options: Vec<_> = options.collect();
+        let roots = [&states.file_roots, &states.pillar_roots];
+
+        // `Debug` leaves out the passwords of git remotes.
+        let inputs = (id, &self.grains, options, roots, &states.pillar_link_targets, &states.git);
+        Some(*blake3::hash(format!("{inputs:?}").as_bytes()).as_bytes())
     }
 }

@@ -40,7 +40,9 @@ fn convert_options(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
         return Ok(Map::new());
     }
 
+    // Roster hosts get their files from the caller or the cluster, so they are never masterless.
     let mut options = minion_opts.clone();
+    options.retain(|key, value| key != "master_type" || *value != "disable");
     if let Value::Object(configured) = options.entry("grains").or_insert(Map::new().into()) {
         configured.extend(grains.clone());
     }

@@ -2,6 +2,7 @@
 
 use super::keys::MinionKeys;
 use saltern_states::SaltSettings;
+use saltern_wire::catalog::salt_modules::{EXECUTION_FILES, STATE_FILES};
 use std::path::PathBuf;
 
 /// Builds the settings that concern stock Salt from the configuration `keys`: the bridge, which
@@ -45,5 +46,30 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str,
         shadow: keys.shadow.unwrap_or(false),
         config_dir: keys.salt_config_dir.clone(),
         grains: keys.grains.clone().unwrap_or_default(),
+        disabled_modules: as_modules(keys.disable_modules.as_deref(), EXECUTION_FILES),
+        disabled_states: as_modules(keys.disable_states.as_deref(), STATE_FILES),
     })
+}
+
+/// Returns the module `names`, followed by their file names in Salt, or `None` if `names` is
+/// `None`. `files` holds `(file, module)` pairs. Stock Salt disables a module only by its file
+/// name.
+pub(super) fn with_files(names: Option<&[String]>, files: &[(&str, &str)]) -> Option<Vec<String>> {
+    let mut all = names?.to_vec();
+    for (file, module) in files {
+        if all.iter().any(|name| name == module) && !all.iter().any(|name| name == file) {
+            all.push((*file).to_owned());
+        }
+    }
+    Some(all)
+}
+
+/// Returns `names`, with each Salt file name replaced by its module's name. `files` holds `(file,
+/// module)` pairs.
+fn as_modules(names: Option<&[String]>, files: &[(&str, &str)]) -> Vec<String> {
+    let as_module = |name: &String| {
+        let found = files.iter().find(|(file, _)| *file == name.as_str());
+        found.map_or_else(|| name.clone(), |(_, module)| (*module).to_owned())
+    };
+    names.unwrap_or_default().iter().map(as_module).collect()
 }

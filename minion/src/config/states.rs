@@ -1,9 +1,11 @@
 //! Builds the settings for state runs from configuration keys that have Salt's names.
 
 use super::keys::{MinionKeys, OneOrMany};
-use super::{SESSION_PORT_DEFAULT, salt};
+use super::{SESSION_PORT_DEFAULT, git, salt};
 use saltern_config_loader::salt::{Handling, Role, classify, is_default};
+use saltern_repository::remote::Backend;
 use saltern_states::StateSettings;
+use saltern_wire::catalog::salt_modules::{EXECUTION_FILES, STATE_FILES};
 use saltern_wire::io::Address;
 use saltern_wire::target::NodeGroups;
 use saltern_wire::{Map, Value, master_options};
@@ -14,7 +16,8 @@ use std::path::PathBuf;
 /// Fails if one of `options` is a key of Salt with a value that nothing would obey.
 fn check_salt_options(options: &Map) -> Result<(), String> {
     for (name, value) in options {
-        if matches!(name.as_str(), "schedule" | "beacons") && !is_default(Role::Minion, name, value)
+        if matches!(name.as_str(), "schedule" | "beacons" | "disable_modules" | "disable_states")
+            && !is_default(Role::Minion, name, value)
         {
             return Err(format!("`{name}` is a key of its own; move it to the top level"));
         }
@@ -63,6 +66,9 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
     let first_master =
         first_master.and_then(|text| Address::parse(&text, Some(SESSION_PORT_DEFAULT)).ok());
 
+    let disabled_modules = salt::with_files(keys.disable_modules.as_deref(), EXECUTION_FILES);
+    let disabled_states = salt::with_files(keys.disable_states.as_deref(), STATE_FILES);
+
     // These keys reach the state engine as Salt options, under their own names.
     let options = [
         ("master", master_option(keys)),
@@ -86,6 +92,8 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("state_events", json!(keys.state_events)),
         ("salt_compatibility", json!(keys.salt_compatibility)),
         ("strict", json!(keys.strict)),
+        ("disable_modules", json!(disabled_modules)),
+        ("disable_states", json!(disabled_states)),
         ("nodegroups", json!(keys.nodegroups)),
         ("jinja_env", json!(keys.jinja_env)),
         ("jinja_sls_env", json!(keys.jinja_sls_env)),
@@ -137,6 +145,11 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
                 .collect::<Result<_, _>>()
                 .map_err(|reason| (key, reason))?;
         }
+    }
+
+    settings.git = git::settings(keys)?;
+    if !Backend::Roots.is_enabled_by(keys.fileserver_backend.as_deref().unwrap_or_default()) {
+        settings.file_roots.clear();
     }
 
     settings.file_link_targets =

@@ -334,8 +334,10 @@ impl Rules {
             policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
 
         // A pure function in a batch is journalled too. If it ran again after a crash, the first
-        // run's return could free its slot.
-        if !job.batched && catalog_entry.map_or(!may_have_effects, |entry| entry.has(Flag::Pure)) {
+        // run's return could free its slot. The refusal of a disabled function is also journalled.
+        let is_pure = catalog_entry.map_or(!may_have_effects, |entry| entry.has(Flag::Pure));
+        let is_disabled = policy::disabled_refusal(&self.salt, &job.function).is_some();
+        if !job.batched && is_pure && !is_disabled {
             return self.decide_pure(job);
         }
 
@@ -376,15 +378,15 @@ impl Rules {
             return vec![Action::Ignore(Some(jid), IgnoreReason::Busy(running))];
         }
 
-        // The job is new. Refuse it if the minion has no capacity, or if it is in shadow mode
-        // (which forbids changes to the host).
+        // The job is new. Refuse it if the minion has no capacity, or if shadow mode or
+        // `disable_modules` forbids it.
         let opened = job.opened;
         let expires = job.expires();
         let refusal = capacity
             .refusal_reason
             .clone()
             .filter(|_| !is_exempt)
-            .or_else(|| policy::shadow_refusal(&self.salt, &job.invocation()));
+            .or_else(|| policy::refusal(&self.salt, &job.invocation()));
         if let Some(reason) = &refusal {
             let entry = Entry::Refused { jid, generation, opened, expires, reason: reason.clone() };
             self.ledger.apply(&entry);

@@ -78,7 +78,7 @@ impl Rules {
         if let Some(reason) = unchecked_call_reason(&job) {
             return Err(reason.to_owned());
         }
-        if let Some(reason) = policy::shadow_refusal(&self.salt, &job.invocation()) {
+        if let Some(reason) = policy::refusal(&self.salt, &job.invocation()) {
             return Err(reason);
         }
 

@@ -44,4 +44,4 @@ pub use run::{SealedArgumentsError, fill_sealed_arguments, sealed_arguments_requ
 pub use run::{blackout_refusal, current_controls};
 pub use saltern_machines::MINION_CHECK;
 pub use secrets::KnownSecrets;
-pub use settings::{EnvironmentRoots, SaltSettings, StateSettings};
+pub use settings::{EnvironmentRoots, GitSettings, SaltSettings, StateSettings};

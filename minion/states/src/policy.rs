@@ -1,12 +1,14 @@
-//! Decides which calls go to the bridge, and which calls shadow mode allows.
+//! Decides which calls go to the bridge, and which calls the minion's configuration forbids.
 //!
 //! The bridge passes functions that are not built in to stock Salt. In shadow mode, a stock
-//! salt-minion manages the host and this minion must not change it. Both rules apply to jobs and to
-//! calls from the command line.
+//! salt-minion manages the host and this minion must not change it. `disable_modules` and
+//! `disable_states` forbid whole modules. All rules apply to jobs and to calls from the command
+//! line.
 
 use crate::settings::SaltSettings;
-use saltern_modules::{Args, Invocation};
+use saltern_modules::{Args, Invocation, all_states};
 use saltern_wire::authoriser::{self, Excess};
+use saltern_wire::catalog::salt_modules::is_bridgeable;
 use saltern_wire::catalog::{self, Accepts, Flag};
 use saltern_wire::stock::MinionKind;
 
@@ -14,7 +16,7 @@ use saltern_wire::stock::MinionKind;
 ///
 /// The bridge must be enabled, the function must not be built in, and Salt must be able to run it.
 pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
-    settings.bridge && catalog::find(function).is_none() && can_run_in_salt(function)
+    settings.bridge && catalog::find(function).is_none() && is_bridgeable(function)
 }
 
 /// Returns whether stock Salt may run `call`, which reaches a limit of its built-in function.
@@ -25,19 +27,48 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
 /// limited caller's job gets on its way to a stock minion.
 pub fn may_fall_back_on_salt(settings: &SaltSettings, call: &Invocation) -> bool {
     !settings.shadow
-        && can_run_in_salt(&call.function)
+        && is_bridgeable(&call.function)
         && authoriser::check_for_stock(call, false).is_ok()
 }
 
-/// Returns whether the bridge can run `function` as a job.
+/// Returns the error message if `disable_modules` or shadow mode rejects `call`, or `None` if the
+/// call may run.
+pub fn refusal(settings: &SaltSettings, call: &Invocation) -> Option<String> {
+    disabled_refusal(settings, &call.function).or_else(|| shadow_refusal(settings, call))
+}
+
+/// Returns the error message if `disable_modules` forbids the execution function `function`, or
+/// `None` if it does not.
+pub fn disabled_refusal(settings: &SaltSettings, function: &str) -> Option<String> {
+    let (module, _) = function.split_once('.')?;
+
+    // Scripts that were written for Salt look for the first sentence.
+    settings.disabled_modules.iter().any(|name| name == module).then(|| {
+        format!("'{function}' is not available. The minion's `disable_modules` forbids it.")
+    })
+}
+
+/// Returns the configuration key that forbids the states of `module`, or `None` if they may run.
 ///
-/// Salt's `state.*` would run states outside the minion's run lock, beside another run.
-/// `__filter__.*` stands for Jinja filters, which are not functions.
-fn can_run_in_salt(function: &str) -> bool {
-    !saltern_bridge::needs_daemons(function)
-        && function
-            .split_once('.')
-            .is_some_and(|(module, _)| !matches!(module, "state" | "__filter__"))
+/// In Salt, a state fails without its execution module. Only the states of `test` need none.
+pub(crate) fn key_against_states(settings: &SaltSettings, module: &str) -> Option<&'static str> {
+    let is_in = |names: &[String]| names.iter().any(|name| name == module);
+    if is_in(&settings.disabled_states) {
+        return Some("disable_states");
+    }
+    (module != "test" && is_in(&settings.disabled_modules)).then_some("disable_modules")
+}
+
+/// Returns the names in `disable_modules` and `disable_states` that match no built-in module.
+/// Returns an empty list if the bridge is on, because stock Salt may have such modules.
+pub fn unknown_disabled_names(settings: &SaltSettings) -> Vec<&str> {
+    let is_of = |function: &str, module: &str| function.split('.').next() == Some(module);
+    let has_states = |module: &str| all_states().any(|state| is_of(state.name, module));
+    let has_functions = |module: &str| catalog::all().any(|entry| is_of(entry.name, module));
+
+    let modules = settings.disabled_modules.iter().filter(|name| !has_functions(name));
+    let names = modules.chain(&settings.disabled_states).map(String::as_str);
+    names.filter(|name| !settings.bridge && !has_states(name)).collect()
 }
 
 /// Returns the error message if shadow mode, which forbids changes to the host, rejects `call`.
@@ -106,6 +137,17 @@ mod tests {
 
             assert_eq!(may_fall_back_on_salt(&settings, &call), expected, "{function} {words:?}");
         }
+    }
+
+    #[test]
+    fn a_disabled_name_that_forbids_nothing_is_found() {
+        let settings = SaltSettings {
+            disabled_modules: vec!["cmd".into(), "kmod".into(), "cmd.run".into()],
+            disabled_states: vec!["file".into(), "disk".into()],
+            ..SaltSettings::default()
+        };
+
+        assert_eq!(unknown_disabled_names(&settings), ["cmd.run", "disk"]);
     }
 
     #[test]

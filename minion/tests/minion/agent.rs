@@ -553,6 +553,27 @@ async fn signal_job_stops_a_job_and_refuses_signals_that_would_not() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disabled_module_runs_neither_in_a_job_nor_for_the_mine() {
+    let mut cluster = FakeCluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut config = cluster.config(dir.path(), &[1]);
+    config.states.salt.disabled_modules = vec!["test".into()];
+    let minion = cluster.minion(config);
+    wait_until_ready(&minion).await;
+
+    for (function, arguments) in [("test.ping", vec![]), ("mine.send", vec![json!("test.ping")])] {
+        let job = cluster.job(function, arguments);
+        master.offer(&job, &master.identity);
+
+        let outcome = cluster.outcome(job.jid).await;
+        let is_named = outcome.value.to_string().contains("`disable_modules` forbids it");
+        assert!(!outcome.success && is_named, "{outcome:?}");
+    }
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn unknown_functions_and_wrong_arguments_return_an_error_message() {
     let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;

@@ -119,9 +119,21 @@ fn event_send_fails_unless_the_agent_has_the_event() {
         assert!(value.as_str().is_some_and(|text| text.contains(expected)), "{value}");
         assert!(events.is_empty());
     }
+}
 
-    let advice = saltern_minion::modules::unavailable("event.fire").value.to_string();
-    assert!(advice.contains("A minion has no event bus of its own"), "{advice}");
+#[test]
+fn event_fire_obeys_or_refuses_the_tags_that_salts_minion_obeys() {
+    for tag in ["shop/deployed", "module_refresh"] {
+        let (value, events) = call("event.fire", &json!({"data": {}, "tag": tag}));
+        assert_eq!((value, events.len()), (json!(true), 0), "{tag}");
+    }
+
+    let keywords = json!({"data": {"data": 1, "tag": "shop/a"}, "tag": "fire_master"});
+    let (_, events) = call("event.fire", &keywords);
+    assert_eq!((tags(&events), &events[0].data), (vec!["shop/a"], &json!(1)));
+
+    let (value, _) = call("event.fire", &json!({"data": {}, "tag": "manage_schedule"}));
+    assert!(value.to_string().contains("use the functions schedule.*"), "{value}");
 }
 
 const STATES: &str = r#"

@@ -13,6 +13,7 @@ mod forwarded;
 mod freeze;
 mod killed;
 mod long;
+mod masterless;
 mod prefetch;
 mod provisioning;
 mod publish;

@@ -5,6 +5,7 @@ use saltern_minion::modules::{Context, Invocation};
 use saltern_states::masters::{Masters, Pending, Request, RequestError, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
 use saltern_system::clock::SystemClock;
+use saltern_wire::freeze::RunSource;
 use saltern_wire::peer::{PeerRequest, PeerResponse, PeerReturn};
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{MinionId, Ordinal, Value};
@@ -55,10 +56,21 @@ impl Masters for EchoMaster {
 
 /// Calls `function` with the keyword arguments `keywords`, and returns its value or its error.
 fn call(has_masters: bool, function: &str, keywords: &Value) -> Result<Value, String> {
+    call_from(RunSource::Operator, has_masters, function, keywords)
+}
+
+/// Does the work of [`call`] for a call from `source`.
+fn call_from(
+    source: RunSource,
+    has_masters: bool,
+    function: &str,
+    keywords: &Value,
+) -> Result<Value, String> {
     let root = tempfile::tempdir().expect("a directory");
     let masters: Arc<dyn Masters> = Arc::new(EchoMaster::default());
     let location = RunLocation {
         masters: has_masters.then_some(masters),
+        source,
         ..RunLocation::local(root.path().join("data"))
     };
     let context = Context {
@@ -94,6 +106,15 @@ fn arg_is_read_as_in_salt() {
         let given = json!({"fun": "test.arg", "arg": arg});
         assert_eq!(call(true, "publish.runner", &given), Ok(json!([arguments, keywords])));
     }
+}
+
+#[test]
+fn only_an_arg_that_was_typed_on_the_host_is_read_as_yaml() {
+    let given = json!({"fun": "test.arg", "arg": ["007", "a=off"]});
+    let read = |source| call_from(source, true, "publish.runner", &given);
+
+    assert_eq!(read(RunSource::Local), Ok(json!([[7], {"a": false}])));
+    assert_eq!(read(RunSource::Operator), Ok(json!([["007"], {"a": "off"}])));
 }
 
 #[test]

@@ -37,8 +37,8 @@ Suggests: cyrus-sasl
 Summary: Highly available remote execution system - minion
 # The program is static, but rpm would still ask for a dynamic loader.
 AutoReq: no
-Recommends: ca-certificates, curl, tar, unzip, util-linux
-Suggests: git-core, gnupg2, xz, zip
+Recommends: ca-certificates, curl, git-core, tar, unzip, util-linux
+Suggests: gnupg2, xz, zip
 
 %description minion
 %include %{staged}/saltern-minion.description

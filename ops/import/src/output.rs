@@ -122,6 +122,13 @@ fn master_steps(
     if conversion.config.keys.get("salt_api").is_some_and(|api| api.get("ssl_key").is_some()) {
         steps.push("Let the user saltern read `ssl_crt` and `ssl_key` of `salt_api`.".into());
     }
+    if conversion.config.keys.contains_key("salt_api") {
+        steps.push(
+            "If a web application on another origin calls salt-api, list that origin in \
+             `cors_origins` of `salt_api`."
+                .into(),
+        );
+    }
     steps.push(
         "Create the cluster with `saltern-master init`, on a host or on ports that Salt's master \
          does not use."

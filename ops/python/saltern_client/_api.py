@@ -62,13 +62,13 @@ class Api:
         """Returns the value at `path`, from a master that has a quorum."""
         return self._send(path, query, self._read_current)
 
-    def post(self, path, body, request_id=None):
+    def post(self, path, body, request_id=None, **query):
         """Posts `body` and returns the response's value."""
         try:
             body = json.dumps(body, allow_nan=False).encode()
         except (TypeError, ValueError) as error:
             raise SaltInvocationError(f"{error}; pass only values that JSON can hold") from None
-        return self._send(path, {}, self._read_value, body, request_id or uuid.uuid4().hex)
+        return self._send(path, query, self._read_value, body, request_id or uuid.uuid4().hex)
 
     def events(self, path):
         """Yields the events at `path`, and None for each keepalive, until the stream breaks."""

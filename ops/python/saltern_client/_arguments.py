@@ -1,10 +1,5 @@
 """Checks the arguments of the clients' methods, and splits those of the function to call."""
-import re
-
 from .exceptions import SaltInvocationError
-
-# A text in `arg` that Salt takes as a keyword argument.
-WRITTEN_KEYWORD = re.compile(r"([^\W\d][\w.-]*)=(?!=)(.*)", re.DOTALL)
 
 
 def refuse(given, **harmless):

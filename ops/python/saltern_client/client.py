@@ -3,13 +3,14 @@
 The methods have the parameters of Salt's, in the same order, and return the same shapes.
 """
 import logging
-import re
+import queue
+import threading
 import time
 import urllib.parse
 
 from . import config
 from ._api import Api
-from ._arguments import WRITTEN_KEYWORD, refuse, split
+from ._arguments import refuse, split
 from .exceptions import SaltClientError, SaltInvocationError
 
 log = logging.getLogger(__name__)
@@ -21,8 +22,8 @@ TARGET_KINDS = {
     "pillar_pcre": "pillar_regex",
     "ipcidr": "subnet",
 }
-# A word that a command line may take as something other than this text.
-TYPED_WORD = re.compile(r"""[-+.]?\d|[\[{'"]|(true|false|yes|no|on|off|none|null|~)$""", re.I)
+# The time for which `cmd_iter_no_block` waits for a return before it yields None.
+POLL_SECONDS = 0.01
 # No return has a higher ordinal, so the page after it lists only the missing minions.
 ORDINAL_MAX = 2**32 - 1
 
@@ -58,12 +59,62 @@ class LocalClient:
         return dict(self._results(job, timeout, full_return))
 
     def cmd_batch(self, tgt, fun, arg=(), tgt_type="glob", ret="", kwarg=None, batch="10%", *,
-                  batch_wait=0, failhard=False, timeout=None, **kwargs):
-        """Runs `fun` on `batch` minions at a time, and yields `{id: result}` for each."""
+                  batch_wait=0, failhard=False, timeout=None, raw=False, **kwargs):
+        """Runs `fun` on `batch` minions at a time, and yields `{id: result}` for each.
+
+        With `raw`, it yields the event of each return instead.
+        """
         batch = {"size": str(batch), "wait_ms": int(float(batch_wait) * 1000), "failhard": failhard}
         job = self._submit(_request(tgt, fun, arg, tgt_type, ret, kwarg, **kwargs), batch=batch)
-        for minion, result in self._results(job, timeout):
-            yield {minion: result}
+        if not job:
+            return
+
+        jid = job["jid"]
+        for minion, event in self._follow(jid, job["minions"], timeout):
+            event = event or _no_return(jid)
+            if not raw:
+                yield {minion: event["return"]}
+                continue
+            data = {key: event[key] for key in ("return", "retcode", "success")}
+            data.update(id=minion, jid=jid, fun=fun)
+            yield {"tag": f"salt/job/{jid}/ret/{minion}", "data": data}
+
+    def cmd_cli(self, tgt, fun, arg=(), timeout=None, tgt_type="glob", ret="", verbose=False,
+                kwarg=None, progress=False, *, show_timeout=False, show_jid=False,
+                expect_minions=True, **kwargs):
+        """Works like `cmd_iter`, and yields a text for each minion that does not return."""
+        job = self.run_job(tgt, fun, arg, tgt_type, ret, kwarg=kwarg, **kwargs)
+        if not job:
+            yield job
+            return
+        _print_jid(job["jid"], verbose, show_jid)
+
+        results = self._results(job, timeout, full_return=True)
+        for count, (minion, full) in enumerate(results, 1):
+            has_returned = full.get("out") != "no_return"
+            if has_returned and progress:
+                yield {"minion_count": len(job["minions"]), "return_count": count}
+            if has_returned or expect_minions or verbose or show_timeout:
+                yield {minion: full}
+
+    def cmd_full_return(self, tgt, fun, arg=(), timeout=None, tgt_type="glob", ret="",
+                        verbose=False, kwarg=None, **kwargs):
+        """Runs `fun`, and returns `{id: {"ret", "success"}}` for the minions that return.
+
+        With `verbose`, the other minions have an entry too.
+        """
+        job = self.run_job(tgt, fun, arg, tgt_type, ret, kwarg=kwarg, **kwargs)
+        if not job:
+            return {}
+        _print_jid(job["jid"], verbose, show_jid=False)
+
+        results = {}
+        for minion, event in self._follow(job["jid"], job["minions"], timeout):
+            if event:
+                results[minion] = {"ret": event["return"], "success": event["success"]}
+            elif verbose:
+                results[minion] = {"out": "no_return", "ret": "Minion did not return"}
+        return results
 
     def cmd_iter(self, tgt, fun, arg=(), timeout=None, tgt_type="glob", ret="", kwarg=None, *,
                  expect_minions=False, yield_pub_data=False, **kwargs):
@@ -75,6 +126,20 @@ class LocalClient:
             yield from self.get_iter_returns(
                 job["jid"], job["minions"], timeout, expect_minions=expect_minions
             )
+
+    def cmd_iter_no_block(self, tgt, fun, arg=(), timeout=None, tgt_type="glob", ret="", kwarg=None,
+                          show_jid=False, verbose=False, *, expect_minions=False, **kwargs):
+        """Works like `cmd_iter`, and yields None while no return is ready.
+
+        Each return has its `jid`, whatever `show_jid` and `verbose` are.
+        """
+        job = self.run_job(tgt, fun, arg, tgt_type, ret, kwarg=kwarg, **kwargs)
+        if not job:
+            yield job
+            return
+        yield from _without_blocking(self.get_iter_returns(
+            job["jid"], job["minions"], timeout, expect_minions=expect_minions
+        ))
 
     def cmd_async(self, tgt, fun, arg=(), tgt_type="glob", ret="", jid="", kwarg=None, **kwargs):
         """Starts `fun`, and returns the job's id, or 0 if no minion matches."""
@@ -93,9 +158,11 @@ class LocalClient:
     def get_iter_returns(self, jid, minions, timeout=None, *, expect_minions=False):
         """Yields the past and future returns of `minions` for a job, as `cmd_iter` does."""
         minions = [minions] if isinstance(minions, str) else minions
-        for minion, full in self._follow(str(jid), minions, timeout):
-            if full is not None or expect_minions:
-                yield {minion: full or {"failed": True}}
+        for minion, event in self._follow(str(jid), minions, timeout):
+            if event:
+                yield {minion: _full_return(str(jid), event)}
+            elif expect_minions:
+                yield {minion: {"failed": True}}
 
     def get_cli_returns(self, jid, minions, timeout=None):
         """Works like `get_iter_returns`, and leaves out the minions that do not return."""
@@ -112,8 +179,11 @@ class LocalClient:
         return {minion: {"ret": view["return"]} for minion, view in job["returns"].items()}
 
     def _submit(self, request, **options):
+        # The value in `name=value` is YAML, which only the master can parse.
+        is_written = any(isinstance(each, str) and "=" in each for each in request["arguments"])
+        query = {"written": "true"} if is_written else {}
         try:
-            job = self._api.post("/v1/jobs", {**request, **options})
+            job = self._api.post("/v1/jobs", {**request, **options}, **query)
         except SaltClientError as error:
             if error.code != "no_match":
                 raise
@@ -129,17 +199,20 @@ class LocalClient:
         """Yields each minion of `job` with the value that `cmd` returns for it."""
         if not job:
             return
-        text = f"Minion did not return. [No response]\nRun `saltern job why {job['jid']}`."
 
-        for minion, full in self._follow(job["jid"], job["minions"], timeout):
-            if full is None and not expect_minions:
+        jid = job["jid"]
+        for minion, event in self._follow(jid, job["minions"], timeout):
+            if event:
+                full = _full_return(jid, event)
+            elif expect_minions:
+                full = {"out": "no_return", "ret": _no_return(jid)["return"], "retcode": 1}
+            else:
                 yield minion, False
                 continue
-            full = full or {"out": "no_return", "ret": text, "retcode": 1}
             yield minion, full if full_return else full["ret"]
 
     def _follow(self, jid, minions, timeout):
-        """Yields each of `minions` once, with its full return, or with None if it has none."""
+        """Yields each of `minions` once, with the event of its return, or else with None."""
         timeout = float(self.opts["timeout"] if timeout is None else timeout)
         pending = set(minions)
         is_over = False
@@ -157,8 +230,7 @@ class LocalClient:
                     is_over = True
                 elif event["event"] == "return" and event["minion"] in pending:
                     pending.remove(event["minion"])
-                    full = {"ret": event["return"], "retcode": event["retcode"], "jid": jid}
-                    yield event["minion"], full
+                    yield event["minion"], event
                     last_progress = time.monotonic()
 
                 if is_over or not pending:
@@ -190,6 +262,49 @@ def get_local_client(c_path=config.DEFAULT_PATH, mopts=None, **kwargs):
     return LocalClient(c_path, mopts, **kwargs)
 
 
+def _full_return(jid, event):
+    return {"ret": event["return"], "retcode": event["retcode"], "jid": jid}
+
+
+def _no_return(jid):
+    """Returns the fields that stand in for the return of a silent minion."""
+    text = f"Minion did not return. [No response]\nRun `saltern job why {jid}`."
+    return {"return": text, "retcode": 1, "success": False}
+
+
+def _print_jid(jid, verbose, show_jid):
+    if verbose:
+        heading = f"Executing job with jid {jid}"
+        print(f"{heading}\n{'-' * len(heading)}\n")
+    elif show_jid:
+        print(f"jid: {jid}")
+
+
+def _without_blocking(items):
+    """Reads `items` in another thread and yields them. Yields None while no item is ready."""
+    ready = queue.Queue()
+
+    def drain():
+        try:
+            for item in items:
+                ready.put(item)
+            ready.put(StopIteration())
+        except Exception as error:
+            ready.put(error)
+
+    threading.Thread(target=drain, name="saltern-returns", daemon=True).start()
+    while True:
+        try:
+            item = ready.get(timeout=POLL_SECONDS)
+        except queue.Empty:
+            item = None
+        if isinstance(item, StopIteration):
+            return
+        if isinstance(item, Exception):
+            raise item
+        yield item
+
+
 def _job_path(jid):
     return "/v1/jobs/" + urllib.parse.quote(str(jid), safe="")
 
@@ -203,22 +318,11 @@ def _request(tgt, fun, arg, tgt_type, ret, kwarg, delimiter=None, **unsupported)
         tgt = ",".join(tgt)
 
     kind = TARGET_KINDS.get(tgt_type, tgt_type)
-    request = {
+    arguments, keywords = split(arg, kwarg)
+    return {
         "target": {"kind": kind, "expression": tgt, "delimiter": delimiter},
         "function": fun,
+        "arguments": arguments,
+        "keywords": keywords,
         "returners": ret.split(",") if ret else [],
     }
-
-    arguments, keywords = split(arg, kwarg)
-    texts = [each for each in arguments if isinstance(each, str)]
-    written = next(filter(None, map(WRITTEN_KEYWORD.match, texts)), None)
-    if written is None:
-        return {**request, "arguments": arguments, "keywords": keywords}
-
-    # The value in `name=value` is YAML. Only the master can parse that, as a whole command line.
-    if keywords or texts != arguments or any(map(TYPED_WORD.match, texts)):
-        raise SaltInvocationError(
-            f"cannot combine the text `{written[1]}=…` in `arg` with `kwarg` or with values that "
-            "are not plain text; move it to `kwarg`"
-        )
-    return {**request, "raw_arguments": texts}

@@ -1,23 +1,15 @@
 """`salt.runner.RunnerClient`, which calls runners on the masters."""
-import json
 import logging
-import re
 import time
 import uuid
 
 from . import config
 from ._api import PAUSE_SECONDS, Api
-from ._arguments import WRITTEN_KEYWORD, refuse, split
-from .exceptions import SaltClientTimeout, SaltInvocationError, SaltRunnerError
+from ._arguments import refuse, split
+from .exceptions import SaltClientTimeout, SaltRunnerError
 
 log = logging.getLogger(__name__)
 
-CONSTANTS = {
-    "true": True, "yes": True, "on": True, "false": False, "no": False, "off": False,
-    "none": None, "null": None,
-}
-# A job id has 20 digits, and stays text.
-NUMBER = re.compile(r"-?(0|[1-9][0-9]{0,17})(\.[0-9]+)?")
 # The keys of a call with which Salt authenticates or dispatches it.
 RESERVED_KEYS = ("eauth", "username", "password", "token", "client")
 
@@ -49,7 +41,10 @@ class RunnerClient:
         # Repeating the request with its id waits for the call that it has started.
         request_id = uuid.uuid4().hex
         started = time.monotonic()
-        while (response := self._api.post("/v1/runners", call, request_id))["running"]:
+        while True:
+            response = self._api.post("/v1/runners", call, request_id, written="true")
+            if not response["running"]:
+                break
             if timeout is not None and time.monotonic() - started >= timeout:
                 raise SaltClientTimeout(
                     f"{call['function']} is still running after {timeout} s; get its result with "
@@ -72,27 +67,9 @@ class RunnerClient:
 
 
 def _call(fun, arg, kwarg):
-    """Builds the body of `POST /v1/runners`. As in Salt, the texts in `arg` are parsed."""
-    items, keywords = split(arg, kwarg)
-    arguments = []
-    for item in items:
-        if not isinstance(item, str):
-            arguments.append(item)
-        elif written := WRITTEN_KEYWORD.match(item):
-            keywords.setdefault(written[1], _parse(written[2]))
-        else:
-            arguments.append(_parse(item))
+    """Builds the body of `POST /v1/runners`. The master parses the texts in `arg`."""
+    arguments, keywords = split(arg, kwarg)
     return {"function": fun, "arguments": arguments, "keywords": keywords}
-
-
-def _parse(text):
-    """Parses a constant, a number or JSON, and keeps plain text. Raises for other YAML."""
-    if not NUMBER.fullmatch(text) and not text.startswith(("{", "[", '"', "'")):
-        return CONSTANTS.get(text.lower(), text)
-    try:
-        return json.loads(text)
-    except ValueError:
-        raise SaltInvocationError(f"{text!r} in `arg` is not JSON; pass it in `kwarg`") from None
 
 
 def _merge(value, page):

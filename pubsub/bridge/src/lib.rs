@@ -28,13 +28,14 @@ mod tree;
 
 pub use messages::{PythonMessage, parse_state_result};
 pub use protocol::{BeaconAction, Request, to_lossless_json};
+pub use saltern_wire::catalog::salt_modules::needs_daemons;
 pub use tree::{CustomModules, NoFiles, Peer, PeerCallError};
 
 use process::PythonProcess;
 use saltern_sls::Minion;
 use saltern_wire::Value;
+use saltern_wire::catalog::salt_modules::DAEMON_FUNCTIONS;
 use saltern_wire::io::Clock;
-use saltern_wire::target::Glob;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -47,11 +48,6 @@ const PACKAGED_PYTHON: &str = "/opt/saltstack/salt/bin/python3";
 /// The time limit for importing Salt and collecting grains. It allows for a busy host; an idle host
 /// needs about a second.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Globs for the Salt functions that need Salt's own daemons. If Python code calls such a function,
-/// the call is forwarded to [`Peer::call`].
-const DAEMON_FUNCTIONS: [&str; 7] =
-    ["mine.*", "publish.*", "event.*", "cp.push*", "schedule.*", "beacons.*", "saltutil.*"];
 
 /// The bridge's configuration: the Python interpreter to run, and its time and memory limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -195,11 +191,4 @@ impl Bridge {
         process.exchange(&start, peer, STARTUP_TIMEOUT).flatten().map_err(start_error)?;
         Ok(process)
     }
-}
-
-/// Returns whether an execution function needs Salt's own master or minion daemon, in which case
-/// the bridge cannot run it.
-pub fn needs_daemons(function: &str) -> bool {
-    !function.starts_with("saltutil.refresh_")
-        && DAEMON_FUNCTIONS.iter().any(|pattern| Glob::new(pattern).matches(function))
 }

@@ -112,7 +112,8 @@ fn the_advice_is_to_remove_a_key_only_if_it_is_not_needed() {
             let advice = unknown::explain::<ServerKeys>(name);
 
             let is_not_needed = row.handling == salt::Handling::NotNeeded;
-            assert_eq!(advice.contains("remove it"), is_not_needed, "{advice}");
+            let says_remove = advice.replace("remove its ", "").contains("remove it");
+            assert_eq!(says_remove, is_not_needed, "{advice}");
             assert!(advice.len() < 250, "{advice}");
         }
     }

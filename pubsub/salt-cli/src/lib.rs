@@ -14,4 +14,5 @@ pub mod nested;
 pub mod options;
 pub mod salt_call;
 pub mod style;
+pub mod versions;
 pub mod yaml;

@@ -35,21 +35,6 @@ pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
         instead: "only salt-ssh reads a Saltfile; set SALTERN_SERVER to choose the masters",
     },
     UnsupportedFlag {
-        flags: &[
-            "-a",
-            "--auth",
-            "--eauth",
-            "--external-auth",
-            "-T",
-            "--make-token",
-            "--username",
-            "--password",
-        ],
-        instead: "sign in once with `saltern login`, or set SALTERN_TOKEN_FILE to a file with \
-                  an API token",
-    },
-    UnsupportedFlag { flags: &["-V", "--versions-report"], instead: "use --version" },
-    UnsupportedFlag {
         flags: &["--hard-crash"],
         instead: "there are no Python tracebacks to show; remove the option",
     },

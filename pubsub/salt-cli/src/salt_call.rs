@@ -34,6 +34,8 @@ pub const REFUSED: &[UnsupportedFlag] = &[
 #[command(
     name = "salt-call",
     version,
+    disable_version_flag = true,
+    args = crate::versions::flags(),
     allow_negative_numbers = true,
     args_override_self = true,
     override_usage = "salt-call [options] <function> [arguments]",
@@ -113,11 +115,24 @@ impl Arguments {
     }
 }
 
+/// Returns whether `value` is Salt's message for an unknown `function`, with or without advice
+/// after it.
+pub fn is_unavailable(function: &str, value: &Value) -> bool {
+    value.as_str().is_some_and(|text| text.starts_with(&unavailable_message(function)))
+}
+
+/// Returns Salt's message for an unknown `function`.
+fn unavailable_message(function: &str) -> String {
+    format!("'{function}' is not available.")
+}
+
 /// Returns a hint about the Salt bridge if `value` is Salt's message for an unknown `function`, and
-/// that function is not built in. Returns `None` for any other return.
+/// that function is not built in but could run in the bridge. Returns `None` for any other return.
 pub fn bridge_hint(function: &str, value: &Value) -> Option<String> {
-    let is_unavailable = *value == format!("'{function}' is not available.");
-    (is_unavailable && catalog::find(function).is_none()).then(|| {
+    // A longer message already says why the function is missing.
+    let lacks_advice = *value == unavailable_message(function);
+    let may_help = catalog::salt_modules::is_bridgeable(function);
+    (lacks_advice && may_help && catalog::find(function).is_none()).then(|| {
         format!(
             "{function} is not built in. Check the name. If it is a function of Salt or of your \
              _modules directory, the minion needs Salt installed and `salt_bridge: true` in \

@@ -64,7 +64,14 @@ pub struct MinionKey {
 impl MasterKey {
     /// Generates a key of 2048 bits, which can take a second. Fails only if OpenSSL does.
     pub fn generate() -> Result<Self, ProtocolError> {
-        Self::new(Rsa::generate(BITS_MIN)?)
+        Self::generate_sized(BITS_MIN)
+    }
+
+    /// Generates a key of `bits` bits, which can take several seconds. The caller bounds `bits`.
+    ///
+    /// Fails if OpenSSL does.
+    pub fn generate_sized(bits: u32) -> Result<Self, ProtocolError> {
+        Self::new(Rsa::generate(bits)?)
     }
 
     /// Reads an unencrypted private key, such as Salt's `master.pem`, which can take a second.

@@ -37,6 +37,7 @@ pub mod secrets;
 pub mod top;
 mod tree;
 mod warnings;
+mod words;
 
 pub use error::{Error, ErrorKind, Feature, SourceLocation, USE_BRIDGE};
 pub use guard::{SourceKind, unguarded_call};
@@ -47,3 +48,4 @@ pub use jinja::{
 };
 pub use tree::{BASE, Tree};
 pub use warnings::Warnings;
+pub use words::SALT_WORDS;

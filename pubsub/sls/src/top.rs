@@ -198,6 +198,30 @@ pub(crate) fn select_pillar(
     renderer: &Renderer,
     only: Option<&str>,
 ) -> Result<Vec<SlsSelection>, Error> {
+    match_targets(renderer, merge_pillar_tops(renderer, only)?)
+}
+
+/// Returns the merged top files of the pillar as `{environment: {target: entries}}`, whether or not
+/// a target matches the renderer's minion. `only` is the `pillarenv`.
+///
+/// Fails if a top file cannot be read or rendered, or has the wrong structure.
+pub fn show_pillar(renderer: &Renderer, only: Option<&str>) -> Result<serde_json::Value, Error> {
+    let mut top = serde_json::Map::new();
+    for (environment, targets) in merge_pillar_tops(renderer, only)? {
+        let mut shown = serde_json::Map::new();
+        for (target, (_, entries)) in targets {
+            shown.insert(target, entries.iter().map(crate::data::to_json).collect());
+        }
+        top.insert(environment, shown.into());
+    }
+    Ok(top.into())
+}
+
+/// Returns the targets of the pillar's top files for the environment `only`, or else for each one.
+fn merge_pillar_tops(
+    renderer: &Renderer,
+    only: Option<&str>,
+) -> Result<IndexMap<String, Targets>, Error> {
     let documents_of = |environment: &str| render_top_files(renderer, environment, &path(renderer));
 
     // As in Salt, `pillarenv` selects the top file of its own environment. With the option
@@ -205,8 +229,7 @@ pub(crate) fn select_pillar(
     if let Some(only) = only
         && !renderer.option(PILLARENV_NARROWS).is_true()
     {
-        let merged = merge_tops(vec![only.into()], Strategy::Pillar, Some(only), documents_of)?;
-        return match_targets(renderer, merged);
+        return merge_tops(vec![only.into()], Strategy::Pillar, Some(only), documents_of);
     }
 
     // Otherwise merge the top files as if no environment had been requested, and narrow the result
@@ -242,7 +265,7 @@ pub(crate) fn select_pillar(
         }
     }
 
-    match_targets(renderer, merged)
+    Ok(merged)
 }
 
 /// Combines the top files of `environments` by `strategy`, and returns the targets of the

@@ -1,19 +1,22 @@
 //! Calls of execution functions, and the parsing of command-line arguments into such calls.
 //!
-//! The master that accepts a job turns the operator's command-line words into positional arguments,
-//! keyword arguments and nested calls ([`Invocation::from_words`]). These become part of the signed
-//! job. The state machine then authorizes the job, and the minion runs it.
+//! An operator's command-line words become positional arguments, keyword arguments and nested calls
+//! ([`Invocation::read`]). These become part of the signed job. The state machine then authorizes
+//! the job, and the minion runs it.
 //!
-//! The words are parsed only once, according to the function's parameters in the [`catalog`]. A
-//! word for a text parameter reaches the function byte for byte. A job lists every call that it
-//! makes. A minion rejects the job if its arguments imply a call that is not listed.
+//! The words are parsed only once, according to a [`WordRule`] and the function's parameters in the
+//! [`catalog`]. Salt's commands parse them before they submit the job. For other clients, the
+//! master that accepts the job does. A job lists every call that it makes. A minion rejects the job
+//! if its arguments imply a call that is not listed.
 
 use crate::build_table::assert_outside_state_machine;
 use crate::catalog::{self, Flag, Parameter, ParameterKind};
 use crate::mine::{ALLOW, ALLOW_KIND};
 use crate::schedule::Timing;
 use crate::{Decoder, Map, Value, value};
+use regex::Regex;
 use serde::{Deserialize, Serialize};
+use std::sync::LazyLock;
 
 /// The name of the function that runs another function and stores the result in the mine.
 pub const MINE_SEND: &str = "mine.send";
@@ -59,6 +62,12 @@ const SCHEDULE_KEYWORDS: [&str; 14] = [
 /// The maximum number of nested calls that are listed. Each listed call has a copy of the arguments
 /// of all further ones. A longer chain needs full control of the minion.
 const NESTED_CALLS_MAX: usize = 3;
+
+/// The names that Salt accepts for a keyword argument. Python's `\w` is a letter, a number or `_`.
+/// Unlike Rust's, it is never a combining mark.
+static KEYWORD_NAME: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"^[\p{L}\p{Nl}\p{No}_][\p{L}\p{N}_.-]*$").expect("the expression is valid")
+});
 
 /// The error for a function name that does not have the form `MODULE.FUNCTION`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -107,56 +116,157 @@ pub enum ArgumentParseError {
     Complex(#[from] value::TooComplex),
 }
 
-impl Invocation {
-    /// Parses command-line `words` into the positional and keyword arguments of `function`.
+/// The rule by which a word of a command line becomes a value.
+#[derive(Debug, Clone, Copy)]
+pub enum WordRule {
+    /// The rule of Saltern's own commands. A parameter that takes text gets its word byte for byte.
+    /// Other words are parsed by [`value::from_word`].
+    Saltern,
+    /// The rule for words that were written for Salt, with the function that reads one as YAML. The
+    /// YAML loader is in a higher crate, which provides this rule as `saltern_sls::SALT_WORDS`.
     ///
-    /// As in Salt, `name=value` is a keyword argument, unless a required parameter would then be
-    /// left without a value. For example, in `cmd.run 'j=1; echo $j'` the word is the command.
-    /// Values are parsed by [`value::from_word`], except for parameters that take text.
+    /// Unlike in Salt, a shell command is never parsed, and a number for a parameter that takes
+    /// text stays as it was typed.
+    Salt(fn(&str) -> Result<Value, value::TooComplex>),
+}
+
+impl WordRule {
+    /// Splits a `name=value` word into name and value, or returns `None` if it has another form.
+    ///
+    /// Salt does not split a word of several lines. Every keyword under Salt's rule is therefore
+    /// also a keyword under Saltern's. The guard against foreign text relies on this.
+    pub fn keyword(self, word: &str) -> Option<(&str, &str)> {
+        let (name, text) = split_keyword(word)?;
+        match self {
+            Self::Saltern => Some((name, text)),
+            Self::Salt(_) => {
+                let text = text.strip_suffix('\n').unwrap_or(text);
+                (!text.contains('\n')).then_some((name, text))
+            }
+        }
+    }
+
+    /// Returns the value of `word` as an argument of `function`. `parameter` is `None` if the
+    /// function declares no parameter for the word.
+    ///
+    /// Fails if a list or mapping is too complex.
+    fn value(
+        self,
+        function: &str,
+        parameter: Option<&Parameter>,
+        word: &str,
+    ) -> Result<Value, value::TooComplex> {
+        let Self::Salt(read) = self else {
+            let takes_text = parameter.is_none_or(|parameter| parameter.takes_text);
+            return if takes_text { Ok(word.into()) } else { value::from_word(word) };
+        };
+        let Some(parameter) = parameter.filter(|parameter| parameter.takes_text) else {
+            return read(word);
+        };
+
+        let is_code = parameter.name == "code" && function.starts_with("cmd.exec_code");
+        if parameter.name == "cmd" || is_code {
+            return Ok(word.into());
+        }
+
+        let parsed = read(word)?;
+        if !parsed.is_number() {
+            return Ok(parsed);
+        }
+
+        // If a word that parsed as a number contains whitespace, it also has a YAML tag, anchor or
+        // comment, which must not become part of the text.
+        let typed = word.trim();
+        let is_bare = !typed.contains(char::is_whitespace);
+        Ok(if is_bare { typed.into() } else { value::repr(&parsed).into() })
+    }
+}
+
+impl Invocation {
+    /// Parses command-line `words` like [`Invocation::read`], by Saltern's own rule.
     ///
     /// Fails if a keyword is given twice, or if a list or mapping is too complex.
     pub fn from_words(function: &str, words: &[String]) -> Result<Self, ArgumentParseError> {
-        if function == MINE_SEND {
-            return Self::mine_send_from_words(words);
-        }
-        Self::from_words_with_parameters(
-            function,
-            catalog::parameters_of(function).unwrap_or(catalog::ANYTHING),
-            words,
-        )
+        Self::read_words(WordRule::Saltern, function, words)
     }
 
-    /// Parses command-line `words` like [`Invocation::from_words`], but uses the given `parameters`
-    /// instead of looking `function` up in the catalog.
-    ///
-    /// Fails if a keyword is given twice, or if a list or mapping is too complex.
-    pub fn from_words_with_parameters(
+    /// Parses command-line `words` like [`Invocation::read`], and fails in the same cases.
+    pub fn read_words(
+        rule: WordRule,
         function: &str,
-        parameters: &[Parameter],
         words: &[String],
     ) -> Result<Self, ArgumentParseError> {
-        let parse_value = |parameter: Option<&Parameter>, word: &str| match parameter {
-            Some(parameter) if !parameter.takes_text => value::from_word(word),
-            Some(_) | None => Ok(word.into()),
+        Self::read(rule, function, &items_of(words))
+    }
+
+    /// Parses `items` into the positional and keyword arguments of `function`. A string is a word
+    /// of a command line, and any other item is a positional argument as it is.
+    ///
+    /// As in Salt, `name=value` is a keyword argument, unless a required parameter would then be
+    /// left without a value. For example, in `cmd.run 'j=1; echo $j'` the word is the command.
+    ///
+    /// Fails if a list or mapping is too complex. By Saltern's rule, also fails if a keyword is
+    /// given twice. By Salt's, the last one counts.
+    pub fn read(
+        rule: WordRule,
+        function: &str,
+        items: &[Value],
+    ) -> Result<Self, ArgumentParseError> {
+        if function == MINE_SEND {
+            return Self::read_mine_send(rule, items);
+        }
+        let parameters = catalog::parameters_of(function).unwrap_or(catalog::ANYTHING);
+        Self::read_with_parameters(rule, function, parameters, items)
+    }
+
+    /// Parses `items` like [`Invocation::read`], and fails in the same cases, but uses the given
+    /// `parameters` instead of looking `function` up in the catalog.
+    pub fn read_with_parameters(
+        rule: WordRule,
+        function: &str,
+        parameters: &[Parameter],
+        items: &[Value],
+    ) -> Result<Self, ArgumentParseError> {
+        let is_salt = matches!(rule, WordRule::Salt(_));
+        let keyword_value = |name: &str, word: &str| {
+            if !is_salt && is_file_content(function, name, word) {
+                return Ok(Value::from(word));
+            }
+            rule.value(function, catalog::by_name(parameters, name), word)
         };
 
         let mut call = Self { function: function.into(), ..Self::default() };
-        for (word, keyword) in words.iter().zip(classify_words(words, parameters)) {
-            match keyword {
-                Some((name, word)) if is_file_content(function, name, word) => {
-                    call.put_keyword(name, word.into())?;
-                }
-                Some((name, word)) => {
-                    let value = parse_value(catalog::by_name(parameters, name), word)?;
-                    call.put_keyword(name, value)?;
-                }
-                None => {
-                    let parameter = catalog::by_position(parameters, call.arguments.len());
-                    call.arguments.push(parse_value(parameter, word)?);
-                }
+        let mut unquoted_keywords = Map::new();
+        for (item, keyword) in items.iter().zip(classify_words(rule, items, parameters)) {
+            if let Some((name, word)) = keyword {
+                call.put_keyword(rule, name, keyword_value(name, word)?)?;
+                continue;
             }
+            let Some(word) = item.as_str() else {
+                call.arguments.push(item.clone());
+                continue;
+            };
+
+            let parameter = catalog::by_position(parameters, call.arguments.len());
+            let parsed = rule.value(function, parameter, word)?;
+
+            // Salt looks for keywords a second time, so quotes around `name=value` do not hide it.
+            let is_required = parameter.is_some_and(|each| each.form == ParameterKind::Required);
+            if is_salt
+                && !is_required
+                && parsed != *item
+                && let Some((name, text)) = parsed.as_str().and_then(|text| rule.keyword(text))
+                && catalog::by_name(parameters, name).is_some()
+            {
+                unquoted_keywords.insert(name.into(), keyword_value(name, text)?);
+                continue;
+            }
+            call.arguments.push(parsed);
         }
 
+        for (name, parsed) in unquoted_keywords {
+            call.keywords.entry(name).or_insert(parsed);
+        }
         Ok(call)
     }
 
@@ -193,21 +303,29 @@ impl Invocation {
     /// keyword arguments. A Salt minion reads the `arg` of a reaction or an orchestration that way.
     ///
     /// Fails if a keyword is written twice, or if a list or mapping is too complex.
-    pub fn take_written_keywords(&mut self) -> Result<Map, ArgumentParseError> {
-        let words: Vec<String> =
-            self.arguments.iter().map(|value| value.as_str().unwrap_or("0").to_owned()).collect();
+    pub fn take_written_keywords(&mut self, rule: WordRule) -> Result<Map, ArgumentParseError> {
         let mut written = Map::new();
-        if !words.iter().any(|word| word.contains('=')) {
+        if !self.arguments.iter().filter_map(Value::as_str).any(|word| word.contains('=')) {
             return Ok(written);
         }
 
-        for (name, value) in Self::from_words(&self.function, &words)?.keywords {
-            let start = format!("{name}=");
-            let is_written =
-                |value: &Value| value.as_str().is_some_and(|text| text.starts_with(&start));
+        // The other arguments stay unparsed, so only their positions matter. The exception is the
+        // name of the function that `mine.send` runs.
+        let matters = |word: &&str| rule.keyword(word).is_some() || check_name(word).is_ok();
+        let words = self.arguments.iter().map(|item| item.as_str().filter(matters));
+        let items: Vec<Value> = words.map(|word| word.map_or(Value::Null, Value::from)).collect();
+
+        for (name, value) in Self::read(rule, &self.function, &items)?.keywords {
+            let is_written = |item: &Value| {
+                let keyword = item.as_str().and_then(|word| rule.keyword(word));
+                keyword.is_some_and(|(found, _)| found == name)
+            };
             let Some(position) = self.arguments.iter().rposition(is_written) else { continue };
 
             self.arguments.remove(position);
+            if self.arguments.iter().any(is_written) {
+                return Err(ArgumentParseError::DuplicateKeyword(name));
+            }
             written.insert(name, value);
         }
         Ok(written)
@@ -302,39 +420,52 @@ impl Invocation {
         self.keywords.get(name).or_else(|| self.arguments.first())
     }
 
-    /// Adds a keyword argument. Fails if the call already has a keyword argument with that name.
-    fn put_keyword(&mut self, name: &str, value: Value) -> Result<(), ArgumentParseError> {
-        match self.keywords.insert(name.into(), value) {
-            Some(_) => Err(ArgumentParseError::DuplicateKeyword(name.into())),
-            None => Ok(()),
+    /// Adds a keyword argument. If the call already has one with that name, Salt's rule replaces it
+    /// and Saltern's fails.
+    fn put_keyword(
+        &mut self,
+        rule: WordRule,
+        name: &str,
+        value: Value,
+    ) -> Result<(), ArgumentParseError> {
+        match (self.keywords.insert(name.into(), value), rule) {
+            (Some(_), WordRule::Saltern) => Err(ArgumentParseError::DuplicateKeyword(name.into())),
+            (Some(_), WordRule::Salt(_)) | (None, _) => Ok(()),
         }
     }
 
-    /// Parses the command-line words of `mine.send`. Words that `mine.send` does not consume itself
-    /// are parsed according to the parameters of the function that it runs.
-    fn mine_send_from_words(words: &[String]) -> Result<Self, ArgumentParseError> {
+    /// Parses the arguments of `mine.send`. Words that `mine.send` does not consume itself are
+    /// parsed according to the parameters of the function that it runs.
+    fn read_mine_send(rule: WordRule, items: &[Value]) -> Result<Self, ArgumentParseError> {
+        let own_value = |word: &str| rule.value(MINE_SEND, Some(&catalog::text("name")), word);
+
         let mut call = Self { function: MINE_SEND.into(), ..Self::default() };
         let mut passed_on = Vec::new();
-        for word in words {
-            match split_keyword(word) {
+        for item in items {
+            match item.as_str().and_then(|word| rule.keyword(word)) {
                 Some((name, text)) if MINE_SEND_KEYWORDS.contains(&name) => {
-                    call.put_keyword(name, text.into())?
+                    call.put_keyword(rule, name, own_value(text)?)?;
                 }
-                None if call.arguments.is_empty() => call.arguments.push(word.as_str().into()),
-                Some(_) | None => passed_on.push(word.clone()),
+                None if call.arguments.is_empty() => {
+                    let name = item.as_str().map(own_value).transpose()?;
+                    call.arguments.push(name.unwrap_or_else(|| item.clone()));
+                }
+                Some(_) | None => passed_on.push(item.clone()),
             }
         }
 
         let function = call.mine_send_inner_call().unwrap_or_default().function;
-        let inner = Self::from_words_with_parameters(
-            &function,
-            catalog::parameters_of(&function).unwrap_or(catalog::ANYTHING),
-            &passed_on,
-        )?;
+        let parameters = catalog::parameters_of(&function).unwrap_or(catalog::ANYTHING);
+        let inner = Self::read_with_parameters(rule, &function, parameters, &passed_on)?;
         call.arguments.extend(inner.arguments);
         call.keywords.extend(inner.keywords);
         Ok(call)
     }
+}
+
+/// Returns command-line `words` as the items that [`Invocation::read`] takes.
+pub fn items_of(words: &[String]) -> Vec<Value> {
+    words.iter().map(|word| Value::from(word.as_str())).collect()
 }
 
 /// Returns whether `word`, the value of the keyword `name`, is the content of a file that must not
@@ -352,7 +483,8 @@ fn is_file_content(function: &str, name: &str, word: &str) -> bool {
 /// Decides which command-line `words` are keyword arguments. Returns one item per word: the name
 /// and value for a keyword argument, or `None` for a positional argument.
 fn classify_words<'a>(
-    words: &'a [String],
+    rule: WordRule,
+    words: &'a [Value],
     parameters: &[Parameter],
 ) -> Vec<Option<(&'a str, &'a str)>> {
     let kind_of = |name: &str| catalog::by_name(parameters, name).map(|parameter| parameter.form);
@@ -360,8 +492,8 @@ fn classify_words<'a>(
     // Start by treating every `name=value` as a keyword. If the function takes any number of
     // positional arguments, only the names of its declared parameters count.
     let takes_rest = parameters.iter().any(|parameter| parameter.form == ParameterKind::Rest);
-    let as_keyword = |word: &'a String| {
-        split_keyword(word).filter(|(name, _)| !takes_rest || kind_of(name).is_some())
+    let as_keyword = |word: &'a Value| {
+        rule.keyword(word.as_str()?).filter(|(name, _)| !takes_rest || kind_of(name).is_some())
     };
     let mut keywords: Vec<_> = words.iter().map(as_keyword).collect();
 
@@ -405,19 +537,14 @@ fn is_meant_as_keyword((name, text): (&str, &str)) -> bool {
         && (matches!(name, "name" | "command") || !text.contains(char::is_whitespace))
 }
 
-/// Splits a `name=value` word into name and value, or returns `None` if Salt would not treat it as
-/// a keyword argument.
+/// Splits a `name=value` word into name and value, or returns `None` if it does not begin like a
+/// keyword argument.
 ///
 /// The name must begin with a letter or `_`, and continue with letters, digits, `_`, `-` or `.`. A
 /// comparison such as `a==b` is not a keyword argument.
 fn split_keyword(word: &str) -> Option<(&str, &str)> {
     let (name, text) = word.split_once('=')?;
-    let mut characters = name.chars();
-    let starts_validly =
-        characters.next().is_some_and(|character| character.is_alphabetic() || character == '_');
-    let continues_validly = characters
-        .all(|character| character.is_alphanumeric() || matches!(character, '_' | '-' | '.'));
-    (starts_validly && continues_validly && !text.starts_with('=')).then_some((name, text))
+    (KEYWORD_NAME.is_match(name) && !text.starts_with('=')).then_some((name, text))
 }
 
 /// Splits a command line into words as Salt does when it uses no shell. Returns `None` if a quote

@@ -10,6 +10,10 @@ use crate::{Map, Value};
 /// The key that marks a mapping among the positional arguments as keyword arguments.
 pub const KEYWORDS_MARK: &str = "__kwarg__";
 
+/// The maximum number of items in an `arg` whose strings are read as words. Finding the keywords
+/// among them takes quadratic time.
+const ARGUMENTS_MAX: usize = 1000;
+
 /// The reason why an option is invalid. Values are given as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LowstateError {
@@ -31,6 +35,9 @@ pub enum LowstateError {
     /// `arg` is not a list.
     #[error("`arg` must be a list, but is {0}; put a dash before each argument")]
     NotList(String),
+    /// `arg` has too many items.
+    #[error("`arg` has more than {max} items; pass them as one list", max = ARGUMENTS_MAX)]
+    TooManyArguments,
     /// The named option is not a positive integer.
     #[error("invalid {0} {1}; use a whole number above 0")]
     Count(&'static str, String),
@@ -98,6 +105,11 @@ pub fn take_arguments(function: &str, options: &mut Map) -> Result<Invocation, L
         }
     }
     Ok(call)
+}
+
+/// Fails if a client's `arguments` are too many to look for `NAME=VALUE` among them.
+pub fn check_argument_count(arguments: &[Value]) -> Result<(), LowstateError> {
+    if arguments.len() > ARGUMENTS_MAX { Err(LowstateError::TooManyArguments) } else { Ok(()) }
 }
 
 /// Takes the positive integer `name` from `options`, if it is there. Fails for any other value.

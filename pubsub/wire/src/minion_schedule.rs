@@ -19,8 +19,9 @@ const ENTRY_BYTES_MAX: usize = 32 * 1024;
 const FUNCTION_KEYS: [&str; 3] = ["function", "func", "fun"];
 
 /// The keys of a schedule that neither name its function nor belong to its [`Timing`]. Salt's
-/// `schedule.list` adds `saved`, so its output can be used as configuration.
-const OTHER_KEYS: [&str; 10] = [
+/// `schedule.list` adds `saved`, so its output can be used as configuration. `persist` has no
+/// effect, as in Salt.
+const OTHER_KEYS: [&str; 11] = [
     "args",
     "kwargs",
     "enabled",
@@ -31,6 +32,7 @@ const OTHER_KEYS: [&str; 10] = [
     "metadata",
     "name",
     "saved",
+    "persist",
 ];
 
 /// One schedule of a minion: a call of a function, and the times at which the minion makes it.
@@ -247,6 +249,13 @@ mod tests {
 
         assert!(schedule.enabled && schedule.return_job && schedule.returners.is_empty());
         assert_eq!((schedule.call.function.as_str(), schedule.max_running), ("test.ping", 1));
+    }
+
+    #[test]
+    fn the_key_persist_has_no_effect() {
+        let plain = parse_with("splay", Value::Null).expect("valid");
+
+        assert_eq!(parse_with("persist", json!(true)).expect("valid").call, plain.call);
     }
 
     #[test]

@@ -10,11 +10,11 @@
 //! No message has a jid. A master finds the job through the caller's own [`PeerCallId`], so a
 //! minion has no way to name a job that it did not open.
 
-use crate::function::{ArgumentParseError, Invocation};
+use crate::function::{ArgumentParseError, Invocation, WordRule};
 use crate::limits::{MINION_ID_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
 use crate::runner::RunnerCall;
 use crate::target::Target;
-use crate::{MinionId, Ordinal, Value, catalog};
+use crate::{Map, MinionId, Ordinal, Value};
 use serde::{Deserialize, Serialize};
 
 /// The keyword argument in which the function of a peer's job gets the caller's id, as in Salt.
@@ -114,47 +114,33 @@ pub struct PeerReturn {
 
 /// Builds a call of `function` from the `items` of Salt's argument `arg`.
 ///
-/// A string is read like a word of a command line, so `name=value` is a keyword argument. Any other
-/// value is passed as it is.
+/// A string is read by `rule` like a word of a command line, so `name=value` is a keyword argument.
+/// Any other value is passed as it is.
 ///
-/// Fails if a keyword is given twice, or if a list or mapping in a word is too complex.
+/// Fails if [`Invocation::read`] does.
 pub fn parse_call(
+    rule: WordRule,
     function: String,
     items: Vec<Value>,
     is_runner: bool,
 ) -> Result<Invocation, ArgumentParseError> {
-    // Words alone are parsed with the function's parameters, exactly as an operator's words are.
-    let words = items.iter().map(|item| item.as_str().map(str::to_owned));
-    if let Some(words) = words.collect::<Option<Vec<String>>>() {
-        if !is_runner {
-            return Invocation::from_words(&function, &words);
-        }
-        let RunnerCall { arguments, keywords, .. } = RunnerCall::from_words(&function, &words)?;
-        return Ok(Invocation { function, arguments, keywords });
-    }
-
-    let mut call = Invocation { function, ..Invocation::default() };
+    let mut marked = Map::new();
+    let mut others = Vec::new();
     for item in items {
-        match item {
-            Value::String(word) => {
-                let parsed =
-                    Invocation::from_words_with_parameters("", catalog::ANYTHING, &[word])?;
-                call.arguments.extend(parsed.arguments);
-                call.keywords.extend(parsed.keywords);
-            }
-            Value::Object(mut keywords) if keywords.contains_key(KEYWORDS_MARKER) => {
-                keywords.shift_remove(KEYWORDS_MARKER);
-                call.keywords.extend(keywords);
-            }
-            Value::Null
-            | Value::Bool(_)
-            | Value::Number(_)
-            | Value::Array(_)
-            | Value::Object(_) => {
-                call.arguments.push(item);
-            }
+        match item.as_object().filter(|map| map.contains_key(KEYWORDS_MARKER)) {
+            Some(keywords) => marked.extend(keywords.clone()),
+            None => others.push(item),
         }
     }
+    marked.shift_remove(KEYWORDS_MARKER);
+
+    let mut call = if is_runner {
+        let RunnerCall { arguments, keywords, .. } = RunnerCall::read(rule, &function, &others)?;
+        Invocation { function, arguments, keywords }
+    } else {
+        Invocation::read(rule, &function, &others)?
+    };
+    call.keywords.extend(marked);
     Ok(call)
 }
 

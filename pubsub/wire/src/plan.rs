@@ -138,6 +138,23 @@ pub enum StartupStates {
     Top(String),
 }
 
+impl StartupStates {
+    /// Returns the call that applies these states. It waits for another state run to end.
+    pub fn into_call(self) -> Invocation {
+        let (function, names) = match self {
+            Self::Highstate => ("state.highstate", None),
+            Self::Sls(names) => ("state.sls", Some(names)),
+            Self::Top(file) => ("state.top", Some(file)),
+        };
+        let keywords = ["queue", STARTUP_KEYWORD].map(|name| (name.to_owned(), Value::Bool(true)));
+        Invocation {
+            function: function.into(),
+            arguments: names.into_iter().map(Value::String).collect(),
+            keywords: keywords.into_iter().collect(),
+        }
+    }
+}
+
 impl ChangeCause {
     /// Returns the cause that one `entry` of a state return names. Only a plan's entries name one.
     pub fn of(entry: &Value) -> Option<Self> {

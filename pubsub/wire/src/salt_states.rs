@@ -10,17 +10,22 @@ use crate::parameters;
 /// The name of the state module.
 pub const MODULE: &str = "salt";
 
+/// The names of the module's functions, without the module.
+pub const NAMES: [&str; 6] =
+    ["function", "parallel_runners", "runner", "state", "wait_for_event", "wheel"];
+
 const STATE: &[Parameter] = parameters!(
-    "name, tgt, tgt_type=None, sls=None, highstate=None, top=None, saltenv=None, pillar=None, \
-     pillarenv=None, exclude=None, test=None, queue=None, concurrent=None, expect_minions=None, \
-     fail_minions=None, allow_fail=None, batch=None, subset=None, failhard=None, timeout=None, \
-     deadline=None, ret=None, ret_config=None, ret_kwargs=None, ssh=None, roster=None"
+    "name, tgt, ssh=None, tgt_type=None, ret=None, ret_config=None, ret_kwargs=None, \
+     highstate=None, sls=None, top=None, saltenv=None, test=None, pillar=None, pillarenv=None, \
+     expect_minions=None, exclude=None, fail_minions=None, allow_fail=None, concurrent=None, \
+     timeout=None, batch=None, queue=None, subset=None, !orchestration_jid=None, failhard=None, \
+     deadline=None, roster=None"
 );
 
 const FUNCTION: &[Parameter] = parameters!(
-    "name, tgt, tgt_type=None, arg=None, kwarg=None, expect_minions=None, fail_minions=None, \
-     fail_function=None, batch=None, subset=None, failhard=None, timeout=None, deadline=None, \
-     ret=None, ret_config=None, ret_kwargs=None, ssh=None, roster=None"
+    "name, tgt, ssh=None, tgt_type=None, ret=None, ret_config=None, ret_kwargs=None, \
+     expect_minions=None, fail_minions=None, fail_function=None, arg=None, kwarg=None, \
+     timeout=None, batch=None, subset=None, failhard=None, deadline=None, roster=None"
 );
 
 const RUNNER: &[Parameter] = parameters!("name, arg=None, kwarg=None, **kwargs");

@@ -6,6 +6,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The Salt release whose behaviour Saltern implements. Formulas read it from the `saltversion`
+/// grain to choose their syntax.
+pub const SALT_VERSION: &str = "3008.5";
+
 /// The recommended `max_event_size` of a stock minion, in bytes. Salt replaces a longer return
 /// with the text `VALUE_TRIMMED`.
 pub const RECOMMENDED_MAX_EVENT_SIZE: u64 = 100 * 1024 * 1024;

@@ -161,7 +161,11 @@ pub fn is_built_in(function: &str) -> bool {
         Some(Runner::Module | Runner::Agent) => true,
         Some(Runner::Engine) => matches!(
             function.split_once('.'),
-            Some(("saltutil" | "schedule" | "event" | "publish", _) | ("cp", "push"))
+            Some(
+                ("saltutil" | "schedule" | "event" | "key" | "publish", _)
+                    | ("cp", "push")
+                    | ("state", "sls_exists" | "id_exists")
+            )
         ),
         None => false,
     }

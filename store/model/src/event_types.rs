@@ -407,7 +407,8 @@ const ROWS: &[EventType] = &[
         tag: "salt/run/<jid>/new",
         salt_tag: Some("salt/run/<jid>/new"),
         source: Source::Log,
-        description: "A runner was called. Runners that only read send no events.",
+        description: "A runner was called. One that only reads sends no events if it answers its \
+                      caller directly.",
         fields: RUNNER_NEW_FIELDS,
     },
     EventType {
@@ -421,7 +422,8 @@ const ROWS: &[EventType] = &[
         tag: "salt/wheel/<jid>/new",
         salt_tag: Some("salt/wheel/<jid>/new"),
         source: Source::Log,
-        description: "A wheel function that changes minion keys was called.",
+        description: "A wheel function was called. One that only reads sends no events if it \
+                      answers its caller directly.",
         fields: RUNNER_NEW_FIELDS,
     },
     EventType {

@@ -15,8 +15,8 @@
 //! Every tree walk has a budget of memory, steps and time, and every git process has resource
 //! limits (ADR 50).
 //!
-//! This crate does not deal with Raft or the network, and does not track which revision is current.
-//! Every call may block.
+//! This crate does not deal with Raft, and does not track which revision is current. Only
+//! [`remote`] uses the network. Every call may block.
 
 pub mod boundary;
 mod budget;
@@ -31,6 +31,7 @@ mod memory;
 mod overlay;
 pub mod passes;
 mod recent;
+pub mod remote;
 pub mod roots;
 mod scratch;
 mod serve;

@@ -26,7 +26,7 @@ use crate::index::{BatchProgress, OpenJob};
 use crate::table::account::Lifetime;
 use crate::table::job::{self, JobEndRow, JobRow, ProgressRow};
 use crate::table::timeline::{self, TimerKind};
-use crate::table::{master, meta};
+use crate::table::{master, meta, orchestration};
 use roaring::RoaringBitmap;
 use saltern_model::batch::{BatchPolicy, GIVEN_UP_MINIONS_MAX, JobStatus};
 use saltern_model::refusal::JobRefusal;
@@ -186,8 +186,11 @@ pub(super) fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Jo
         return Err(JobRefusal::InvalidFunctionName { bytes: decoded_job.function.len() }.into());
     }
 
+    // An operator can choose an orchestration's jid. If a job shared that jid, a request to kill
+    // the job would reach the orchestration.
     if tx.index.open.contains_key(&decoded_job.jid)
         || job::get(&tx.overlay, decoded_job.jid)?.is_some()
+        || orchestration::record(&tx.overlay, decoded_job.jid)?.is_some()
     {
         return Err(JobRefusal::Exists { jid: decoded_job.jid }.into());
     }

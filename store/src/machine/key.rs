@@ -123,7 +123,8 @@ pub(super) fn check_spellings<'a>(
     let mut new_spellings = BTreeMap::new();
     for minion in minions {
         let lowercase = minion.as_str().to_ascii_lowercase();
-        if lowercase == MASTER_ID {
+        if lowercase == MASTER_ID || lowercase.eq_ignore_ascii_case(&index.settings.salt_master_id)
+        {
             return Err(KeyRefusal::ReservedId { minion: minion.clone() }.into());
         }
 

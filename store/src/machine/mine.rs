@@ -8,6 +8,7 @@ use super::{ApplyError, Transaction, quota};
 use crate::command::{CommandError, Effect, MineAffirmation, MineCommand, Reply};
 use crate::table::account::Lifetime;
 use crate::table::mine;
+use saltern_model::access::ReadScope;
 use saltern_model::refusal::MinionRefusal;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -123,6 +124,34 @@ fn report(
     }
 
     Ok(Reply::Done)
+}
+
+/// Deletes the values of the minion `ordinal` for the function `only`, or else for all functions.
+/// Skips a minion that is no longer accepted, or is outside `scope`.
+///
+/// The tombstones keep their stamps, so a delayed report is still ignored and a newer one is
+/// accepted.
+pub(super) fn clear(
+    tx: &mut Transaction<'_>,
+    ordinal: Ordinal,
+    only: Option<&str>,
+    scope: &ReadScope,
+) -> Result<(), ApplyError> {
+    let accepted = require_accepted_minion(tx, ordinal).ok();
+    let Some(minion) = accepted.filter(|minion| scope.contains(minion)) else { return Ok(()) };
+
+    let mut functions = Vec::new();
+    for (function, row) in mine::all_of_minion(&tx.overlay, ordinal)? {
+        if row.value.is_some() && only.is_none_or(|only| only == function) {
+            mine::put(&mut tx.overlay, ordinal, &function, mine::encode(row.stamp, None));
+            functions.push(function);
+        }
+    }
+
+    if !functions.is_empty() {
+        tx.effects.push(Effect::Mine { minion, functions });
+    }
+    Ok(())
 }
 
 /// Lets any report replace the values of the minion `ordinal`. The stock minion and the native

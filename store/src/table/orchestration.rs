@@ -20,7 +20,6 @@ use saltern_model::automation::orchestration::{
 };
 use saltern_wire::JobId;
 use saltern_wire::codec::{Encoded, encode_as};
-use saltern_wire::id::MASTER_ID;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::runner::Form;
 use serde::de::DeserializeOwned;
@@ -234,7 +233,7 @@ pub(crate) fn return_value(
     } else {
         Opaque::of(&record.errors)
     };
-    let data = Opaque::mapping([(MASTER_ID, states)]);
+    let data = Opaque::mapping([(record.summary.master_id(), states)]);
 
     let retcode = u8::from(record.summary.status != OrchestrationStatus::Succeeded);
     Ok(match record.form {

@@ -94,6 +94,11 @@ impl Tables {
         MinionId::new(self.live().index.settings.orchestration_minion.as_str()).ok()
     }
 
+    /// Returns the id under which new results name the master.
+    pub fn salt_master_id(&self) -> String {
+        self.live().index.settings.salt_master_id.clone()
+    }
+
     /// Returns the settings for rendering states and pillar that differ from their defaults.
     pub fn master_options(&self) -> saltern_wire::Map {
         self.live().index.settings.master_options()

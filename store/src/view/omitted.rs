@@ -6,7 +6,6 @@
 use crate::error::StoreError;
 use crate::table::orchestration as table;
 use crate::tables::Tables;
-use saltern_wire::id::MASTER_ID;
 use saltern_wire::job::Progress;
 use saltern_wire::state_run::StateRunVerdict;
 use saltern_wire::value::check_depth;
@@ -25,7 +24,10 @@ impl Tables {
         free_bytes: &mut usize,
     ) -> Result<(), StoreError> {
         let data = if returned.get("data").is_some() { &mut returned["data"] } else { returned };
-        let entries = data.get_mut(MASTER_ID).and_then(Value::as_object_mut);
+
+        // The only key is the id of the master.
+        let of_master = data.as_object_mut().and_then(|data| data.values_mut().next());
+        let entries = of_master.and_then(Value::as_object_mut);
 
         for entry in entries.into_iter().flat_map(|entries| entries.values_mut()) {
             // The orchestration minion writes the changes of its states, so it could name any job

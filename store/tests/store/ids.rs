@@ -32,7 +32,7 @@ fn no_minion_gets_the_id_of_the_masters() {
     for id in ["saltern_master", "Saltern_Master"] {
         replica.run(submit_key(id)).unwrap();
         let error = replica.run(accept_key(id)).unwrap_err().to_string();
-        assert!(error.contains("that id receives the pillar of orchestrations"), "{error}");
+        assert!(error.contains("the masters use that id for orchestrations"), "{error}");
         assert_eq!(replica.tables.ordinal_of(&minion_id(id)), None);
     }
 }

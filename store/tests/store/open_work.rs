@@ -503,7 +503,7 @@ fn a_late_claim_is_repeated_and_succeeds_after_a_resume() {
 fn a_freeze_of_base_only_names_work_in_another_environment() {
     let storage = TestStorage::memory();
     let mut scene = scene_on(&storage);
-    let lines = ["state.apply app saltenv=dev", "state.sls app False None False dev"];
+    let lines = ["state.apply app saltenv=dev", "state.sls app False None False None None dev"];
     let jids = lines.map(|line| open_batch(&mut scene, line, 1));
 
     let named = jids.map(|jid| OpenWork { jid, kind: WorkKind::Batch, is_spared: true });

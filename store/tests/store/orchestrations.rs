@@ -126,6 +126,18 @@ fn start_with_job(replica: &mut TestReplica) -> (JobId, JobId) {
     (jid, ping.jid)
 }
 
+#[test]
+fn a_job_and_an_orchestration_never_share_a_jid() {
+    let mut replica = replica(&TestStorage::memory());
+    let (jid, job_jid) = start_with_job(&mut replica);
+
+    let later = Job { jid, ..job(replica.now, 3, &[1], 60_000) };
+    replica.run(Command::Job(JobCommand::Open { job: sign(&later) })).unwrap_err();
+
+    let actor = Actor { name: "ann".into(), role: Role::Admin, token: None };
+    replica.run_as(actor, start_command(job_jid)).unwrap_err();
+}
+
 /// Adds one row of each kind that an orchestration has, without opening a job.
 pub fn add_every_kind_of_row(replica: &mut TestReplica) {
     let (jid, started) = start_as(replica, "ann");

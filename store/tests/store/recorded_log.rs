@@ -5,8 +5,8 @@
 
 use crate::access::create_token;
 use crate::world::{
-    TestReplica, TestStorage, accept_key, bootstrap, digest, job, minion_id, outcome, return_parts,
-    sign, submit_key, test_data_path,
+    TestReplica, TestStorage, accept_key, bootstrap, digest, job, minion_id, outcome, report_mine,
+    return_parts, sign, submit_key, test_data_path,
 };
 use saltern_model::access::{AccessRules, Actor, ApiToken, Identity, Provider, Role};
 use saltern_model::automation::orchestration::{OrchestrationChange, StepUpdate};
@@ -361,6 +361,26 @@ fn one_log_gives_the_same_results_with_another_catalog_and_reworded_messages() {
     let as_released = replay(&log);
 
     assert_eq!(rewording::reworded(|| with_other_catalog(|| replay(&log))), as_released);
+}
+
+/// This call has a log of its own, because the fixture of [`record`] does not contain it.
+#[test]
+fn clearing_the_mine_gives_the_same_results_with_another_catalog_and_reworded_messages() {
+    let storage = TestStorage::memory();
+    let mut recorder = Recorder::new(&storage);
+    let ci = recorder.create_token();
+    let admin = Actor { name: "ann".into(), role: Role::Admin, token: None };
+    recorder.propose(None, report_mine(WEB[0], "net", Some("a".into()), (1, 1))).unwrap();
+
+    for (actor, is_allowed) in [(&ci, false), (&admin, true)] {
+        let call = RunnerCall { function: "cache.clear_mine".into(), ..RunnerCall::default() };
+        let work = RunnerWork::ClearMine { minions: Some(WEB.map(Ordinal).into()), function: None };
+        let run = AutomationCommand::Run(RunnerAction { jid: recorder.new_jid(), call, work });
+        assert_eq!(recorder.automate(Some(actor), run).is_ok(), is_allowed);
+    }
+
+    let as_released = replay(&recorder.log);
+    assert_eq!(rewording::reworded(|| with_other_catalog(|| replay(&recorder.log))), as_released);
 }
 
 #[test]

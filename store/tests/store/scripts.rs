@@ -103,6 +103,9 @@ impl ScriptRunner {
             Reply::Runner(ActionOutcome::Started(jid)) => {
                 format!("started {}", self.job_name(*jid))
             }
+            Reply::Runner(ActionOutcome::Returned { jid, value, .. }) => {
+                format!("{} returned {}", self.job_name(*jid), value.decode_opaque_or_note())
+            }
             Reply::Runner(outcome) => format!("{outcome:?}"),
             Reply::Joined { master } => format!("master {master}"),
             Reply::Revoked(record) => format!("revoked {}", record.name),
@@ -473,6 +476,21 @@ impl ScriptRunner {
                 let jid = self.named_jid(next_arg(args)?);
                 let call = RunnerCall { function: next_arg(args)?.into(), ..RunnerCall::default() };
                 AutomationCommand::Run(RunnerAction { jid, call, work: RunnerWork::Start })
+            }
+            // `clear_mine NAME MINION…` takes `function`. Without a minion, it has no target.
+            "clear_mine" => {
+                let function = args.take_key("function").map(str::to_owned);
+                let jid = self.named_jid(next_arg(args)?);
+                let mut minions = Vec::new();
+                for name in remaining_args(args) {
+                    minions.push(Ordinal(self.ordinal(name)?));
+                }
+
+                let minions = Some(minions).filter(|minions| !minions.is_empty());
+                let work = RunnerWork::ClearMine { minions, function };
+                let call =
+                    RunnerCall { function: "cache.clear_mine".into(), ..RunnerCall::default() };
+                AutomationCommand::Run(RunnerAction { jid, call, work })
             }
             _ => return Ok(None),
         }))

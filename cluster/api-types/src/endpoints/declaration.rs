@@ -42,10 +42,19 @@ pub trait Endpoint: Sized {
     /// Returns the call with the JSON body `body`.
     fn body(self, body: &Self::Body) -> Call<Self::Response>
     where
-        Self: Endpoint<Query = ()>,
+        Self::Query: Default,
         Self::Body: Serialize,
     {
         Call::new(Self::METHOD, self.path()).with_body(body)
+    }
+
+    /// Returns the call with the query parameters `query` and the JSON body `body`.
+    fn query_and_body(self, query: &Self::Query, body: &Self::Body) -> Call<Self::Response>
+    where
+        Self::Query: Serialize,
+        Self::Body: Serialize,
+    {
+        Call::new(Self::METHOD, self.path()).with_query(query).with_body(body)
     }
 
     /// Returns the call with any JSON as its body. Like [`Call::raw`], it is only for tests.

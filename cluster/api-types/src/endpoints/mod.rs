@@ -55,7 +55,8 @@ use crate::query::{
     FileListQuery, FileQuery, ForecastQuery, GroupQuery, HostGraphQuery, HostQuery,
     HostRevisionsQuery, JobHistoryQuery, JobListQuery, MineQuery, OperationQuery,
     OrchestrationListQuery, OrchestrationQuery, PillarQuery, PushQuery, ReactionsQuery,
-    ReadinessQuery, ReturnsQuery, RollbackQuery, RolloutListQuery, RolloutQuery, TopQuery,
+    ReadinessQuery, ReturnsQuery, RollbackQuery, RolloutListQuery, RolloutQuery, RunnerQuery,
+    SubmitQuery, TopQuery,
 };
 use crate::reactor::{
     AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
@@ -187,7 +188,7 @@ declare! {
     ListJobs = GET "/v1/jobs" query(JobListQuery) -> Answer<JobPage>;
 
     /// Start a job.
-    SubmitJob = POST "/v1/jobs" body(SubmitJobRequest) -> Answer<SubmittedJob>;
+    SubmitJob = POST "/v1/jobs" query(SubmitQuery) body(SubmitJobRequest) -> Answer<SubmittedJob>;
 
     /// Get a job with its returns.
     ShowJob { jid: JobId } = GET "/v1/jobs/{jid}" query(ReturnsQuery) -> Answer<JobView>;
@@ -271,7 +272,7 @@ declare! {
     // Runners and orchestrations
 
     /// Call a runner or wheel function.
-    CallRunner = POST "/v1/runners" body(RunnerCall) -> Answer<RunnerResponse>;
+    CallRunner = POST "/v1/runners" query(RunnerQuery) body(RunnerCall) -> Answer<RunnerResponse>;
 
     /// List orchestrations, newest first.
     ListOrchestrations = GET "/v1/orchestrations"

@@ -14,6 +14,7 @@ use saltern_model::event::Event;
 use saltern_store::Tables;
 use saltern_wire::cast;
 use saltern_wire::event::Origin;
+use saltern_wire::runner::catalog::Runner;
 use saltern_wire::value::MASK;
 use saltern_wire::{MinionId, Value};
 
@@ -175,14 +176,16 @@ impl Operator {
     /// is an admin or made the call. Both often hold the passwords of other systems.
     fn mask_runner_call(&self, event: &mut Event) {
         let is_caller = matches!(&event.origin, Origin::User(name) if *name == self.name);
-        if self.role == Role::Admin || is_caller || !event.tag.starts_with("salt/run/") {
+        if self.role == Role::Admin || is_caller || !has_private_result(event) {
             return;
         }
 
         // An error message stays, unless it is an automation's, whose history hides it too. A
-        // failed orchestration returns the results of its steps instead.
+        // failed orchestration returns the results of its steps instead. The error of a read may
+        // quote what it has read, such as the errors of another user's orchestration.
         let is_public_error = event.data["success"] == false
             && event.data["return"].is_string()
+            && !is_of_read(event)
             && !matches!(event.origin, Origin::Automation(_));
         for (field, is_masked) in [("fun_args", true), ("return", !is_public_error)] {
             if let Some(value) = event.data.get_mut(field).filter(|_| is_masked) {
@@ -202,6 +205,20 @@ impl Operator {
             *changes = MASK.into();
         }
     }
+}
+
+/// Returns whether `event` belongs to the call of a runner, or of a wheel function that only reads.
+/// What such a function reads depends on the permissions of its caller.
+fn has_private_result(event: &Event) -> bool {
+    event.tag.starts_with("salt/run/")
+        || (event.tag.starts_with("salt/wheel/") && is_of_read(event))
+}
+
+/// Returns whether the function in the event of a runner or wheel call only reads.
+fn is_of_read(event: &Event) -> bool {
+    let name = event.data["fun"].as_str().and_then(|name| name.split_once('.'));
+    name.and_then(|(_client, function)| Runner::find(function))
+        .is_some_and(|runner| runner.work.only_reads())
 }
 
 #[cfg(test)]
@@ -292,10 +309,16 @@ mod tests {
         let result = json!({ "changes": { "return": "marker" } });
         let failed = |value: Value| json!({ "success": false, "return": value });
         let of_step = json!({ "data": { "ret": result } });
+        let of_wheel = |function: &str| json!({ "fun": function, "return": "marker" });
+        let failed_read =
+            json!({ "fun": "runner.jobs.lookup_jid", "success": false, "return": "marker" });
         for (origin, tag, data, is_visible) in [
             (&user, "salt/run/1/ret", failed(json!("marker")), true),
+            (&user, "salt/run/1/ret", failed_read, false),
             (&rule, "salt/run/1/ret", failed(json!("marker")), false),
             (&user, "salt/run/1/ret", failed(json!({ "data": result })), false),
+            (&user, "salt/wheel/1/ret", of_wheel("wheel.config.values"), false),
+            (&user, "salt/wheel/1/ret", of_wheel("wheel.key.accept"), true),
             (&rule, "salt/state_result/1/saltern_master/a", of_step, false),
         ] {
             let sent = Event::unlogged(tag, data, LogicalTime::ZERO);

@@ -12,7 +12,7 @@ use axum::http::HeaderMap;
 use axum::response::sse::Event as SentEvent;
 use futures::StreamExt;
 use roaring::RoaringBitmap;
-use saltern_api_types::query::{JobListQuery, ReturnsQuery};
+use saltern_api_types::query::{JobListQuery, ReturnsQuery, SubmitQuery};
 use saltern_api_types::{
     ApiErrorCode, JobEvent, JobOutcome, JobPage, JobSummary, JobView, SubmitJobRequest,
     SubmittedJob,
@@ -70,8 +70,13 @@ pub async fn submit(
     Extension(operator): Extension<Operator>,
     request_id: ClientRequestId,
     headers: HeaderMap,
+    Query(query): Query<SubmitQuery>,
     JsonBody(mut submit): JsonBody<SubmitJobRequest>,
 ) -> ApiResult<SubmittedJob> {
+    if query.written {
+        super::written::read_job(&mut submit)?;
+    }
+
     // A malformed `traceparent` header is ignored, as W3C Trace Context recommends.
     let trace =
         headers.get(TRACE_HEADER).and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());

@@ -87,6 +87,7 @@ pub mod token;
 mod warnings;
 pub mod webhook;
 mod writes;
+mod written;
 
 pub use table::openapi_document;
 

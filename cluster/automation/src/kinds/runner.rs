@@ -20,7 +20,8 @@ use crate::workflows;
 use saltern_api_types::ApiErrorCode;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_model::automation::reaction::ActionSource;
-use saltern_model::automation::runner::StartedRunner;
+use saltern_model::automation::runner::{ReadStatus, StartedRunner};
+use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_model::automation::step::{Action, Decision};
 use saltern_model::automation::{Automation, DefinitionKind, Step};
 use saltern_model::sealed_call::hidden_in_result;
@@ -59,6 +60,14 @@ const RESULT_BYTES_MAX: usize = 256 * 1024;
 /// The number of characters of an error message that are stored.
 const ERROR_CHARS_MAX: usize = 4000;
 
+/// The maximum number of warnings, and separately of errors, that are stored for a read-only call.
+/// Such a call may warn about each minion in a list.
+const MESSAGES_MAX: usize = 20;
+
+/// The exit code with which a read-only call counts as failed. The codes 2 and 3 mean no match or a
+/// partial match, which rules and orchestrations treat as a success, as in Salt.
+const RETCODE_FAILED: u8 = 1;
+
 /// The logic of a started runner call.
 #[derive(Default)]
 pub(crate) struct RunnerKind {
@@ -66,6 +75,9 @@ pub(crate) struct RunnerKind {
     unused_claim: Option<(u64, Option<Slot>)>,
     /// The call's result, until it is committed.
     result: Option<Result<Value, String>>,
+    /// The exit code and the messages that go with `result`. It is `None` unless a read-only call
+    /// has reported a message or a nonzero exit code.
+    status: Option<ReadStatus>,
 }
 
 /// A master's claim to make a call to the outside.
@@ -113,7 +125,7 @@ impl RunnerKind {
             }
             let unknown = "the result is unknown, because the master that made the call has not \
                            reported back; check whether the call took effect before you repeat it";
-            return Ok(Next::Step(final_step(row, Vec::new(), Err(unknown.into()))));
+            return Ok(Next::Step(final_step(row, Vec::new(), Err(unknown.into()), None)));
         };
 
         let result = if now > claim.start_by {
@@ -170,7 +182,7 @@ impl RunnerKind {
     ) -> Next {
         for _ in 0..REPORT_ATTEMPTS {
             let Some(row) = context.tables().automation(&row.definition.id) else { break };
-            if let Ok(step) = finish(context, &row, result.clone()).await
+            if let Ok(step) = finish(context, &row, result.clone(), None).await
                 && propose(context, step).await.is_ok()
             {
                 break;
@@ -208,7 +220,14 @@ impl Kind for RunnerKind {
                     Err(busy) if busy.code == ApiErrorCode::Busy => {
                         return Err(Blocked(busy.message));
                     }
-                    result => result.map_err(|error| error.message),
+                    Err(error) => Err(error.message),
+                    Ok(response) if response.value.is_null() && !response.errors.is_empty() => {
+                        Err(response.errors.join("; "))
+                    }
+                    Ok(response) => {
+                        self.status = status_of(&started, &response);
+                        Ok(response.value)
+                    }
                 }
             }
             (None, Ok(Some(outside))) => {
@@ -216,12 +235,44 @@ impl Kind for RunnerKind {
             }
         };
         self.result = Some(result.clone());
-        finish(context, row, result).await.map(Next::Step)
+        finish(context, row, result, self.status.clone()).await.map(Next::Step)
     }
 }
 
 fn shows_orchestration(started: &StartedRunner) -> bool {
     Runner::find(&started.call.function).is_some_and(|each| each.work == Work::ShowOrchestration)
+}
+
+/// Returns the exit code and the messages of `response`, with the credentials of the call `started`
+/// masked, and shortened to fit a log entry.
+///
+/// Returns `None` if the exit code is 0 and there are no messages.
+fn status_of(started: &StartedRunner, response: &RunnerResponse) -> Option<ReadStatus> {
+    let retcode = response.retcode;
+    if retcode == 0 && response.warnings.is_empty() && response.errors.is_empty() {
+        return None;
+    }
+
+    let credentials = Secrets::default();
+    credentials.hide(hidden_in_result(&started.call));
+    let shorten = |messages: &[String]| {
+        let mut kept: Vec<String> = Vec::new();
+        for message in messages.iter().take(MESSAGES_MAX) {
+            kept.push(credentials.mask(message).chars().take(ERROR_CHARS_MAX).collect());
+        }
+        if messages.len() > MESSAGES_MAX {
+            kept.push(format!("{} more are not stored", messages.len() - MESSAGES_MAX));
+        }
+        kept
+    };
+    let warnings = shorten(&response.warnings);
+    let errors = shorten(&response.errors);
+
+    let failure = (retcode == RETCODE_FAILED || !errors.is_empty()).then(|| {
+        let cause = errors.first().map_or("the result reports a failure", String::as_str);
+        format!("{cause}; to see the result, run: salt-run jobs.lookup_jid {}", started.jid)
+    });
+    Some(ReadStatus { retcode, warnings, errors, failure })
 }
 
 /// Returns the claim that this master has applied for the call in `row`, if there is one.
@@ -246,9 +297,10 @@ async fn finish(
     context: &Context,
     row: &Automation,
     result: Result<Value, String>,
+    status: Option<ReadStatus>,
 ) -> Result<Step, Blocked> {
     let DefinitionKind::Runner(started) = &row.definition.kind else {
-        return Ok(final_step(row, Vec::new(), result));
+        return Ok(final_step(row, Vec::new(), result, status));
     };
 
     // The guard finds an event's values in the returned calls only if it sees them in full.
@@ -264,14 +316,14 @@ async fn finish(
                     if cause.is_some_and(|cause| lacks_slots(context, cause, &actions)) {
                         return Err(Blocked(WAITING_FOR_SLOTS.into()));
                     }
-                    return Ok(final_step(row, actions, Ok(true.into())));
+                    return Ok(final_step(row, actions, Ok(true.into()), None));
                 }
                 Err(message) => Err(message),
             }
         }
         result => result,
     };
-    Ok(final_step(row, Vec::new(), masked(&started.call, result)))
+    Ok(final_step(row, Vec::new(), masked(&started.call, result), status))
 }
 
 /// Returns the `result` of the opened `call`, with the credentials among its arguments masked.
@@ -293,11 +345,13 @@ fn lacks_slots(context: &Context, cause: &Cause, actions: &[(ActionSource, Actio
     jobs > tables.free_job_slots(&cause.rule) && jobs <= tables.job_slots_max()
 }
 
-/// Returns the step that carries out `actions`, reports `result` and ends the automation.
+/// Returns the step that carries out `actions`, reports `result` and ends the automation. Only a
+/// read-only call has a `status`, and such a call has no `actions`.
 fn final_step(
     row: &Automation,
     mut actions: Vec<(ActionSource, Action)>,
     result: Result<Value, String>,
+    status: Option<ReadStatus>,
 ) -> Step {
     let cause = Cause {
         event: Cursor::default(),
@@ -310,7 +364,13 @@ fn final_step(
         step: None,
         payer: None,
     };
-    actions.push((ActionSource::default(), Action::FinishRunner(storable(result).map(Into::into))));
+    let last = match (storable(result), status) {
+        (Ok(value), Some(status)) => {
+            Action::FinishRead { value: value.into(), status: Box::new(status) }
+        }
+        (result, _) => Action::FinishRunner(result.map(Into::into)),
+    };
+    actions.push((ActionSource::default(), last));
     let decision = Decision { cause, skipped: None, actions, occurrences: None };
     Step { decisions: vec![decision], ..step_from(row) }
 }

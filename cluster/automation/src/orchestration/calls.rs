@@ -299,6 +299,11 @@ fn poll_runners(
 
     let mut results = Vec::new();
     for (jid, outcome) in outcomes {
+        if let Some(failure) = outcome.as_ref().and_then(ActionOutcome::read_failure) {
+            results.push((jid, Err(failure.to_owned())));
+            continue;
+        }
+
         // Only the record of an orchestration has its whole result. A value with a `retcode` shows
         // its own failure.
         let child = tables.stored_orchestration_result(jid)?;

@@ -25,7 +25,6 @@ use saltern_store::view::StoredOrchestration;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::{Cursor, check_event};
 use saltern_wire::fetch::Revisions;
-use saltern_wire::id::MASTER_ID;
 use saltern_wire::minion_event::shorten_tag;
 use saltern_wire::sensitive::Sensitive;
 use saltern_wire::text::truncate;
@@ -514,8 +513,9 @@ impl Session {
             let name = state.chunk.get("fire_event").and_then(|name| name.as_str());
             let name = self.values.mask(name.or(entry["name"].as_str()).unwrap_or_default());
             let jid = round.workflow.jid;
-            let tag = shorten_tag(&format!("salt/state_result/{jid}/{MASTER_ID}/{name}"));
-            state_event(jid, tag, &entry)
+            let master_id = round.record.summary.master_id();
+            let tag = shorten_tag(&format!("salt/state_result/{jid}/{master_id}/{name}"));
+            state_event(jid, master_id, tag, &entry)
         });
 
         let tag = result_tag(state, position as usize, &self.values);
@@ -651,8 +651,8 @@ fn result_entry(
 }
 
 /// Builds the event with `tag` that reports a state's `entry` in the orchestration `jid`.
-fn state_event(jid: JobId, tag: String, entry: &Value) -> StateEvent {
-    let mut data = json!({ "id": MASTER_ID, "jid": jid, "tag": tag, "data": { "ret": entry } });
+fn state_event(jid: JobId, master_id: &str, tag: String, entry: &Value) -> StateEvent {
+    let mut data = json!({ "id": master_id, "jid": jid, "tag": tag, "data": { "ret": entry } });
     if check_event(&tag, &data).is_err() {
         data["data"]["ret"] = json!({
             "result": entry["result"],

@@ -28,6 +28,28 @@ impl Arguments {
         Self { function: runner.name, values }
     }
 
+    /// Returns the name of the called function.
+    pub(super) fn function(&self) -> &'static str {
+        self.function
+    }
+
+    /// Returns the argument `name` as it was passed, or `None` if it is absent.
+    pub(super) fn value(&self, name: &str) -> Option<&Value> {
+        self.values.get(name)
+    }
+
+    /// Returns the arguments other than those that `names` lists.
+    pub(super) fn others(&self, names: &[&str]) -> Map {
+        let mut others = self.values.clone();
+        others.retain(|name, _| !names.contains(&name.as_str()));
+        others
+    }
+
+    /// Returns the map `name`, so that its entries can be read like arguments.
+    pub(super) fn nested(&self, name: &str) -> Result<Self, ApiError> {
+        Ok(Self { function: self.function, values: self.map(name)? })
+    }
+
     /// Returns all arguments as one map.
     pub(super) fn all(&self) -> Value {
         self.values.clone().into()

@@ -3,7 +3,6 @@
 use super::Reading;
 use saltern_api_types::ApiError;
 use saltern_model::automation::DefinitionKind;
-use saltern_wire::id::MASTER_ID;
 use saltern_wire::master::MasterRecord;
 use saltern_wire::{MasterId, Value};
 use serde_json::json;
@@ -55,7 +54,7 @@ impl Reading<'_> {
     /// returns only what clients of salt-api read, and `reactor` only if the caller may see it.
     pub(super) fn configuration(&self) -> Result<Value, ApiError> {
         let mut values = json!({
-            "id": MASTER_ID,
+            "id": self.tables.salt_master_id(),
             "nodegroups": self.tables.nodegroups().definitions(),
             // These are the defaults of `salt`, which no key of a master changes.
             "state_output": "full",

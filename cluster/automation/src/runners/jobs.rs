@@ -3,6 +3,7 @@
 //! A caller sees a job if it may read at least one of the job's minions, and sees only those. As in
 //! Salt, an orchestration is listed as a job of the master.
 
+use super::arguments::Globs;
 use super::{RESULT_BYTES_MAX, Reading, invalid};
 use saltern_api_types::{ApiError, ApiErrorCode, JobSummary, JobView};
 use saltern_delivery::watch::view::{Returns, ViewError, job_view, no_such_job, summary};
@@ -12,7 +13,6 @@ use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_store::view::JobSearch;
 use saltern_wire::config::list_items;
 use saltern_wire::decoder::counted_bytes;
-use saltern_wire::id::MASTER_ID;
 use saltern_wire::job::Progress;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::runner::catalog::Read;
@@ -59,6 +59,34 @@ impl Reading<'_> {
 
     /// Runs `jobs.list_jobs`, which returns the newest matching jobs by jid, oldest first.
     pub(super) fn jobs(&self) -> Result<RunnerResponse, ApiError> {
+        self.with_outputter(self.listed(None)?)
+    }
+
+    /// Runs `jobs.list_jobs_filter`, which returns the newest jobs as a list, oldest first.
+    pub(super) fn newest_jobs(&self) -> Result<RunnerResponse, ApiError> {
+        let hidden = self.arguments.flag("filter_find_job", true)?.then_some("saltutil.find_job");
+        let mut response = self.listed(hidden)?;
+
+        let mut jobs = Vec::new();
+        for (jid, fields) in response.value.as_object_mut().into_iter().flatten() {
+            fields["JID"] = jid.as_str().into();
+            jobs.push(fields.take());
+        }
+        response.value = jobs.into();
+        self.with_outputter(response)
+    }
+
+    /// Wraps the value of `response` as Salt does if the call names an `outputter`.
+    fn with_outputter(&self, mut response: RunnerResponse) -> Result<RunnerResponse, ApiError> {
+        if let Some(outputter) = self.arguments.text("outputter")?.filter(|name| !name.is_empty()) {
+            response.value = json!({"outputter": outputter, "data": response.value});
+        }
+        Ok(response)
+    }
+
+    /// Returns the newest jobs that match the arguments by jid, oldest first. The jobs of the
+    /// function `hidden` are left out.
+    fn listed(&self, hidden: Option<&str>) -> Result<RunnerResponse, ApiError> {
         let count = self.arguments.number("count")?.map_or(usize::MAX, cast::saturating::<usize>);
         let since = self.time("start_time")?;
         let until = self.time("end_time")?;
@@ -70,25 +98,17 @@ impl Reading<'_> {
             since.is_none_or(|since| time >= since) && until.is_none_or(|until| time <= until)
         };
         let search = JobSearch { since, until, ..JobSearch::default() };
-        let has_function = |function: &str| functions.matches(function);
+        let has_function = |function: &str| {
+            if hidden == Some(function) { Ok(false) } else { functions.matches(function) }
+        };
         let found = self.scan(Some(search), count.min(JOBS_MAX), has_function, |job| {
-            if !is_in_time(job.opened) {
-                return Ok(false);
-            }
-
-            // A list target matches if any of its minion ids does.
-            for item in list_items(&job.target.expression) {
-                if targets.matches(item)? {
-                    return Ok(true);
-                }
-            }
-            Ok(false)
+            Ok(is_in_time(job.opened) && has_target(job, &mut targets)?)
         })?;
 
         let mut entries: BTreeMap<JobId, Value> =
             found.jobs.iter().map(|job| (job.jid, summary_fields(job))).collect();
         let mut last_examined = None;
-        if targets.matches(MASTER_ID)? {
+        if targets.matches(&self.tables.salt_master_id())? {
             let Orchestrations { summaries, stopped_at } = self.orchestrations(only_open)?;
             last_examined =
                 stopped_at.filter(|last| since.is_none_or(|since| since <= last.started));
@@ -141,18 +161,21 @@ impl Reading<'_> {
         for orchestration in self.orchestrations(only_open)?.summaries.iter().rev() {
             let mut fields = orchestration_fields(orchestration);
             fields["Returned"] = json!([]);
-            fields["Running"] = json!([{ MASTER_ID: null }]);
+            fields["Running"] = json!([{ (orchestration.master_id()): null }]);
             jobs.insert(orchestration.jid.to_string(), fields);
         }
         Ok(with_cut_warning(jobs.into(), found.stopped_at))
     }
 
-    /// Runs `jobs.last_run`.
+    /// Runs `jobs.last_run`. As in Salt, the result is `false` if no job matches.
     pub(super) fn last_job(&self) -> Result<RunnerResponse, ApiError> {
         let mut functions = self.arguments.globs("function", Budget::full())?;
+        let mut targets = self.arguments.globs("target", Budget::full())?;
         let only_open = false;
         let has_function = |function: &str| functions.matches(function);
-        let found = self.scan(Some(JobSearch::default()), 1, has_function, |_| Ok(true))?;
+        let found = self.scan(Some(JobSearch::default()), 1, has_function, |job| {
+            Ok(self.arguments.value("target").is_none() || has_target(job, &mut targets)?)
+        })?;
 
         // The result of an orchestration is not for every reader of jobs.
         let mut newest = found.jobs.first().map(|job| job.jid);
@@ -161,6 +184,7 @@ impl Reading<'_> {
             if newest < Some(orchestration.jid)
                 && orchestration.require_result_reader(&self.caller.actor).is_ok()
                 && functions.matches(&runner_name(&orchestration))?
+                && targets.matches(orchestration.master_id())?
             {
                 newest = Some(orchestration.jid);
             }
@@ -168,7 +192,7 @@ impl Reading<'_> {
 
         let mut response = match newest {
             Some(jid) => self.job(jid, Read::JobByJid)?,
-            None => with_cut_warning(json!({}), found.stopped_at),
+            None => with_cut_warning(false.into(), found.stopped_at),
         };
         response.warnings.extend(orchestrations_warning(stopped_at.map(|last| last.jid), newest));
         Ok(response)
@@ -181,7 +205,7 @@ impl Reading<'_> {
             && orchestration.is_visible_to(&self.scope, self.caller.actor.token)
         {
             let has_succeeded = orchestration.status == OrchestrationStatus::Succeeded;
-            return Ok(json!({ MASTER_ID: has_succeeded }));
+            return Ok(json!({ (orchestration.master_id()): has_succeeded }));
         }
 
         let record = self.tables.job(&jid)?.ok_or_else(|| no_such_job(jid))?;
@@ -197,6 +221,13 @@ impl Reading<'_> {
 
     /// Runs `jobs.lookup_jid`, `jobs.list_job` or `jobs.print_job`, as `read` selects.
     pub(super) fn job(&self, jid: JobId, read: Read) -> Result<RunnerResponse, ApiError> {
+        // Read the progress first, so that a minion that returns meanwhile is not left out. The
+        // view cannot tell who is missing, because it has only one page of the returns.
+        let shows_returns = self.arguments.flag("returned", true)?;
+        let shows_missing = self.arguments.flag("missing", false)?;
+        let mut missing = if shows_missing { self.readable_progress(jid)? } else { Vec::new() };
+        missing.retain(|(_, progress)| !progress.has_return());
+
         let Some(view) = self.view(jid)? else {
             return match self.tables.orchestration_summary(jid)? {
                 Some(orchestration) => self.orchestration(&orchestration, read),
@@ -206,9 +237,14 @@ impl Reading<'_> {
 
         let mut response = RunnerResponse::default();
         let function = if read == Read::Returns {
-            let returns = view.returns.iter();
-            response.value =
-                returns.map(|(minion, view)| (minion.to_string(), view.value.clone())).collect();
+            let mut returns = Map::new();
+            for (minion, view) in view.returns.iter().filter(|_| shows_returns) {
+                returns.insert(minion.to_string(), view.value.clone());
+            }
+            for (minion, _) in missing {
+                returns.entry(minion.as_str()).or_insert_with(|| "Minion did not return".into());
+            }
+            response.value = returns.into();
             response.retcode = view.returns.values().any(|view| !view.is_complete_success()).into();
             "jobs.lookup_jid"
         } else if read == Read::Job {
@@ -219,7 +255,8 @@ impl Reading<'_> {
             "jobs.print_job"
         };
 
-        response.next = view.next.map(|after| RunnerCall {
+        // The first page has named all missing minions.
+        response.next = view.next.filter(|_| shows_returns).map(|after| RunnerCall {
             function: function.into(),
             arguments: vec![jid.to_string().into()],
             keywords: Map::from_iter([("after".to_owned(), Value::from(after.0))]),
@@ -271,8 +308,9 @@ impl Reading<'_> {
         let result = json!({"return": value, "retcode": retcode, "success": retcode == 0});
         let mut fields = orchestration_fields(orchestration);
         fields["jid"] = jid.to_string().into();
-        fields["Minions"] = json!([MASTER_ID]);
-        fields["Result"] = if is_running { json!({}) } else { json!({ MASTER_ID: result }) };
+        let master_id = orchestration.master_id();
+        fields["Minions"] = json!([master_id]);
+        fields["Result"] = if is_running { json!({}) } else { json!({ master_id: result }) };
         let value = if read == Read::Job { fields } else { json!({ (jid.to_string()): fields }) };
         Ok(value.into())
     }
@@ -402,6 +440,17 @@ impl Reading<'_> {
     }
 }
 
+/// Returns whether one of `globs` matches the target of `job`. A list target matches if any of its
+/// minion ids does.
+fn has_target(job: &JobSummary, globs: &mut Globs) -> Result<bool, ApiError> {
+    for item in list_items(&job.target.expression) {
+        if globs.matches(item)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns a response with `value`, which warns if older jobs than `stopped_at` were not examined.
 fn with_cut_warning(value: Value, stopped_at: Option<JobId>) -> RunnerResponse {
     let warning = stopped_at.map(|jid| {
@@ -453,7 +502,7 @@ fn orchestration_fields(orchestration: &OrchestrationSummary) -> Value {
     json!({
         "Function": runner_name(orchestration),
         "Arguments": [orchestration.name],
-        "Target": MASTER_ID,
+        "Target": orchestration.master_id(),
         "Target-type": "list",
         "User": orchestration.user,
         "StartTime": orchestration.started.to_salt_start_time(),

@@ -3,19 +3,29 @@
 //! As in Salt, a glob that matches no key changes nothing and is no error. A rule then does not
 //! fail because an operator was quicker.
 
-use super::arguments::Arguments;
+use super::arguments::{Arguments, Globs};
 use super::{Reading, invalid};
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_model::key::{KeyRecord, KeyState};
+use saltern_salt_protocol::MasterKey;
 use saltern_store::Tables;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::runner::KeyChange;
 use saltern_wire::runner::catalog::Read;
 use saltern_wire::target::Budget;
 use saltern_wire::{Map, MinionId, Value};
+use serde_json::json;
+use std::collections::BTreeSet;
 
 /// The maximum number of keys that one call changes. They must fit into one log entry.
 const KEYS_MAX: usize = 1024;
+
+/// The size of a generated key in bits, unless the call asks for more. The gateway refuses less.
+const KEY_BITS_MIN: u32 = 2048;
+
+/// The maximum size of a generated key in bits. A larger one would occupy a thread for minutes.
+const KEY_BITS_MAX: u32 = 4096;
 
 /// Each state of a key, with Salt's name for its list and the prefixes that select it in
 /// `key.list`.
@@ -25,6 +35,59 @@ const STATES: [(KeyState, &str, &[&str]); 4] = [
     (KeyState::Rejected, "minions_rejected", &["rej"]),
     (KeyState::Denied, "minions_denied", &["den"]),
 ];
+
+/// Salt's name for the list of the master's own key files.
+const LOCAL: &str = "local";
+
+/// The keys that the argument `match` names.
+enum Selection {
+    /// The keys of the matching ids, in any state.
+    Globs(Globs),
+    /// The ids in each state, as the `_dict` functions take them.
+    ByState(Vec<(KeyState, BTreeSet<String>)>),
+}
+
+impl Selection {
+    fn of(arguments: &Arguments) -> Result<Self, ApiError> {
+        if !arguments.function().ends_with("_dict") {
+            return arguments.globs("match", Budget::small()).map(Self::Globs);
+        }
+
+        // The result of `key.list_all` is a valid argument, so `local` is no mistake.
+        let lists = arguments.nested("match")?;
+        let known: Vec<&str> = STATES.iter().map(|(_, name, _)| *name).chain([LOCAL]).collect();
+        if !lists.others(&known).is_empty() {
+            let advice = "list the ids under minions, minions_pre, minions_rejected or \
+                          minions_denied";
+            return Err(arguments.wrong("match", advice));
+        }
+
+        let mut by_state = Vec::new();
+        for (state, name, _) in STATES {
+            by_state.push((state, lists.list(name)?.into_iter().collect()));
+        }
+        Ok(Self::ByState(by_state))
+    }
+
+    /// Returns whether the selection includes `minion`, in any key state.
+    fn names(&mut self, minion: &MinionId) -> Result<bool, ApiError> {
+        match self {
+            Self::Globs(globs) => globs.matches(minion.as_str()),
+            Self::ByState(lists) => Ok(lists.iter().any(|(_, ids)| ids.contains(minion.as_str()))),
+        }
+    }
+
+    /// Returns whether the selection includes `key` in its current state. The caller has already
+    /// checked that it includes the key's minion.
+    fn names_state_of(&self, key: &KeyRecord) -> bool {
+        match self {
+            Self::Globs(_) => true,
+            Self::ByState(lists) => lists
+                .iter()
+                .any(|(state, ids)| *state == key.state && ids.contains(key.minion.as_str())),
+        }
+    }
+}
 
 /// Returns all minion keys, including denied ones, sorted by minion id.
 pub(super) fn all(tables: &Tables) -> Result<Vec<KeyRecord>, ApiError> {
@@ -59,9 +122,9 @@ pub(super) fn select(
         return Err(arguments.wrong("include_denied", advice));
     }
 
-    let mut globs = arguments.globs("match", Budget::small())?;
+    let mut selection = Selection::of(arguments)?;
     if let Some((minion, _)) = pinned
-        && !globs.matches(minion.as_str())?
+        && !selection.names(minion)?
     {
         let advice = format!("a reaction to the key of {minion} can accept only that key");
         return Err(arguments.wrong("match", &advice));
@@ -70,11 +133,11 @@ pub(super) fn select(
     let mut selected = Vec::new();
     for of_minion in keys.chunk_by(|one, other| one.minion == other.minion) {
         let minion = &of_minion[0].minion;
-        if !globs.matches(minion.as_str())? {
+        if !selection.names(minion)? {
             continue;
         }
 
-        for key in of_minion {
+        for key in of_minion.iter().filter(|key| selection.names_state_of(key)) {
             let is_included =
                 if key.state == KeyState::Denied { include_denied } else { include_decided };
             if !key.state.allows(change, is_included, pinned.is_some())
@@ -104,37 +167,71 @@ pub(super) fn select(
     Ok(selected)
 }
 
+/// Runs `key.gen`, which can block for seconds.
+pub(super) fn generate(arguments: &Arguments) -> Result<RunnerResponse, ApiError> {
+    let wanted = arguments.number("keysize")?.unwrap_or(KEY_BITS_MIN.into());
+    let Some(wanted) = u32::try_from(wanted).ok().filter(|bits| *bits <= KEY_BITS_MAX) else {
+        return Err(arguments.wrong("keysize", &format!("specify at most {KEY_BITS_MAX} bits")));
+    };
+
+    let key = MasterKey::generate_sized(wanted.max(KEY_BITS_MIN)).map_err(invalid)?;
+    let private = key.to_pem().map_err(invalid)?;
+    let value = json!({"priv": private.as_str(), "pub": key.public_pem()});
+
+    let usage = "only a stock minion can use this key; for others, use `saltern enrolment`";
+    let mut warnings = vec![usage.to_owned()];
+    if wanted < KEY_BITS_MIN {
+        warnings.push(format!("the key has {KEY_BITS_MIN} bits, because a smaller one is unsafe"));
+    }
+    Ok(RunnerResponse { value, warnings, ..RunnerResponse::default() })
+}
+
 impl Reading<'_> {
     /// Runs `key.list` or `key.list_all`.
-    pub(super) fn keys_by_state(&self) -> Result<Value, ApiError> {
+    pub(super) fn keys_by_state(&self) -> Result<RunnerResponse, ApiError> {
         let wanted = self.arguments.text_or("match", "all")?;
+        let is_all = wanted.starts_with("all");
         let keys = self.readable_keys()?;
 
         let mut lists = Map::new();
+        if is_all {
+            lists.insert(LOCAL.into(), json!(self.local_names()));
+        }
         for (state, name, prefixes) in STATES {
-            if wanted == "all" || prefixes.iter().any(|prefix| wanted.starts_with(prefix)) {
+            if is_all || prefixes.iter().any(|prefix| wanted.starts_with(prefix)) {
                 let in_state = keys.iter().filter(|key| key.state == state);
                 lists.insert(name.into(), in_state.map(|key| key.minion.as_str()).collect());
             }
         }
 
+        let mut warnings = Vec::new();
         if lists.is_empty() {
             let advice = "specify accepted, unaccepted, rejected, denied or all";
-            return Err(self.arguments.wrong("match", advice));
+            warnings.push(self.arguments.wrong("match", advice).message);
         }
-        Ok(lists.into())
+        Ok(RunnerResponse { value: lists.into(), warnings, ..RunnerResponse::default() })
     }
 
     /// Runs `key.glob_match` or `key.finger`. States without a matching key are left out.
     pub(super) fn matching_keys(&self, read: Read) -> Result<Value, ApiError> {
-        if self.arguments.text_or("hash_type", "sha256")? != "sha256" {
-            return Err(self.arguments.wrong("hash_type", "specify sha256"));
-        }
-
+        self.check_hash_type()?;
         let mut globs = self.arguments.globs("match", Budget::small())?;
         let keys = self.readable_keys()?;
 
         let mut lists = Map::new();
+        if read == Read::Fingerprints {
+            // The private key is never hashed, so both files have the same fingerprint.
+            let mut local = Map::new();
+            for name in self.local_names() {
+                if globs.matches(&name)? {
+                    local.insert(name, self.local_fingerprint()?);
+                }
+            }
+            if !local.is_empty() {
+                lists.insert(LOCAL.into(), local.into());
+            }
+        }
+
         for (state, name, _) in STATES {
             let mut matching = Map::new();
             for key in keys.iter().filter(|key| key.state == state) {
@@ -152,6 +249,51 @@ impl Reading<'_> {
         Ok(lists.into())
     }
 
+    /// Runs `key.finger_master`.
+    pub(super) fn master_fingerprint(&self) -> Result<Value, ApiError> {
+        self.check_hash_type()?;
+        let fingerprint = self.local_fingerprint()?;
+        Ok(json!({ LOCAL: {"master.pub": fingerprint} }))
+    }
+
+    /// Runs `key.master_key_str`. Fails if the cluster has no key for stock minions.
+    pub(super) fn master_key(&self) -> Result<Value, ApiError> {
+        let Some(key) = self.tables.gateway_key()? else {
+            return Err(invalid(
+                "the cluster has no RSA key, which only stock minions need; create one with \
+                 `saltern gateway init`",
+            ));
+        };
+        let [_, name] = self.local_names();
+        Ok(json!({ LOCAL: { name: key.public.0 } }))
+    }
+
+    /// Returns the names that Salt would give the files of the master's private and public key.
+    fn local_names(&self) -> [String; 2] {
+        let id = self.tables.salt_master_id();
+        let stem = if self.tables.settings().salt_compatibility == 3006 {
+            "master"
+        } else {
+            id.strip_suffix("_master").unwrap_or(&id)
+        };
+        [format!("{stem}.pem"), format!("{stem}.pub")]
+    }
+
+    /// Returns the fingerprint of the gateway's key, which stock minions pin. Without that key,
+    /// returns the fingerprint of the CA, which native minions pin, or null if there is no CA.
+    fn local_fingerprint(&self) -> Result<Value, ApiError> {
+        let of_gateway = self.tables.gateway_key()?.map(|key| key.public.fingerprint());
+        let pinned = of_gateway.or_else(|| self.tables.ca().map(|ca| ca.public_key.fingerprint()));
+        Ok(pinned.map_or(Value::Null, |pinned| pinned.with_colons().into()))
+    }
+
+    fn check_hash_type(&self) -> Result<(), ApiError> {
+        if self.arguments.text_or("hash_type", "sha256")? != "sha256" {
+            return Err(self.arguments.wrong("hash_type", "specify sha256"));
+        }
+        Ok(())
+    }
+
     fn readable_keys(&self) -> Result<Vec<KeyRecord>, ApiError> {
         let mut keys = all(self.tables)?;
         keys.retain(|key| self.scope.contains(&key.minion));
@@ -164,7 +306,6 @@ mod tests {
     use super::*;
     use saltern_wire::LogicalTime;
     use saltern_wire::crypto::PublicKey;
-    use serde_json::json;
 
     fn key(minion: &str, byte: u8, state: KeyState) -> KeyRecord {
         KeyRecord {
@@ -228,6 +369,36 @@ mod tests {
             let error = accept(keywords, pinned).expect_err(message);
             assert!(error.contains(message), "{error}");
         }
+    }
+
+    #[test]
+    fn a_dictionary_selects_exact_ids_in_their_state() {
+        let keys = [
+            key("web-1", 1, KeyState::Pending),
+            key("web-2", 2, KeyState::Pending),
+            key("web-3", 3, KeyState::Accepted),
+        ];
+        let delete = |lists: Value| {
+            let arguments = Arguments::of("key.delete_dict", json!({"match": lists}));
+            select(&keys, KeyChange::Delete, &arguments, None)
+        };
+
+        let selected = delete(json!({"minions_pre": ["web-1", "web-3", "*"], "local": ["a.pem"]}));
+
+        assert_eq!(selected.unwrap(), [(keys[0].minion.clone(), keys[0].fingerprint())]);
+        assert!(delete(json!({"pending": ["web-1"]})).is_err());
+        assert!(delete(json!("*")).is_err());
+    }
+
+    #[test]
+    fn a_generated_key_has_a_safe_and_bounded_size() {
+        let with_bits = |bits: u32| generate(&Arguments::of("key.gen", json!({"keysize": bits})));
+
+        let small = with_bits(1024).unwrap();
+
+        assert!(small.value["priv"].as_str().unwrap().contains("PRIVATE KEY"));
+        assert!(small.warnings.concat().contains("the key has 2048 bits"));
+        assert!(with_bits(8192).is_err());
     }
 
     #[test]

@@ -14,12 +14,17 @@ use saltern_wire::runner::catalog::Read;
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Ordinal, Value};
 use serde_json::json;
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 /// The exit code if there is no mine data.
 const RETCODE_NO_MATCH: u8 = 2;
 
 /// The exit code if the target lists a minion that is not accepted.
 const RETCODE_MISSING: u8 = 3;
+
+/// The maximum number of minions whose mine values one call deletes, in one log entry.
+const CLEARED_MAX: u64 = 10_000;
 
 /// A result with one value for each minion.
 #[derive(Default)]
@@ -77,7 +82,7 @@ impl Reading<'_> {
         let mut up = Vec::new();
         let mut down = Vec::new();
         let mut unknown = Vec::new();
-        for minion in self.targeted_ids()? {
+        for minion in self.targeted_subset(read)? {
             let whereabouts = self.runners.presence.where_is(&minion);
             let is_up = whereabouts.presence == Presence::Connected;
             let version = whereabouts.version.filter(|_| is_up);
@@ -94,15 +99,17 @@ impl Reading<'_> {
             if is_up { up.push(minion) } else { down.push(minion) }
         }
 
-        let mut response = RunnerResponse::from(if read == Read::Up {
-            json!(up)
+        let mut response: RunnerResponse = if self.arguments.flag("show_ip", false)? {
+            self.addresses(&up)?
+        } else if read == Read::Up {
+            json!(up).into()
         } else if read == Read::Down {
-            json!(down)
+            json!(down).into()
         } else if read == Read::Status {
-            json!({"up": up, "down": down})
+            json!({"up": up, "down": down}).into()
         } else {
-            versions
-        });
+            versions.into()
+        };
         if !unknown.is_empty() {
             let coverage = self.runners.presence.coverage();
             response.warnings.push(format!(
@@ -111,6 +118,46 @@ impl Reading<'_> {
                 coverage.responsive,
                 coverage.all,
                 unknown.join(", ")
+            ));
+        }
+        Ok(response)
+    }
+
+    /// Returns the targeted minions, limited to those in the argument `subset` if it is given.
+    fn targeted_subset(&self, read: Read) -> Result<Vec<MinionId>, ApiError> {
+        let mut minions = self.targeted_ids()?;
+        let subset: BTreeSet<String> = self.arguments.items("subset")?.into_iter().collect();
+
+        // Salt ignores an empty subset when it lists the connected minions.
+        let is_given = self.arguments.value("subset").is_some();
+        if is_given && (read == Read::Down || !subset.is_empty()) {
+            minions.retain(|minion| subset.contains(minion.as_str()));
+        }
+        Ok(minions)
+    }
+
+    /// Returns a map from each of `minions` to an address from its grain `ipv4`. That is a loopback
+    /// address only if the minion has no other, and null if it has none.
+    fn addresses(&self, minions: &[MinionId]) -> Result<RunnerResponse, ApiError> {
+        let mut addresses = Map::new();
+        let mut ambiguous = 0_usize;
+        for minion in minions {
+            let grains = self.tables.grains(minion)?;
+            let listed = grains.get("ipv4").and_then(Value::as_array).into_iter().flatten();
+            let (loopback, others): (Vec<Ipv4Addr>, Vec<Ipv4Addr>) = listed
+                .filter_map(|address| address.as_str()?.parse::<Ipv4Addr>().ok())
+                .partition(Ipv4Addr::is_loopback);
+
+            ambiguous += usize::from(others.len() > 1);
+            let address = others.first().or(loopback.first()).map(ToString::to_string);
+            addresses.insert(minion.to_string(), json!(address));
+        }
+
+        let mut response = RunnerResponse::from(Value::from(addresses));
+        if ambiguous > 0 {
+            response.warnings.push(format!(
+                "{ambiguous} of the minions have several addresses, and may be connected from \
+                 another one than is shown; see them all with cache.grains"
             ));
         }
         Ok(response)
@@ -138,6 +185,50 @@ impl Reading<'_> {
             warnings: skipped.iter().map(MissingMinion::skipped_message).collect(),
             ..RunnerResponse::default()
         })
+    }
+
+    /// Returns the minions whose mine values the call deletes, or `None` if the call lacks `tgt` or
+    /// a required `clear_mine_func_flag`.
+    ///
+    /// Fails if the target is invalid, matches too many minions, or names a minion that the caller
+    /// may not read.
+    pub(super) fn minions_to_clear(&self) -> Result<Option<Vec<Ordinal>>, ApiError> {
+        if self.arguments.value("tgt").is_none() {
+            return Ok(None);
+        }
+
+        // As in Salt, this function deletes nothing unless it is told what to delete.
+        let needs_function = self.arguments.function() == "cache.clear_mine_func";
+        if needs_function && self.arguments.value("clear_mine_func_flag").is_none() {
+            return Ok(None);
+        }
+
+        // Skipping an unreadable minion would falsely tell the caller that its values are gone.
+        if let Some(minion) = self.named_out_of_scope()? {
+            return Err(self.out_of_scope(&format!("the mine of {minion}")));
+        }
+
+        let (ordinals, _) = self.targeted()?;
+        if ordinals.len() > CLEARED_MAX {
+            let advice = format!("target at most {CLEARED_MAX} minions in one call");
+            return Err(self.arguments.wrong("tgt", &advice));
+        }
+        Ok(Some(ordinals.iter().map(Ordinal).collect()))
+    }
+
+    /// Returns an id that the target spells out and that the caller may not read, if there is one.
+    /// The result does not reveal whether that minion exists.
+    fn named_out_of_scope(&self) -> Result<Option<MinionId>, ApiError> {
+        let target = self.arguments.target()?;
+        if target.kind == TargetKind::Glob && !target.expression.contains(['*', '?', '[']) {
+            let named = MinionId::new(target.expression.as_str()).ok();
+            return Ok(named.filter(|minion| !self.scope.contains(minion)));
+        }
+
+        let mut budget = Budget::full();
+        let matcher = target.matcher(&self.tables.nodegroups(), &mut budget).map_err(invalid)?;
+        let listed = matcher.unmatched(|minion| self.scope.contains(minion), &mut budget);
+        Ok(listed.map_err(invalid)?.into_iter().next())
     }
 
     /// Runs `cache.grains`.
@@ -168,7 +259,9 @@ impl Reading<'_> {
         let mut budget = Budget::full();
         let target = Target::new(TargetKind::Compound, self.arguments.text_or("expr", "")?);
         let matcher = target.matcher(&self.tables.nodegroups(), &mut budget).map_err(invalid)?;
-        let minion = MinionId::new(self.arguments.text_or("minion_id", "")?)?;
+        let Ok(minion) = MinionId::new(self.arguments.text_or("minion_id", "")?) else {
+            return Ok(json!({"res": false}));
+        };
 
         let is_known = self.scope.contains(&minion) && self.tables.ordinal_of(&minion).is_some();
         let is_match = is_known

@@ -13,6 +13,7 @@
 //! it in the log first (`kinds/runner.rs`).
 
 mod arguments;
+mod caches;
 mod cloud;
 mod cluster;
 mod files;
@@ -20,8 +21,12 @@ mod http;
 mod jobs;
 mod keys;
 mod minions;
+mod modules;
 mod orchestrate;
 mod outside;
+mod pillar;
+mod pillar_files;
+mod probes;
 mod python;
 
 pub(crate) use cloud::MapFileCall;
@@ -49,9 +54,9 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::io::Io;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::runner::catalog::{Callee, RUNNERS, Read, Runner, Work, classify};
-use saltern_wire::{MinionId, Value};
-use serde_json::json;
+use saltern_wire::{MinionId, Ordinal, Value};
 use std::sync::{Arc, OnceLock, Weak};
+use tokio::sync::Semaphore;
 
 /// The maximum total size of the minions' data in one result, in bytes. The result is held in
 /// memory twice.
@@ -68,6 +73,9 @@ struct Inner {
     io: Io,
     /// The threads on which reads run, which callers share fairly.
     readers: FairWorkers,
+    /// The semaphore that lets one `key.gen` run at a time. Generating a key takes seconds, and
+    /// must not occupy the threads that other read-only calls need.
+    key_generation: Arc<Semaphore>,
     slots: outside::Slots,
     services: OnceLock<Services>,
     /// The sources of files. The simulation has none.
@@ -151,6 +159,7 @@ impl Runners {
     pub fn new(replica: Arc<dyn Replica>, presence: Presence, io: Io) -> Self {
         Self(Arc::new(Inner {
             readers: FairWorkers::new(replica.blocking_runtime()),
+            key_generation: Arc::new(Semaphore::new(1)),
             replica,
             presence,
             io,
@@ -208,9 +217,27 @@ impl Runners {
                 self.with_tables(caller, arguments, move |reading| reading.run(read)).await
             }
             Work::ListFiles(list) => {
-                Ok(files::list(self.0.followers()?, list, &arguments, caller).await?.into())
+                let tables = self.0.replica.tables();
+                Ok(files::list(self.0.followers()?, tables, list, &arguments, caller).await?.into())
             }
-            Work::ShowPillar | Work::ShowPillars if caller.grant.role != Role::Admin => {
+            Work::GenerateKey => {
+                // The thread keeps the permit, even if the caller stops waiting.
+                let permit = Arc::clone(&self.0.key_generation).acquire_owned().await;
+                let generate = move || {
+                    let _permit = permit;
+                    keys::generate(&arguments)
+                };
+                self.0.readers.run(&caller.actor.name, generate).await?
+            }
+            Work::ListModules => modules::list(self, &arguments, caller).await,
+            Work::ReadPillarFiles(function) => {
+                let followers = self.0.followers()?;
+                let tables = self.0.replica.tables();
+                Ok(pillar_files::run(followers, tables, function, &arguments, caller).await?.into())
+            }
+            Work::ShowPillar | Work::ShowPillars | Work::ShowTop
+                if caller.grant.role != Role::Admin =>
+            {
                 let message = format!(
                     "{} needs the role admin, which no rule or template has; read the pillar in a \
                      job on its minion instead",
@@ -223,11 +250,11 @@ impl Runners {
                 Ok(minions::pillars(&self.0.services()?.pillar, &minions).await?.into())
             }
             Work::ShowPillar => {
-                let minion = MinionId::new(arguments.text_or("minion", "")?)?;
-                let environment = arguments.parsed("pillarenv")?;
-                Ok(self.0.services()?.pillar.view(&minion, environment, None).await?.value.into())
+                Ok(pillar::show(&self.0.services()?.pillar, &arguments).await?.into())
             }
+            Work::ShowTop => Ok(pillar::top(&self.0.services()?.pillar, &arguments).await?.into()),
             Work::Keys(_)
+            | Work::ClearMine
             | Work::SendEvent
             | Work::UpdateFiles
             | Work::Http
@@ -263,18 +290,60 @@ impl Runners {
     /// Runs a function that only reads, and returns its value. `name` is the caller's name in
     /// messages.
     ///
-    /// Fails if the function reports an error, because only the value is passed on.
+    /// Fails if the function reports an error, because only the value is passed on. Also fails if
+    /// the value must not be stored, because the caller may store it.
     async fn read_value(
         &self,
         call: &RunnerCall,
         name: &str,
         grant: Grant,
     ) -> Result<Value, ApiError> {
-        let response = self.read(call, Caller::internal(name, grant)).await?;
+        let response = self.read_storable(call, name, grant).await?;
         if !response.errors.is_empty() {
             return Err(invalid(response.errors.join("; ")));
         }
         Ok(response.value)
+    }
+
+    /// Runs a function that only reads, for a caller that may store the result. `name` is the
+    /// caller's name in messages.
+    ///
+    /// Fails like [`Self::read`], and if the result must not be stored.
+    async fn read_storable(
+        &self,
+        call: &RunnerCall,
+        name: &str,
+        grant: Grant,
+    ) -> Result<RunnerResponse, ApiError> {
+        if let Some(runner) = Runner::find(&call.function)
+            && runner.work.only_reads()
+            && !runner.work.is_for_templates()
+        {
+            return Err(invalid(format!(
+                "{name} cannot call {}, whose result must not be stored; call it with `salt-run` \
+                 or through the API",
+                runner.name
+            )));
+        }
+
+        self.read(call, Caller::internal(name, grant)).await
+    }
+
+    /// Returns the minions whose mine values `call` deletes for `source`, or `None` if it does not
+    /// say what to delete. A pattern selects only minions that the caller may read.
+    ///
+    /// Fails if the target is invalid, matches too many minions, or names one that the caller may
+    /// not read.
+    pub(crate) async fn minions_to_clear(
+        &self,
+        call: &RunnerCall,
+        source: &CallSource<'_>,
+    ) -> Result<Option<Vec<Ordinal>>, ApiError> {
+        let Callee::Builtin(runner, bound) = classify(call).map_err(invalid)? else {
+            return Ok(None);
+        };
+        let caller = Caller::internal(&source.name, source.grant.clone());
+        self.with_tables(caller, Arguments::new(runner, bound), |all| all.minions_to_clear()).await
     }
 
     /// Returns whether this master's configuration lets it run Python runners and returners.
@@ -298,7 +367,8 @@ impl Runners {
 }
 
 /// Returns the change that `call`, which names no map file, makes to the replicated state. It never
-/// blocks. A call that accepts keys accepts only `pinned_key`, if that is given.
+/// blocks. A call that accepts keys accepts only `pinned_key`, if that is given. A call that clears
+/// the mine gets its minions afterwards, because they depend on the caller.
 ///
 /// Fails if the function is refused or its arguments are wrong.
 pub fn plan_call(
@@ -319,6 +389,11 @@ pub fn plan_call(
             let keys = keys::select(&keys::all(tables)?, change, &arguments, pinned_key)?;
             Ok(RunnerWork::Keys { change, keys })
         }
+        Work::ClearMine => {
+            arguments.target()?;
+            let function = arguments.text("clear_mine_func_flag")?;
+            Ok(RunnerWork::ClearMine { minions: None, function })
+        }
         Work::SendEvent => {
             let tag = arguments.text_or("tag", "")?;
             check_custom_tag(&tag).map_err(invalid)?;
@@ -328,9 +403,17 @@ pub fn plan_call(
         }
         // Wrong arguments are refused now, not after the call has been claimed.
         Work::Http | Work::Sleep => OutsideCall::of(call).map(|_| RunnerWork::Start),
-        Work::Read(_) | Work::ListFiles(_) | Work::ShowPillar | Work::ShowPillars => {
-            Ok(RunnerWork::Read)
-        }
+        Work::Read(_)
+        | Work::ListFiles(_)
+        | Work::ListModules
+        | Work::ShowPillar
+        | Work::ShowPillars
+        | Work::ShowTop => Ok(RunnerWork::Read),
+        Work::ReadPillarFiles(_) | Work::GenerateKey => Err(invalid(format!(
+            "{} cannot be an action or a step, or run asynchronously, because its result would be \
+             stored; call it with `salt-run` or through the API, and wait for the result",
+            runner.name
+        ))),
         Work::UpdateFiles => Ok(RunnerWork::UpdateFiles),
         Work::Orchestrate(_) => {
             let start = OrchestrateCall::parse(call)?.into_start(tables);
@@ -369,28 +452,23 @@ impl Reading<'_> {
             Read::RunnerDocumentation => documentation(|runner| !runner.is_wheel()).into(),
             Read::WheelDocumentation => documentation(Runner::is_wheel).into(),
             Read::Rules => self.rules()?.into(),
-            Read::Environments => files::environments(self.tables).into(),
+            Read::Environments => files::environments(self.tables, self.arguments)?.into(),
             Read::ActiveJobs => self.active_jobs()?,
             Read::Jobs => self.jobs()?,
+            Read::NewestJobs => self.newest_jobs()?,
             Read::LastJob => self.last_job()?,
             Read::JobSuccess => self.job_success(self.jid()?)?.into(),
             Read::Job | Read::JobByJid | Read::Returns => self.job(self.jid()?, read)?,
             Read::Keys | Read::Fingerprints => self.matching_keys(read)?.into(),
-            Read::KeysByState => self.keys_by_state()?.into(),
-            Read::Sync => self.nothing_to_sync(json!([]))?.into(),
-            Read::SyncAll => {
-                self.nothing_to_sync(json!({"modules": [], "runners": [], "utils": []}))?.into()
-            }
+            Read::KeysByState => self.keys_by_state()?,
+            Read::MasterFingerprint => self.master_fingerprint()?.into(),
+            Read::MasterKey => self.master_key()?.into(),
+            Read::Clear(cache) => self.clear(cache)?.into(),
             Read::Arguments => self.arguments.all().into(),
+            Read::Error => probes::error(self.arguments)?,
+            Read::Metasyntactic => probes::metasyntactic(self.arguments)?.into(),
+            Read::Print => Value::from("bar").into(),
         })
-    }
-
-    /// Returns `unchanged`. Fails unless `saltenv` is the environment that modules come from.
-    fn nothing_to_sync(&self, unchanged: Value) -> Result<Value, ApiError> {
-        if self.arguments.text_or("saltenv", "base")? != "base" {
-            return Err(self.arguments.wrong("saltenv", "masters load modules only from base"));
-        }
-        Ok(unchanged)
     }
 
     /// Returns the error for a caller whose targets do not include the minions of `subject`.

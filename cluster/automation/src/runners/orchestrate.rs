@@ -17,7 +17,7 @@ use saltern_wire::{Map, Value};
 use serde_json::json;
 
 /// The arguments of `state.orchestrate_single` that are not passed on to the state.
-const OWN_ARGUMENTS: [&str; 4] = ["fun", "test", "queue", "pillar"];
+const OWN_ARGUMENTS: [&str; 3] = ["fun", "test", "pillar"];
 
 /// A validated call of one of the `state.orchestrate*` runners.
 #[derive(Debug)]
@@ -56,19 +56,6 @@ impl OrchestrateCall {
         };
 
         let arguments = Arguments::new(runner, bound.clone());
-        for (name, advice) in [
-            ("pillar_enc", "pass the pillar in plain text, and keep secrets in `saltern secret`"),
-            ("orchestration_jid", "remove it, because the cluster assigns the id"),
-        ] {
-            if bound.contains_key(name) {
-                return Err(arguments.wrong(name, advice));
-            }
-        }
-        if arguments.flag("queue", false)? {
-            let advice = "remove it, because orchestrations never wait for each other";
-            return Err(arguments.wrong("queue", advice));
-        }
-
         let (name, source) = match form {
             Form::Sls => sls_source(&arguments)?,
             Form::Single => single_source(&arguments, &bound)?,

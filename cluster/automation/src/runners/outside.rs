@@ -8,6 +8,7 @@ use super::{Runners, files, invalid, python};
 use saltern_api_types::ApiError;
 use saltern_model::access::Grant;
 use saltern_model::automation::runner::StartedRunner;
+use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_render::reactions::PYTHON_REACTION;
 use saltern_system::lock::Mutex;
 use saltern_wire::runner::RunnerCall;
@@ -197,12 +198,12 @@ impl Runners {
         &self,
         call: &RunnerCall,
         grant: &Grant,
-    ) -> Result<Value, ApiError> {
+    ) -> Result<RunnerResponse, ApiError> {
         if Runner::find(&call.function).is_some_and(|runner| runner.work == Work::UpdateFiles) {
             let updated = files::update(self.0.followers()?, self.0.replica.tables()).await;
-            return updated.map_err(invalid);
+            return updated.map(RunnerResponse::from).map_err(invalid);
         }
-        self.read_value(call, "the automation", grant.clone()).await
+        self.read_storable(call, "the automation", grant.clone()).await
     }
 }
 

@@ -29,7 +29,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The directories of the tree from which Python on a master loads modules.
-const MODULE_DIRS: [&str; 4] = ["_runners/", "_returners/", "_modules/", "_utils/"];
+pub(super) const MODULE_DIRS: [&str; 4] = ["_runners/", "_returners/", "_modules/", "_utils/"];
 
 /// The master, as one Python runner sees it.
 struct Master {

@@ -6,6 +6,7 @@ use saltern_consensus::handle::ProposeError;
 use saltern_consensus::replica::Replica;
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, Value};
@@ -66,7 +67,7 @@ impl Scene {
     }
 
     fn returned(&self, value: Value) -> ActionOutcome {
-        ActionOutcome::Returned { jid: self.jid, value: value.into() }
+        ActionOutcome::Returned { jid: self.jid, value: value.into(), status: None }
     }
 }
 
@@ -160,6 +161,21 @@ async fn a_function_that_reads_needs_no_claim() {
 
     assert_eq!(scene.outcome(), scene.returned(json!(["web-1", "web-2"])));
     assert_eq!(scene.world.replica.proposed_commands().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recorded_read_keeps_its_exit_code_and_its_messages() {
+    let empty = Scene::new("mine.get", &["web-1,web-9", "net", "list"].map(String::from), 0);
+    let error = Scene::new("error.error", &["ValueError", "boom"].map(String::from), 0);
+
+    let _leaders = [empty.lead(), error.lead()];
+    pass(2).await;
+
+    assert_eq!(empty.outcome().read_failure(), None, "as in Salt, no data is no failure");
+    let response = RunnerResponse::from_outcome(empty.outcome());
+    assert_eq!((response.retcode, &response.value), (2, &json!({})));
+    assert!(response.warnings.concat().contains("web-9"), "{response:?}");
+    assert_failed(&error.outcome(), "ValueError: boom");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 
 use crate::keys::MasterKeys;
 use crate::sources::{RemoteOptions, SourcesConfig};
+use saltern_repository::remote::{CredentialStore, WrittenRemotes};
 use saltern_wire::limits::REPOSITORY_BYTES_MAX;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ const UPDATE_INTERVAL_SECONDS: u64 = 60;
 /// Fails with a message for the operator if a remote is invalid or keys contradict each other.
 pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
     // The global `gitfs_*` keys are the defaults for each remote in `gitfs_remotes`.
-    let defaults = RemoteOptions {
+    let file_defaults = RemoteOptions {
         base: keys.gitfs_base,
         root: keys.gitfs_root,
         mountpoint: keys.gitfs_mountpoint,
@@ -44,16 +45,17 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
         proxy: keys.git_pillar_proxy,
         ..RemoteOptions::default()
     };
-    let pillar_branch = keys.git_pillar_branch.filter(|branch| !branch.is_empty());
     let interval_seconds = keys.gitfs_update_interval.unwrap_or(UPDATE_INTERVAL_SECONDS);
 
-    let file_remotes =
-        keys.gitfs_remotes.into_iter().flatten().map(|entry| entry.for_files(defaults.clone()));
-    let pillar_remotes = keys
-        .git_pillar
-        .into_iter()
-        .flatten()
-        .map(|entry| entry.for_pillar(pillar_defaults.clone(), pillar_branch.as_deref()));
+    let written = WrittenRemotes {
+        files: keys.gitfs_remotes.unwrap_or_default(),
+        file_defaults,
+        pillar: keys.git_pillar.unwrap_or_default(),
+        pillar_defaults,
+        pillar_branch: keys.git_pillar_branch,
+    };
+    let remotes = written.resolve(CredentialStore::Secrets).map_err(|error| error.to_string())?;
+
     let config = SourcesConfig {
         fileserver_backend: keys.fileserver_backend.unwrap_or_default(),
         file_roots: keys.file_roots.unwrap_or_default(),
@@ -67,8 +69,8 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
             .repository_mib
             .map_or(REPOSITORY_BYTES_MAX, |mib| u64::from(mib.get()) << 20),
         sls_check_ignore: keys.sls_check_ignore.unwrap_or_default(),
-        gitfs_remotes: file_remotes.collect::<Result<_, _>>()?,
-        git_pillar: pillar_remotes.collect::<Result<_, _>>()?,
+        gitfs_remotes: remotes.files,
+        git_pillar: remotes.pillar,
         update_interval: Duration::from_secs(interval_seconds),
         pillar_update_interval: Duration::from_secs(
             keys.git_pillar_update_interval.unwrap_or(interval_seconds),

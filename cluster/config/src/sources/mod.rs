@@ -1,36 +1,19 @@
 //! The settings for the directories and git remotes from which a master publishes state files and
 //! pillar. They use Salt's key names.
 
-mod refs;
-mod remote;
-mod written;
-
-pub use refs::{RefMapping, Refs};
-pub use remote::{
-    Location, Locations, RefType, Remote, RemoteEntry, RemoteOptions, upload_pack_option,
+pub use saltern_repository::remote::{
+    Backend, Location, Locations, RefMapping, RefType, Refs, Remote, RemoteEntry, RemoteOptions,
 };
 
 use saltern_model::environment::SOURCES_MAX;
 use saltern_repository::boundary::LinkPolicy;
 use saltern_wire::files::{Environment, SourceKind, TreeKind};
-use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// The directories of each environment, as in `file_roots` or `pillar_roots`.
 pub type Roots = BTreeMap<Environment, Vec<PathBuf>>;
-
-/// An item of `fileserver_backend`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Backend {
-    /// The directories in `file_roots`.
-    Roots,
-    /// The repositories in `gitfs_remotes`.
-    #[serde(alias = "git")]
-    Gitfs,
-}
 
 /// The settings for the directories and git remotes from which a master publishes files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -139,10 +122,7 @@ impl SourcesConfig {
         ];
 
         for (backend, name, key, is_unused) in backends {
-            if !is_unused
-                && !self.fileserver_backend.is_empty()
-                && !self.fileserver_backend.contains(&backend)
-            {
+            if !is_unused && !backend.is_enabled_by(&self.fileserver_backend) {
                 return Err(SourcesError::BackendDisabled { key, name });
             }
         }
@@ -237,7 +217,7 @@ impl SourcesConfig {
     /// upload rank before those from the configuration.
     pub fn rank(&self, tree: TreeKind, kind: SourceKind, index: usize) -> u32 {
         let remotes_first =
-            tree == TreeKind::Files && self.fileserver_backend.first() == Some(&Backend::Gitfs);
+            tree == TreeKind::Files && Backend::are_remotes_first(&self.fileserver_backend);
         let group = match kind {
             SourceKind::Directory => 0,
             SourceKind::Push => 1,

@@ -16,11 +16,10 @@ use saltern_model::freeze::NAMED_MAX;
 use saltern_store::Tables;
 use saltern_system::lock::Mutex;
 use saltern_wire::freeze::{Blocks, FreezeOwner, MinionFreezes};
-use saltern_wire::function::Invocation;
-use saltern_wire::plan::{HASH_KEY, NOT_IN_PLAN, PlanId, STARTUP_KEYWORD, StartupStates};
+use saltern_wire::plan::{HASH_KEY, NOT_IN_PLAN, PlanId, StartupStates};
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::{LogIndex, Map, Ordinal, RequestId};
+use saltern_wire::{LogIndex, Ordinal, RequestId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -255,26 +254,16 @@ impl StartupJobs {
 
 /// Describes the state job for `startup`, targeted at the calling minion only.
 fn startup_job(caller: &Caller<'_>, startup: StartupStates) -> Result<JobSpec, CallError> {
-    let (function, names) = match startup {
-        StartupStates::Highstate => ("state.highstate", None),
-        StartupStates::Sls(names) => ("state.sls", Some(names)),
-        StartupStates::Top(file) => ("state.top", Some(file)),
-    };
-    if names.as_ref().is_some_and(|names| names.len() > NAMES_BYTES_MAX) {
+    if let StartupStates::Sls(names) | StartupStates::Top(names) = &startup
+        && names.len() > NAMES_BYTES_MAX
+    {
         return Err(CallError::Invalid(format!(
             "sls_list or top_file in the minion's configuration exceeds the limit of \
              {NAMES_BYTES_MAX} bytes; list the states in the top file instead"
         )));
     }
 
-    let call = Invocation {
-        function: function.into(),
-        arguments: names.into_iter().map(Into::into).collect(),
-        keywords: Map::from_iter([
-            ("queue".into(), true.into()),
-            (STARTUP_KEYWORD.into(), true.into()),
-        ]),
-    };
+    let call = startup.into_call();
     let minions = [caller.ordinal.0].into_iter().collect();
     let spec = JobSpec::on_listed_minions(call, minions, std::slice::from_ref(caller.minion));
     Ok(spec.with_ttl_ms(STARTUP_TTL_MS))

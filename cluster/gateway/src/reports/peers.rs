@@ -6,6 +6,7 @@
 use super::{Sender, Texts, hash, invalid, target, unexpected_response};
 use crate::context::RETRY_PAUSE;
 use saltern_delivery::inbox::unreadable_table_error;
+use saltern_sls::SALT_WORDS;
 use saltern_wire::decoder::counted_bytes;
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::JOB_BYTES_MAX;
@@ -176,6 +177,6 @@ impl RemoteCall {
                 self.fun
             )));
         }
-        parse_call(self.fun, self.arg, is_runner).map_err(invalid)
+        parse_call(SALT_WORDS, self.fun, self.arg, is_runner).map_err(invalid)
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn adapt(mut call: Invocation) -> Invocation {
 }
 
 /// Turns positional arguments into keywords, from the first one that is optional or that Salt could
-/// misread. Salt has some optional parameters in another order.
+/// misread. The order of optional parameters differs between Salt's releases and providers.
 ///
 /// Changes nothing if an argument has no name. Fails if an argument is passed twice.
 fn pass_by_name(call: &mut Invocation, entry: &Entry) -> Result<(), String> {

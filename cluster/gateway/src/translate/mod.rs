@@ -33,7 +33,7 @@ use saltern_wire::state_run::{
 };
 use saltern_wire::{JobId, Map, MinionId, Value};
 
-/// The functions without a row in the catalog with which Salt applies states.
+/// The functions without the flag `ReturnsStates` with which Salt applies states.
 const OTHER_STATE_RUNS: [&str; 3] = ["state.low", "state.orchestrate", "state.pkg"];
 
 /// The way in which a job is carried out for one stock minion.

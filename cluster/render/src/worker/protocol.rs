@@ -34,6 +34,8 @@ pub(crate) enum WorkerTask {
     Render { subject: TaskInputs, environment: Option<String>, key: Option<String> },
     /// Finds the locations where a grain, which a minion can forge, decides who gets pillar data.
     Exposed(TaskInputs),
+    /// Renders and merges the pillar's top files, with `environment` as `pillarenv`.
+    Top { subject: TaskInputs, environment: Option<String> },
     /// Renders reaction files for events.
     React(ReactionTask),
     /// Evaluates the conditions of a rule with phases.
@@ -71,7 +73,7 @@ pub(crate) struct TaskInputs {
 /// The result of a worker's task. Each kind of task fills only its own fields.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct TaskOutput {
-    /// The rendered pillar, packed into JSON.
+    /// The rendered pillar, packed into JSON, or the merged top files.
     pub data: Value,
     /// The estimated memory use of the pillar and its origins, in bytes.
     pub weight: usize,

@@ -76,6 +76,14 @@ impl Templates {
                     .collect();
                 Ok(TaskOutput { exposed, ..TaskOutput::default() })
             }
+            WorkerTask::Top { subject, environment } => {
+                let (renderer, proxy) = self.renderer(subject);
+                let mut data = saltern_sls::top::show_pillar(&renderer, environment.as_deref())
+                    .map_err(|error| RenderError::of_template(&error, &proxy.secrets))?;
+                proxy.secrets.mask_json(&mut data);
+                weigh(std::iter::once(&data)).map_err(RenderError::public_error)?;
+                Ok(TaskOutput { data, ..TaskOutput::default() })
+            }
             WorkerTask::React(task) => {
                 Ok(TaskOutput { reactions: self.reactions.render(&task), ..TaskOutput::default() })
             }

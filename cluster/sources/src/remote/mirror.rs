@@ -6,16 +6,17 @@
 use super::submodule::{self, Access, DEPTH_MAX, Origin, SUBMODULES_MAX};
 use crate::publish::{Sources, blocking, invalid, repository_error_to_api};
 use crate::spool::SpaceAllowance;
-use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_config::sources::{RefMapping, Refs, Remote, upload_pack_option};
+use saltern_config::sources::{RefMapping, Refs, Remote};
 use saltern_consensus::pki::{Credentials, secrets};
 use saltern_repository::layer::{self, ImportOptions, Imported};
+use saltern_repository::remote::CredentialStore;
+use saltern_repository::remote::contact::{self, LIST_TIMEOUT, Login, OUTPUT_BYTES_MAX, Peer};
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, read_commit};
-use saltern_wire::files::{ObjectId, ObjectKind, TreeKind};
+use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Seek, Write};
+use std::io::Seek;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -25,8 +26,7 @@ use tempfile::NamedTempFile;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 
-/// The timeout for git commands that only read refs.
-const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for fetching a ref of the remote itself.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The timeout for fetching one submodule. It is short, because any author of the repository can
@@ -43,22 +43,9 @@ const KEPT_PATHS_MAX: usize = 1000;
 /// The interval between checks of the free disk space while git runs.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The maximum size of git's output, in bytes. This limits the list of refs.
-const OUTPUT_BYTES_MAX: u64 = 16 << 20;
-
 /// The number of fetches after which the local copy of a git remote is deleted and created again.
 /// Nothing else removes its old objects.
 const FETCHES_MAX: u32 = 100;
-
-/// The ssh command that git uses. It never prompts, never trusts an unknown host, and offers only
-/// the configured key.
-const SSH: &str = "ssh -o BatchMode=yes -o StrictHostKeyChecking=yes -o IdentitiesOnly=yes -o \
-                   ConnectTimeout=20 -o ServerAliveInterval=20 -o \
-                   \"UserKnownHostsFile=${KNOWN_HOSTS:-none}\" -o \
-                   \"IdentityFile=${IDENTITY:-none}\"";
-
-const PROXY_VARIABLES: [&str; 5] =
-    ["http_proxy", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY"];
 
 /// A local, shallow git repository that caches one remote.
 pub(super) struct Mirror {
@@ -95,26 +82,6 @@ pub(super) struct FetchedLayer {
     pub(super) notes: Vec<String>,
     /// The reason why the layer lacks the current content of a submodule, if it does.
     pub(super) problem: Option<ApiError>,
-}
-
-/// The server that a git command contacts.
-#[derive(Clone, Copy)]
-struct Peer<'a> {
-    /// The transports that git may use, separated by colons.
-    protocols: &'a str,
-    /// Whether the remote's TLS options apply to the server.
-    is_own_server: bool,
-    /// Whether the server gets the remote's password or key.
-    sends_credentials: bool,
-}
-
-impl Peer<'_> {
-    /// The remote itself.
-    const REMOTE: Peer<'static> =
-        Peer { protocols: "file:git:http:https:ssh", is_own_server: true, sends_credentials: true };
-    /// No server, for a command that only reads the mirror.
-    const NONE: Peer<'static> =
-        Peer { protocols: "", is_own_server: false, sends_credentials: false };
 }
 
 /// A git process that leads its own process group. Dropping it kills the whole group, including
@@ -156,8 +123,7 @@ impl Mirror {
         self.failed_submodules.clear();
         self.timed_out.clear();
         self.recreate_if_needed().await?;
-        let url = &self.remote.url;
-        let arguments = ["ls-remote", "--heads", "--tags", upload_pack_option(url), "--", url];
+        let arguments = contact::list_arguments(&self.remote.url);
         Ok(Refs::parse(&self.run_git(sources, &arguments, Peer::REMOTE, LIST_TIMEOUT).await?))
     }
 
@@ -349,14 +315,11 @@ impl Mirror {
         peer: Peer<'_>,
         timeout: Duration,
     ) -> Result<ObjectId, ApiError> {
-        // The local ref is named after a hash, because `a` and `a/b` could not both be refs. The
-        // `+` also accepts a rewritten history.
-        let hash = ObjectId::of(ObjectKind::Blob, reference.as_bytes()).map_err(invalid)?;
-        let local = format!("refs/fetched/{hash}");
+        // The `+` also accepts a rewritten history.
+        let local = contact::local_ref(reference).map_err(invalid)?;
         let refspec = format!("+{reference}:{local}");
-        let options =
-            ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--no-recurse-submodules"];
-        let arguments = [&options[..], &[upload_pack_option(url), "--", url, &refspec]].concat();
+        let mut arguments = contact::fetch_arguments(url);
+        arguments.push(&refspec);
         self.fetches += 1;
         let fetched = self.run_git(sources, &arguments, peer, timeout).await;
 
@@ -438,19 +401,11 @@ impl Mirror {
         peer: Peer<'_>,
         timeout: Duration,
     ) -> Result<String, ApiError> {
-        let mut command = Command::from(self.repository.command(arguments));
+        let mut command = self.repository.command(arguments);
         let _credential_files = self.authenticate(sources, peer, &mut command)?;
 
-        // Pass the proxy settings on, and restrict the protocols. Abort an HTTP transfer that stays
-        // below 1 byte per second for 120 s. Git gets its own process group, so that its children
-        // can be killed with it.
-        command
-            .envs(PROXY_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
-        if let Some(proxy) = &self.remote.options.proxy {
-            command.envs([("http_proxy", proxy), ("https_proxy", proxy)]);
-        }
-        command.envs([("GIT_ALLOW_PROTOCOL", peer.protocols), ("GIT_SSH_COMMAND", SSH)]);
-        command.envs([("GIT_HTTP_LOW_SPEED_LIMIT", "1"), ("GIT_HTTP_LOW_SPEED_TIME", "120")]);
+        // Git gets its own process group, so that its children can be killed with it.
+        let mut command = Command::from(command);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
 
         // The mirror stays tainted if git is killed, which includes cancelling this future.
@@ -489,15 +444,14 @@ impl Mirror {
         }
     }
 
-    /// Passes the remote's credentials to git through environment variables and private files.
-    /// Arguments are never used, because every user of the machine can read them.
+    /// Sets the environment with which `command` contacts `peer`, with the remote's secrets.
     ///
-    /// Returns the temporary files, which the caller must keep until git has exited.
+    /// Returns temporary files, which the caller must keep until git has exited.
     fn authenticate(
         &self,
         sources: &Sources,
         peer: Peer<'_>,
-        command: &mut Command,
+        command: &mut std::process::Command,
     ) -> Result<Vec<NamedTempFile>, ApiError> {
         let options = &self.remote.options;
         let secret = |name: &String| {
@@ -505,51 +459,20 @@ impl Mirror {
                 .map_err(invalid)
         };
 
-        if let Some(name) = options.password_secret.as_ref().filter(|_| peer.sends_credentials) {
-            let pair = format!(
-                "{}:{}",
-                options.user.as_deref().unwrap_or("git"),
-                secret(name)?.trim_end_matches('\n')
-            );
-            let header = format!("Authorization: Basic {}", BASE64_STANDARD.encode(pair));
-
-            // Pass two Git settings through the environment: the header, and a ban on redirects.
-            // After a redirect, git would send the header to the new host.
-            command.envs([
-                ("GIT_CONFIG_KEY_0", "http.followRedirects"),
-                ("GIT_CONFIG_VALUE_0", "false"),
-            ]);
-            command.envs([
-                ("GIT_CONFIG_KEY_1", "http.extraHeader"),
-                ("GIT_CONFIG_VALUE_1", &header),
-                ("GIT_CONFIG_COUNT", "2"),
-            ]);
-        }
-
-        // Another server's certificate is always verified, with the system's CA certificates.
-        if peer.is_own_server {
-            command.envs(options.ca_file.as_ref().map(|file| ("GIT_SSL_CAINFO", file)));
-            command.envs((options.ssl_verify == Some(false)).then_some(("GIT_SSL_NO_VERIFY", "1")));
-        }
-
-        // ssh reads the private key and the known hosts from files.
+        let password = options.password_secret.as_ref().filter(|_| peer.sends_credentials);
+        let password = password.map(secret).transpose()?;
         let key = options.privkey_secret.as_ref().filter(|_| peer.sends_credentials);
         let key = key.map(secret).transpose()?;
-        let mut files = Vec::new();
-        for (variable, content) in
-            [("IDENTITY", key.as_deref()), ("KNOWN_HOSTS", options.known_hosts.as_ref())]
-        {
-            let Some(content) = content else { continue };
-            // The file goes into the mirror's directory. No symbolic link may reach that directory,
-            // and the next master process wipes it.
-            let mut file =
-                NamedTempFile::new_in(self.repository.path()).map_err(repository_error_to_api)?;
-            writeln!(file, "{}", content.trim_end()).map_err(repository_error_to_api)?;
-            command.env(variable, file.path());
-            files.push(file);
-        }
+        let login = Login {
+            password: password.as_deref().map(String::as_str),
+            key: key.as_deref().map(String::as_str),
+            store: CredentialStore::Secrets,
+        };
 
-        Ok(files)
+        // The files go into the mirror's directory. No symbolic link may reach that directory, and
+        // the next master process wipes it.
+        contact::prepare(command, &self.remote, peer, &login, self.repository.path())
+            .map_err(repository_error_to_api)
     }
 }
 
@@ -575,56 +498,7 @@ async fn read_pipe(pipe: Option<impl AsyncRead + Unpin>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Builds an error message from the first lines of git's standard error, followed by advice on how
-/// to fix the problem.
+/// Returns the message for git's standard error, with advice for the operator of a master.
 fn git_error_message(errors: &str) -> String {
-    let remedies = [
-        (
-            "the URL of the proxy is invalid",
-            "correct the remote's proxy option or the master's https_proxy variable",
-        ),
-        (
-            "Host key verification failed",
-            "add the output of `ssh-keyscan HOST` to the remote's known_hosts option",
-        ),
-        (
-            "Permission denied (",
-            "the remote requires an authorised SSH key: store one with `saltern secret set`, and \
-             name that secret in the remote's privkey_secret option",
-        ),
-        (
-            "could not read Username",
-            "the remote requires a password: check its user and password_secret options, and for \
-             a submodule also its submodule_urls",
-        ),
-    ];
-
-    // Git quotes a malformed proxy URL with its password, and minions get this message.
-    let errors = if errors.contains("proxy URL") || errors.contains("proxy syntax") {
-        "the URL of the proxy is invalid"
-    } else {
-        errors
-    };
-
-    let known = remedies.into_iter().find(|(symptom, _)| errors.contains(symptom));
-    let first_lines: Vec<_> =
-        errors.lines().map(str::trim).take_while(|line| !line.is_empty()).take(3).collect();
-    let remedy = known.map_or("check the remote's URL and the network", |(_, remedy)| remedy);
-    format!("git failed ({:.300}); {remedy}", first_lines.join(" ").replace(char::is_control, " "))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_password_of_a_malformed_proxy_url_is_not_repeated() {
-        let errors = "fatal: Invalid proxy URL 'http://ada:hun/ter2@proxy': only SOCKS proxies";
-
-        assert_eq!(
-            git_error_message(errors),
-            "git failed (the URL of the proxy is invalid); correct the remote's proxy option or \
-             the master's https_proxy variable"
-        );
-    }
+    contact::error_message(errors, CredentialStore::Secrets)
 }

@@ -8,7 +8,6 @@ import pathlib
 import re
 import subprocess
 import time
-from typing import NamedTuple
 
 import pytest
 
@@ -28,6 +27,19 @@ SALT_OPTIONS = ["cachedir", "cmd_blacklist_glob", "config_test", "state_max_para
 
 # These functions return a command's output, even if the command fails.
 OUTPUT_FUNCTIONS = ["cmd.run", "cmd.run_stderr", "cmd.run_stdout", "cmd.shell"]
+
+# The position of the shell command among each function's arguments. The command is the only word
+# that is not parsed as YAML.
+COMMAND_POSITIONS = {
+    **dict.fromkeys([*OUTPUT_FUNCTIONS, "cmd.retcode", "cmd.run_all", "cmd.run_bg"], 0),
+    **dict.fromkeys(["cmd.has_exec", "cmd.which"], 0),
+    **dict.fromkeys(["cmd.exec_code", "cmd.exec_code_all", "cron.rm_job", "cron.rm_special"], 1),
+    "cron.set_special": 2,
+    "cron.set_job": 6,
+}
+
+# The plain words that YAML does not read as strings.
+YAML_WORDS = ["true", "false", "yes", "no", "on", "off", "null", "none"]
 
 
 def run(words, environment, recorded=True, stdin=""):
@@ -114,79 +126,29 @@ def write_config(path, settings):
 # --- Arguments ---
 
 
-class Parameter(NamedTuple):
-    # The name, with the asterisks of `*args` and `**kwargs`.
-    name: str
-    # Whether the command line passes the argument on as it is. Otherwise it parses it as YAML.
-    takes_text: bool
-
-
-@functools.cache
-def catalog():
-    """Returns the parameters of each built-in function, from the source of Saltern's catalog."""
-    source = "".join(path.read_text() for path in pathlib.Path("/opt/catalog").glob("*.rs"))
-    constants = dict(re.findall(r"const (\w+): &\[Parameter\] =\s*(.*?);\n", source, re.S))
-    rows = re.findall(r'name: "(\w+\.\w+)",.*?parameters:\s*(.*?),\s*runner:', source, re.S)
-    return {name: parse_parameters(constants.get(text, text)) for name, text in rows}
-
-
-def parse_parameters(source):
-    """Parses a use of the macro `parameters!`, or an array of `text(…)` and `value(…)`."""
-    if not source.startswith("parameters!"):
-        items = re.findall(r'\b(text|value)\("(\w+)"\)(\.rest|\.keywords)?', source)
-        prefixes = {"": "", ".rest": "*", ".keywords": "**"}
-        return [Parameter(prefixes[form] + name, kind == "text") for kind, name, form in items]
-
-    signature = re.sub(r"\\\n\s*", "", source[source.index('"') + 1 : source.rindex('"')])
-    parameters = []
-    for item in re.findall(r"(?:'[^']*'|[^,'])+", signature):
-        # What limited callers may pass, as in `name @text stock:word`, does not matter here.
-        item = re.sub(r"\s+@\w+(\s+stock:\w+)?\s*$", "", item)
-        declaration, _, default = item.strip().partition("=")
-        name, _, annotation = declaration.partition(":")
-        is_typed = annotation or name.startswith("**") or re.match(r"True|False|[-\d]", default)
-        parameters.append(Parameter(name, not is_typed))
-    return parameters
-
-
 def to_words(function, args, kwargs):
     """Returns the words of a command line that give `function` these arguments."""
-    parameters = catalog().get(function, [])
-    rest = next((one for one in parameters if re.match(r"\*\w", one.name)), None)
-    singles = [one for one in parameters if not one.name.startswith("*")]
-    if rest:
-        singles = parameters[: parameters.index(rest)]
-
-    # No word stands for None in a text parameter. Such an argument is left out, and the arguments
-    # after it are passed by name.
-    words = []
-    named = {}
-    for position, value in enumerate(args):
-        if position >= len(singles):
-            words.append(to_word(value, rest is not None and rest.takes_text))
-        elif not rest and (named or (singles[position].takes_text and value is None)):
-            named[singles[position].name] = value
-        else:
-            words.append(to_word(value, singles[position].takes_text))
-
-    takes_text = dict(parameters)
-    for name, value in {**named, **kwargs}.items():
-        is_text = takes_text.get(name, takes_text.get("**kwargs", False))
-        if value is not None or not is_text or (function, name) == ("state.single", "name"):
-            words.append(f"{name}={to_word(value, is_text)}")
+    position = COMMAND_POSITIONS.get(function)
+    words = [to_word(value, index == position) for index, value in enumerate(args)]
+    for name, value in kwargs.items():
+        is_command = position is not None and name in ("cmd", "code")
+        words.append(f"{name}={to_word(value, is_command)}")
     return words
 
 
-def to_word(value, takes_text):
+def to_word(value, is_command):
+    """Returns a word that Salt's command line reads as `value`."""
     if isinstance(value, (os.PathLike, bytes)):
         value = to_plain(value)
-    if takes_text and isinstance(value, (str, int, float, type(None))):
-        return str(value)
 
-    is_simple = isinstance(value, str) and re.fullmatch(r"[A-Za-z/][\w./:@,-]*", value)
-    if is_simple and value.lower() not in ("true", "false", "null", "none"):
+    is_simple = isinstance(value, str) and re.fullmatch(r"[A-Za-z/][\w./:@,-]*(?<!:)", value)
+    if (is_simple and value.lower() not in YAML_WORDS) or (is_command and isinstance(value, str)):
         return value
-    return json.dumps(value, default=to_plain, ensure_ascii=False)
+
+    # Escape `#`, because Salt leaves a quoted string with `#` unparsed. Also escape the characters
+    # that JSON allows but YAML 1.1 rejects or reads as line breaks.
+    word = json.dumps(value, default=to_plain, ensure_ascii=False)
+    return re.sub("[#\x7f-\x9f\u2028\u2029]", lambda found: f"\\u{ord(found[0]):04x}", word)
 
 
 def to_plain(value):

@@ -87,10 +87,46 @@ async fn runners_read_and_act_within_their_callers_permissions() -> anyhow::Resu
 
     reads_have_salts_shapes(&shell)?;
     a_token_reads_only_its_minions(&shell)?;
+    a_cleared_mine_value_stays_away_until_it_is_published_again(&shell)?;
     wrong_calls_are_refused(&shell)?;
     a_request_is_sent_once_and_only_where_it_is_allowed(&shell, &server)?;
     rules_and_templates_use_the_same_runners(&shell, &server).await?;
     keys_need_their_own_permission(&shell)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn runners_show_pillar_files_and_the_chosen_id_of_the_master() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let pillar = test_cluster.dir.path().join("own-pillar");
+    std::fs::create_dir_all(pillar.join("roles"))?;
+    std::fs::write(pillar.join("top.sls"), "base: {'*': [roles.all], absent: [none]}")?;
+    std::fs::write(pillar.join("roles/all.sls"), "role: {{ grains.get('role', 'web') }}")?;
+    shell.run(&format!("saltern files push {} --pillar", pillar.display()))?;
+    shell.retry("salt-run pillar.show_pillar minion-1 | grep web")?;
+
+    for (line, pointer, expected) in [
+        ("pillar.show_pillar minion-1 role=db", "/role", json!("db")),
+        ("pillar.show_pillar", "/role", json!("web")),
+        ("pillar.show_top minion-1", "/base/absent", json!(["none"])),
+        ("pillar_roots.find top.sls", "", json!([{"pillar/base/top.sls": "txt"}])),
+        ("pillar_roots.read absent.sls", "", json!([])),
+        ("pillar_roots.list_roots", "/base/0/pillar~1base/roles/all.sls", json!("f")),
+    ] {
+        let value = run_json(&shell, &format!("salt-run {line}"))?;
+        ensure!(value.pointer(pointer) == Some(&expected), "{line}: {value}");
+    }
+    let viewer = token(&shell, "viewer --role viewer --target '*'")?;
+    for line in ["pillar_roots.read top.sls", "pillar_roots.list_roots", "pillar.show_top"] {
+        shell.check_output(&format!("{viewer} salt-run {line}"), 77, &["admin"])?;
+    }
+
+    shell.run("! saltern config set salt_master_id MINION-1")?;
+    shell.run("saltern config set salt_master_id salt1_master")?;
+    let orchestrate = "salt-run state.orchestrate_single test.succeed_without_changes a";
+    let result = run_json(&shell, orchestrate)?;
+    ensure!(result["salt1_master"].is_object(), "{result}");
+    Ok(())
 }
 
 fn reads_have_salts_shapes(shell: &Shell) -> anyhow::Result<()> {
@@ -101,6 +137,17 @@ fn reads_have_salts_shapes(shell: &Shell) -> anyhow::Result<()> {
     let both = json!(["minion-1", "minion-2"]);
     for (line, pointer, expected) in [
         ("manage.status", "", json!({"up": both, "down": []})),
+        ("manage.status False", "/up", both.clone()),
+        ("manage.down False 'minion-*'", "", json!([])),
+        ("manage.present minion-2", "", json!(["minion-2"])),
+        ("jobs.last_run function=no.such", "", json!(false)),
+        ("jobs.list_jobs_filter 1", "/0/Function", json!("mine.send")),
+        ("cache.clear_grains minion-1", "", json!(true)),
+        ("cache.clear_pillar", "", json!(false)),
+        ("fileserver.clear_lock", "", json!("No locks were removed")),
+        ("match.compound_matches '*' a/b", "/res", json!(false)),
+        ("test.metasyntactic uk", "/0", json!("wibble")),
+        ("key.list_all", "/local", json!(["saltern.pem", "saltern.pub"])),
         ("manage.versions", "/Up to date/minion-1", json!(env!("CARGO_PKG_VERSION"))),
         ("cache.grains minion-2", "/minion-2/role", json!("db")),
         ("cache.mine minion-2", "/minion-2/test.ping", json!(true)),
@@ -118,6 +165,10 @@ fn reads_have_salts_shapes(shell: &Shell) -> anyhow::Result<()> {
 
     let expected = json!({"minions": run_json(shell, "salt-key -f minion-1")?["minions"]});
     ensure!(run_json(shell, "salt-run key.finger minion-1")? == expected, "{expected}");
+    let addresses = run_json(shell, "salt-run manage.present show_ip=True")?;
+    ensure!(addresses["minion-1"].is_string(), "{addresses}");
+    shell.check_output("salt-run key.list some", 0, &["specify accepted, unaccepted, rejected"])?;
+    shell.check_output("salt-run error.error ValueError boom", 1, &["ValueError: boom"])?;
     shell.check_output("saltern runner", 0, &["http.query"])?;
     shell.check_output("saltern runner wheel.minions.connected -o table", 0, &["minion-2"])?;
     Ok(())
@@ -147,11 +198,36 @@ fn a_token_reads_only_its_minions(shell: &Shell) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn a_cleared_mine_value_stays_away_until_it_is_published_again(
+    shell: &Shell,
+) -> anyhow::Result<()> {
+    let get = "salt-run mine.get minion-2 test.ping";
+    let operator = "--role operator --function test.ping";
+    let other = token(shell, &format!("other {operator} --target minion-1 --runner 'cache.*'"))?;
+    let unlisted = token(shell, &format!("unlisted {operator} --target '*'"))?;
+
+    shell.check_output(&format!("{unlisted} salt-run cache.clear_mine '*'"), 77, &["runner"])?;
+    shell.run(&format!("{other} salt-run cache.clear_mine '*'"))?;
+    for target in ["minion-2", "minion-1,minion-2 list"] {
+        let line = format!("{other} salt-run cache.clear_mine {target}");
+        shell.check_output(&line, 77, &["the mine of minion-2"])?;
+    }
+    shell.run("salt-run cache.clear_mine_func '*' && salt-run cache.clear_all")?;
+    shell.run(get)?;
+
+    shell.run("salt-run state.orchestrate_single salt.runner cache.clear_all arg='[minion-2]'")?;
+    shell.check_output(get, 2, &[])?;
+
+    shell.run("salt minion-2 mine.send test.ping")?;
+    shell.retry(get)?;
+    Ok(())
+}
+
 fn wrong_calls_are_refused(shell: &Shell) -> anyhow::Result<()> {
     for (line, message) in [
         ("salt-run jobs.lookup_jid 12", "20 digits"),
         ("salt-run jobs.list_jobs count=many", "invalid argument count=many"),
-        ("salt-run key.list some", "specify accepted, unaccepted, rejected, denied or all"),
+        ("salt-run manage.down removekeys=True", "does not support the argument removekeys"),
         ("salt-run saltutil.sync_all dev", "masters load modules only from base"),
         ("salt-run test.sleep 601", "specify 0 to 600 seconds"),
         ("salt-run event.send salt/auth", "salt/auth"),

@@ -81,6 +81,73 @@ async fn background_processes_outlive_their_job_unless_it_is_killed_or_times_out
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_of_functions_runs_in_order_and_its_returns_are_merged() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let salt = "salt --out=json --out-indent=-1";
+
+    let merged = r#"{"minion-1": {"test.ping": true, "test.echo": "a,b"}}"#;
+    shell.check_output(&format!("{salt} minion-1 test.ping,test.echo , a,b"), 0, &[merged])?;
+
+    // A failure does not stop the list, wherever it occurs.
+    let line = format!("{salt} minion-1 cmd.run,test.echo 'exit 3' , after");
+    shell.check_output(&line, 1, &[r#""test.echo": "after""#])?;
+    shell.check_output(&format!("{salt} minion-1 test.ping,cmd.run , 'exit 3'"), 1, &[])?;
+
+    // A repeated function shows its last result, and the earlier failure on standard error.
+    let line = format!("{salt} minion-1 cmd.run,cmd.run 'echo broken; exit 3' , 'echo fine'");
+    shell.check_output(&line, 1, &[r#"{"cmd.run": "fine"}"#, r#"on minion-1 with "broken""#])?;
+
+    // The safe limit refuses only a target that reaches it.
+    let limited = "test.ping,test.echo , hello --batch-safe-limit 2";
+    shell.check_output(&format!("salt minion-1 {limited}"), 0, &["hello"])?;
+    shell.check_output(&format!("salt 'absent*' {limited}"), 2, &["No minions matched"])?;
+    shell.check_output(&format!("salt '*' {limited}"), 64, &["the target has 2 minions"])?;
+
+    // The later functions go to the minions that ran the first.
+    shell.run("salt --subset 1 '*' test.ping,cmd.run , \"echo ran >> $LAB/runs\"")?;
+    assert_eq!(shell.run("cat $LAB/runs")?, "ran");
+    let line = "salt -L minion-1,absent test.ping,test.echo , second";
+    shell.check_output(line, 1, &["second", "absent:", "Minion did not return"])?;
+    shell.check_output("salt 'absent*' test.ping,test.ping ,", 2, &["No minions matched"])?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_runner_call_gets_the_chosen_jid_if_that_is_recent_and_unused() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let call = |jid: &str| format!("salt-run --show-jid --jid {jid} event.send example/chosen");
+
+    let jid = shell.run("date -u +%Y%m%d%H%M%S123456")?;
+    shell.check_output(&call(&jid), 0, &[&format!("jid: {jid}")])?;
+
+    // A function that only reads is stored under the id too.
+    let of_read = shell.run("date -u +%Y%m%d%H%M%S654321")?;
+    shell.check_output(&format!("salt-run --jid {of_read} manage.up"), 0, &["minion-1"])?;
+    shell.check_output(&format!("salt-run jobs.lookup_jid {of_read}"), 0, &["minion-1"])?;
+
+    // The stored result of a read-only runner keeps its value and its exit code, so a failure also
+    // fails the step of an orchestration.
+    let failed = shell.start_job("minion-1 cmd.run 'echo broken; exit 3'")?;
+    shell.retry(&format!("salt-run jobs.lookup_jid {failed} | grep broken"))?;
+    let of_lookup = shell.run("date -u +%Y%m%d%H%M%S111111")?;
+    let line = format!("salt-run --jid {of_lookup} jobs.lookup_jid {failed}");
+    shell.check_output(&line, 1, &["broken"])?;
+    shell.check_output(&format!("salt-run jobs.lookup_jid {of_lookup}"), 1, &["broken"])?;
+    let step = format!("salt.runner jobs.lookup_jid arg='[\"{failed}\"]'");
+    let line = format!("salt-run state.orchestrate_single {step}");
+    shell.check_output(&line, 1, &["result reports a failure"])?;
+
+    let of_job = shell.start_job("minion-1 test.ping")?;
+    for taken in [jid, of_job] {
+        shell.check_output(&format!("! {}", call(&taken)), 0, &["is already in use"])?;
+    }
+    shell.check_output(&call("20010101000000000000"), 64, &["24 hours"])?;
+    Ok(())
+}
+
 /// The two ways to call a function. `salt-call` gets an environment that commands must not inherit.
 const SALT_COMMANDS: [&str; 2] =
     ["salt minion-1", "cd /; umask 077; HOME= LC_ALL=C.UTF-8 salt-call"];
@@ -112,16 +179,18 @@ async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow
         // The options `umask`, `cwd`, `env` and `python_shell` take effect, and values arrive
         // unchanged.
         expect_output(
-            r#"cmd.shell 'echo $(umask) $PWD "$A" $B' umask=027 cwd=/usr 'env={A: "x  $y", B: 3.10}'"#,
+            r#"cmd.shell 'echo $(umask) $PWD "$A" $B' umask=027 cwd=/usr 'env={A: "x  $y", B: "3.10"}'"#,
             0,
             "0027 /usr x  $y 3.10",
         )?;
         expect_output(r#"cmd.run 'echo "a  b"; $HOME' python_shell=False"#, 0, "a  b; $HOME")?;
         expect_output("cmd.run 'j=1; for i in a b; do echo $i$j; done'", 0, "b1")?;
 
-        // Failures exit with 1 and usage errors with 64, each with a helpful message.
+        // As in Salt, the last value of a keyword counts.
+        expect_output("test.arg a=first a=last", 0, "last")?;
+
+        // Failures exit with 1, each with a helpful message.
         expect_output("cmd.retcode '[ -d /nowhere ]'", 1, "    1")?;
-        expect_output("test.arg a=1 a=2", 64, "is specified twice; pass it only once")?;
         expect_output("test.versions_report", 0, "kernel: Linux")?;
         expect_output(
             "cmd.run id runas=no-such-user",
@@ -168,8 +237,9 @@ async fn check_runas(code: i32, expected: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that the CLIs, the web UI and the HTTP API pass any argument to `file.join` unchanged,
-/// instead of parsing it as YAML or as an option. The cluster has one master and one minion.
+/// Checks that Saltern's own CLIs, the web UI and the HTTP API pass any argument to `file.join`
+/// unchanged, instead of parsing it as YAML or as an option. The cluster has one master and one
+/// minion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Result<()> {
     let test_cluster = RealCluster::start(1, 1).await?;
@@ -212,15 +282,14 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
     for (number, text) in
         tricky_texts.map(str::to_owned).into_iter().chain(random_texts).enumerate()
     {
-        // Echo the text through the three command-line interfaces. Each case has a JSON pointer to
+        // Echo the text through Saltern's own command lines. Each case has a JSON pointer to
         // the result in its output. `file.join` returns a single argument as it is.
         for (line, pointer) in [
             (
                 r#"saltern run -t 120 -o json minion-1 file.join -- "$1""#,
                 "/returns/minion-1/return",
             ),
-            (r#"salt --out=json minion-1 file.join -- "$1""#, "/minion-1"),
-            (r#"salt-call --out=json file.join -- "$1""#, "/local"),
+            (r#"saltern-minion call -o json -- file.join "$1""#, "/local"),
         ] {
             let document: Value = serde_json::from_str(&check_command_output(
                 line,
@@ -273,14 +342,14 @@ async fn commands_explain_why_a_listed_minion_was_left_out() -> anyhow::Result<(
     )?;
 
     // Each command lists a working minion, a rejected one and an unknown one, or only the last two.
-    // It must explain both omissions, and exit with the given code: 3 if some minions were left
-    // out, 2 if none matched.
+    // It must explain both omissions, and exit with the given code: 3 (1 for `salt`) if some
+    // minions were left out, 2 if none matched.
     let reasons = ["web-9", "no minion has this id", "minion-2", "its key is rejected"];
     for (line, code) in [
-        ("salt -L $L test.ping --summary", 3),
-        ("salt -b 1 -L $L test.ping", 3),
-        ("salt --async -L $L test.ping", 3),
-        ("salt -C \"L@$L and G@kernel:Linux\" test.ping", 3),
+        ("salt -L $L test.ping --summary", 1),
+        ("salt -b 1 -L $L test.ping", 1),
+        ("salt --async -L $L test.ping", 1),
+        ("salt -C \"L@$L and G@kernel:Linux\" test.ping", 1),
         ("saltern run -L $L test.ping -o json", 3),
         (
             "saltern job show $(saltern run --async -L $L test.ping 2>/dev/null | \
@@ -297,7 +366,7 @@ async fn commands_explain_why_a_listed_minion_was_left_out() -> anyhow::Result<(
 
     shell.check_output(
         "salt --async -L minion-1,web-9 test.ping",
-        3,
+        1,
         &["web-9 is listed in the target but was skipped"],
     )?;
 

@@ -106,6 +106,31 @@ impl Drop for Attach {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_other_than_root_is_attached_over_a_terminal_and_has_a_cache() -> anyhow::Result<()>
+{
+    let entry = json!({"user": "deploy", "sudo": true, "sudo_user": "plain", "tty": true});
+    let lab = Lab::start(1, entry).await?;
+    lab.push_trees()?;
+
+    let _attach = lab.attach("log")?;
+    lab.wait_for_lines("log", "web1: attached: connected to master", 1)?;
+
+    lab.shell.retry("salt web1 cp.cache_file salt://motd.txt | grep saltern/attached/cache/")?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_password_that_sudo_refuses_ends_the_logins_to_its_host() -> anyhow::Result<()> {
+    let lab = Lab::start(1, json!({"user": "guarded", "sudo": true, "passwd": "sprats"})).await?;
+
+    let parts = ["sudo refused the password", "could lock the account"];
+    lab.shell.check_output(&format!("timeout 120 {ATTACH}"), 78, &parts)?;
+
+    assert_eq!(lab.host.log().matches("Accepted").count(), 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_attached_host_is_an_ordinary_minion_that_fails_over() -> anyhow::Result<()> {
     let mut lab = Lab::start(3, json!({"grains": {"role": "web"}})).await?;
     lab.push_trees()?;

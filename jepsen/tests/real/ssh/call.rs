@@ -230,12 +230,16 @@ fn a_pillar_that_gpg_has_encrypted_is_decrypted_on_the_caller() -> anyhow::Resul
          printf correct-horse | gpg -q --batch -ea -r pillar | sed 's/^/  /' >> pillar/secret.sls",
     )?;
 
-    let word = value_of(&caller, "pillar.get word unmask=True");
-    let long = value_of(&caller, "pillar.get long unmask=True");
+    let word = value_of(&caller, "pillar.get word");
+    let long = value_of(&caller, "pillar.get long");
+    caller.write("salt/show.sls", "show: {cmd.run: [name: 'echo {{ pillar.long | trim }}']}")?;
+    let applied = caller.run("salt-ssh web1 state.apply show");
 
     caller.run("GNUPGHOME=$PWD/etc/gpgkeys gpgconf --kill gpg-agent")?;
     assert_eq!(word?.as_str().map(str::trim), Some("herring"));
-    assert_eq!(long?.as_str().map(str::trim), Some("(secret)"));
+    assert_eq!(long?.as_str().map(str::trim), Some("correct-horse"));
+    let applied = applied?;
+    assert!(applied.contains("(secret)") && !applied.contains("correct-horse"), "{applied}");
     Ok(())
 }
 
@@ -254,6 +258,17 @@ fn a_state_run_holds_the_lock_of_an_installed_agent() -> anyhow::Result<()> {
 #[test]
 fn a_call_whose_link_dies_is_unknown_and_runs_exactly_once() -> anyhow::Result<()> {
     let (host, caller) = start(json!({}))?;
+    check_dying_link(&host, &caller)
+}
+
+#[test]
+fn a_call_on_a_terminal_also_survives_its_link() -> anyhow::Result<()> {
+    let (host, caller) = start(json!({"user": "deploy", "sudo": true, "tty": true}))?;
+    check_dying_link(&host, &caller)
+}
+
+/// Cuts the link during a state run, and checks that the run finishes and is not repeated.
+fn check_dying_link(host: &SshHost, caller: &Caller) -> anyhow::Result<()> {
     caller.write(
         "salt/slow.sls",
         "first: {cmd.run: [name: 'echo first >> /runs; until [ -e /go ]; do sleep 0.1; done']}\n\
@@ -261,7 +276,7 @@ fn a_call_whose_link_dies_is_unknown_and_runs_exactly_once() -> anyhow::Result<(
     )?;
     let mut command = caller.command("salt-ssh web1 state.apply slow 2>&1");
     let running = command.stdout(Stdio::piped()).spawn()?;
-    let started = wait_on_host(&host, "[ -e /runs ]");
+    let started = wait_on_host(host, "[ -e /runs ]");
 
     let killed = host.kill_sessions();
 
@@ -272,7 +287,7 @@ fn a_call_whose_link_dies_is_unknown_and_runs_exactly_once() -> anyhow::Result<(
     assert!(printed.contains("The result is unknown"), "{printed}");
 
     host.run("touch /go")?;
-    wait_on_host(&host, "grep -q second /runs")?;
+    wait_on_host(host, "grep -q second /runs")?;
     assert_eq!(host.run("cat /runs")?, "first\nsecond");
     assert_eq!(host.log().matches("Accepted").count(), 1);
     Ok(())

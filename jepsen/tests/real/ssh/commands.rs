@@ -26,7 +26,7 @@ fn a_host_that_is_down_fails_the_command_and_the_others_return() -> anyhow::Resu
     assert_eq!(caller.run("salt-ssh web1 test.ping")?, "web1:\n    True");
 
     let summary = ["1 of 2 hosts failed: down"];
-    let salt = parse(&caller.check_output("salt-ssh --out json '*' test.ping", 1, &summary)?)?;
+    let salt = parse(&caller.check_output("salt-ssh --out json '*' test.ping", 20, &summary)?)?;
     assert_eq!(salt["web1"], true);
     assert!(salt["down"].as_str().is_some_and(|line| line.starts_with("cannot log in")), "{salt}");
 
@@ -42,7 +42,7 @@ fn a_raw_command_returns_its_output_and_leaves_no_program() -> anyhow::Result<()
     let (host, caller) = start(&["web1"])?;
 
     let line = "salt-ssh --out json web1 -r 'echo out; echo err >&2;' exit 7";
-    let output = parse(&caller.check_output(line, 1, &[])?)?;
+    let output = parse(&caller.check_output(line, 20, &[])?)?;
 
     assert_eq!(output, json!({"web1": {"retcode": 7, "stderr": "err\n", "stdout": "out\n"}}));
     assert!(!host.path("/var/lib/saltern/ssh").exists());
@@ -50,7 +50,7 @@ fn a_raw_command_returns_its_output_and_leaves_no_program() -> anyhow::Result<()
     // This command has run, although its exit code and its message are those of a failed login.
     caller.check_output(
         "salt-ssh web1 -r 'ssh -p 1 127.0.0.1'",
-        3,
+        20,
         &["the result of 1 of 1 host is unknown", "check before you run the command again"],
     )?;
 
@@ -60,7 +60,7 @@ fn a_raw_command_returns_its_output_and_leaves_no_program() -> anyhow::Result<()
     let shared = shared.replace('~', &caller.dir().display().to_string());
     caller.check_output(&format!("{shared} 'echo first'"), 0, &["first"])?;
     assert!(caller.path("shared").exists());
-    caller.check_output(&format!("{shared} 'ssh -p 1 127.0.0.1'"), 3, &["host is unknown"])?;
+    caller.check_output(&format!("{shared} 'ssh -p 1 127.0.0.1'"), 20, &["host is unknown"])?;
     Ok(())
 }
 
@@ -125,7 +125,7 @@ fn the_options_of_salts_master_decide_how_states_render() -> anyhow::Result<()> 
     caller.write("etc/master.d/top.conf", "state_top: other.sls\n")?;
 
     caller.check_output("salt-ssh web1 state.apply", 0, &["ID: chosen", "Succeeded: 1"])?;
-    caller.check_output("salt-ssh -s web1 state.apply none", 1, &["Data failed to compile"])?;
+    caller.check_output("salt-ssh -s web1 state.apply none", 20, &["Data failed to compile"])?;
     Ok(())
 }
 
@@ -139,7 +139,7 @@ fn the_options_of_a_host_are_merged_with_ssh_minion_opts() -> anyhow::Result<()>
     let states = "a: test.fail_without_changes\n{{ grains.site }}: test.succeed_without_changes\n";
     caller.write("salt/site.sls", states)?;
 
-    caller.check_output("salt-ssh web1 state.apply site", 1, &["ID: north", "Succeeded: 1"])?;
+    caller.check_output("salt-ssh web1 state.apply site", 20, &["ID: north", "Succeeded: 1"])?;
     Ok(())
 }
 

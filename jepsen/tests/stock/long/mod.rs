@@ -8,3 +8,4 @@ mod mixed_fleet;
 mod releases;
 mod slow;
 mod takeover;
+mod words;

@@ -48,6 +48,12 @@ pub trait Tree {
     /// `slsutil.serialize(serializer, obj, **options)` and `slsutil.deserialize(serializer, text)`.
     fn call(&self, call: &Invocation) -> Option<FunctionResult>;
 
+    /// Returns the reason why the minion's configuration forbids the execution function
+    /// `function`, or `None` if it may run.
+    fn refusal(&self, _function: &str) -> Option<String> {
+        None
+    }
+
     /// Returns the value of `key` in the minion's configuration, grains or pillar, or `None` if it
     /// is missing. A colon separates the levels of a nested key.
     fn setting(&self, _layer: Layer, _key: &str) -> Option<Value> {

@@ -18,9 +18,24 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
+use std::sync::OnceLock;
 
-/// The directory in which states store file backups and information about archives.
+/// The default of [`cache_dir`].
 pub const CACHE_DIR: &str = "/var/cache/saltern-minion";
+
+/// The directory that replaces [`CACHE_DIR`] in this process.
+static OWN_CACHE_DIR: OnceLock<String> = OnceLock::new();
+
+/// Returns the directory for cached files, file backups and information about archives.
+pub fn cache_dir() -> &'static str {
+    OWN_CACHE_DIR.get().map_or(CACHE_DIR, String::as_str)
+}
+
+/// Sets the directory that [`cache_dir`] returns, for a process that serves an SSH login or one of
+/// that login's jobs. Only the first call has an effect.
+pub fn set_cache_dir(dir: &Path) {
+    OWN_CACHE_DIR.get_or_init(|| dir.to_string_lossy().into_owned());
+}
 
 /// Linux's maximum size, in bytes, of an extended attribute's value and of the list of attribute
 /// names.
@@ -290,11 +305,11 @@ impl HostMut {
         self.change_below("remove", dir, path, ResolvedPath::remove_all)
     }
 
-    /// Creates `dir`, a directory within [`CACHE_DIR`], so that only the minion can enter it.
+    /// Creates `dir`, a directory within [`cache_dir`], so that only the minion can enter it.
     ///
     /// Fails if a directory cannot be created.
     pub fn create_cache_dir(&self, dir: &Path) -> Result<(), FunctionError> {
-        self.create_dirs(CACHE_DIR)?;
+        self.create_dirs(cache_dir())?;
         self.create_dirs_with(dir, Permissions::mode(0o700))
     }
 

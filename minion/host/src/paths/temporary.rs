@@ -116,6 +116,12 @@ impl TemporaryFile {
         self.name.location.path()
     }
 
+    /// Returns whether the file is known to be on a file system that is mounted with `noexec`.
+    pub fn is_on_noexec_mount(&self) -> bool {
+        rustix::fs::statvfs(self.path())
+            .is_ok_and(|mount| mount.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC))
+    }
+
     /// Disables the removal on drop, so that the file stays permanently.
     pub fn keep(mut self) {
         self.name.is_kept = true;

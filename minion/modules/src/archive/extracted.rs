@@ -9,7 +9,7 @@
 
 use super::format::{ArchiveFormat, ArchiveMember, MemberKind, reset_modes, top_level};
 use crate::file::{Ownership, absolute_path_arg};
-use crate::host::{CACHE_DIR, Permissions, cannot, without_password};
+use crate::host::{Permissions, cache_dir, cannot, without_password};
 use crate::source::ContentSource;
 use crate::{
     Args, ArgumentError, Change, CheckOutcome, CheckResult, Fetched, FunctionError, Host, HostMut,
@@ -56,7 +56,8 @@ impl ExtractionRecord {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let key =
             json!(["name", "source", "options"].map(|argument| args.get(argument))).to_string();
-        let path = PathBuf::from(format!("{CACHE_DIR}/archives/{}", blake3::hash(key.as_bytes())));
+        let path =
+            PathBuf::from(format!("{}/archives/{}", cache_dir(), blake3::hash(key.as_bytes())));
         let text = host.read_text(&path)?.unwrap_or_default();
         let (version, list) = text.split_once('\n').unzip();
         Ok(Self { path, version: version.map(Into::into), list: list.unwrap_or_default().into() })

@@ -71,8 +71,11 @@ fn other_template_settings(query: &Query<'_>) -> Option<String> {
         return Some(format!("the template engine '{engine}'"));
     }
 
-    let names = ["pillar", "pillar_override", "pillarenv"];
-    let name = names.into_iter().find(|name| query.text(name).is_some())?;
+    // A script's template supports the argument `pillar`.
+    let is_script = query.function.ends_with("script");
+    let names = ["pillar", "pillar_override", "pillarenv"].into_iter();
+    let mut names = names.filter(|name| !is_script || *name != "pillar");
+    let name = names.find(|name| query.text(name).is_some())?;
     Some(format!("a template with the argument '{name}' of {}", query.function))
 }
 
@@ -131,7 +134,9 @@ fn command_argv(args: &Args) -> Result<Vec<String>, ArgumentError> {
 fn render_command(host: &Host, args: &Args, parameter: &str) -> Result<Args, FunctionError> {
     let mut rendered = args.clone();
     if args.non_empty("template").is_some() {
-        if let Some(line) = args.text(parameter)? {
+        // A boolean is the program `true` or `false`, which must not become `True`.
+        let is_boolean = args.get(parameter).is_some_and(Value::is_boolean);
+        if !is_boolean && let Some(line) = args.text(parameter)? {
             rendered = rendered.with(parameter, source::render_command(host, args, &line)?);
         }
         if let Some(cwd) = args.text("cwd")? {
@@ -341,7 +346,8 @@ fn run_script(host: &HostMut, args: &Args) -> FunctionResult {
 
     let content = script::fetch_content(host, args)?;
     let file = script::write(host, &program, &script::suffix(args), &content)?;
-    let returned = run_program(host, args, script::command(program, &file, arguments))?;
+    let program = script::command(program, &file, &content, arguments)?;
+    let returned = run_program(host, args, program)?;
     if args.flag("bg", false)? {
         // The background shell may not have opened the file yet.
         file.keep();

@@ -5,7 +5,7 @@ use crate::host::{Permissions, cannot};
 use crate::paths::{TemporaryFile, UnsafePathError};
 use crate::source::ContentSource;
 use crate::{Args, FunctionError, Host, Program};
-use saltern_wire::Value;
+use saltern_wire::{Map, Value};
 use std::io::Write;
 use std::path::Path;
 
@@ -19,9 +19,22 @@ pub(crate) fn fetch_content(host: &Host, args: &Args) -> Result<Vec<u8>, Functio
         &args.clone().with("skip_verify", args.non_empty("source_hash").is_none()),
     )?;
     match args.non_empty("template") {
-        Some(_) => origin.render_script(host, args.keywords().clone()),
+        Some(_) => origin.render_script(host, template_variables(args)?),
         None => origin.fetch(host)?.bytes(),
     }
+}
+
+/// Returns the variables of a script's template: the call's extra keyword arguments, and its
+/// argument `pillar`, which the renderer merges over the minion's pillar.
+fn template_variables(args: &Args) -> Result<Map, FunctionError> {
+    let mut variables = args.keywords().clone();
+    variables.shift_remove("pillar");
+
+    let overrides = args.mapping("pillar")?;
+    if !overrides.is_empty() {
+        variables.insert("pillar".into(), overrides.into());
+    }
+    Ok(variables)
 }
 
 /// Returns the extension of the script in the `source` argument with its dot, or an empty string.
@@ -86,9 +99,53 @@ pub(super) fn arguments(args: &Args) -> Result<Vec<String>, FunctionError> {
 /// receives `arguments` unchanged.
 ///
 /// The words are quoted instead of passed as `"$@"`, which shells such as fish and csh lack.
-pub(super) fn command(shell: Program, script: &TemporaryFile, arguments: Vec<String>) -> Program {
-    let words = [vec![script.path().to_string_lossy().into_owned()], arguments].concat();
-    shell.arg(quote(&words))
+///
+/// Fails if the script's `content` is an ELF binary and its file system is mounted with `noexec`.
+pub(super) fn command(
+    shell: Program,
+    script: &TemporaryFile,
+    content: &[u8],
+    arguments: Vec<String>,
+) -> Result<Program, FunctionError> {
+    let path = script.path();
+
+    // The kernel does not execute a file on a `noexec` mount, but an interpreter can read it.
+    let mut words = Vec::new();
+    if script.is_on_noexec_mount() {
+        let name = shell.words.iter().nth_back(1).map_or("/bin/sh", String::as_str);
+        words = interpreter(content, name).ok_or_else(|| {
+            FunctionError::Failed(format!(
+                "cannot run a binary from {}, which is mounted with noexec; set cwd to a directory \
+                 that allows programs",
+                path.parent().unwrap_or(Path::new("/")).display()
+            ))
+        })?;
+    }
+
+    words.push(path.to_string_lossy().into_owned());
+    words.extend(arguments);
+    Ok(shell.arg(quote(&words)))
+}
+
+/// Returns the interpreter and its argument from the `#!` line of `content`, or `shell` if there is
+/// no such line. Returns `None` for an ELF binary.
+///
+/// As in Linux, all text after the interpreter is one argument.
+fn interpreter(content: &[u8], shell: &str) -> Option<Vec<String>> {
+    const BLANKS: [char; 2] = [' ', '\t'];
+
+    if content.starts_with(b"\x7fELF") {
+        return None;
+    }
+
+    let first_line = content.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let line = String::from_utf8_lossy(first_line.strip_prefix(b"#!").unwrap_or_default());
+    let line = line.trim_matches(BLANKS);
+    Some(match line.split_once(BLANKS) {
+        Some((program, rest)) => vec![program.into(), rest.trim_start_matches(BLANKS).into()],
+        None if line.is_empty() => vec![shell.into()],
+        None => vec![line.into()],
+    })
 }
 
 /// Joins `words` into a command line from which a shell gets exactly these words.
@@ -96,4 +153,19 @@ pub(super) fn quote(words: &[String]) -> String {
     // A NUL byte is left for the start of the process to report.
     let line = shlex::Quoter::new().allow_nul(true).join(words.iter().map(String::as_str));
     line.expect("only a NUL byte cannot be quoted")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_interpreter_of_a_script_is_the_one_that_linux_would_start() {
+        let words = |content: &str| interpreter(content.as_bytes(), "bash").map(|it| it.join("|"));
+
+        assert_eq!(words("#!/bin/sh\necho a").as_deref(), Some("/bin/sh"));
+        assert_eq!(words("#! /bin/env  -S perl -w \n").as_deref(), Some("/bin/env|-S perl -w"));
+        assert_eq!(words("echo a").as_deref(), Some("bash"));
+        assert_eq!(words("\x7fELF"), None);
+    }
 }

@@ -38,16 +38,32 @@ const SCRIPT: StateFunction = StateFunction {
     watch: Some(check_script),
 };
 
-const WAIT: StateFunction =
-    StateFunction { name: "cmd.wait", check: |_, _| CheckOutcome::in_sync(""), ..RUN };
+const WAIT: StateFunction = StateFunction {
+    name: "cmd.wait",
+    parameters: parameters!(
+        "name, cwd=None, root=None, runas=None, shell=None, env=None, stateful=False, \
+         output_loglevel='debug', hide_output=False, use_vt=False, success_retcodes=None, \
+         success_stdout=None, success_stderr=None, password=None, prepend_path=None, timeout=None, \
+         ignore_timeout=False, **kwargs"
+    ),
+    check: |_, _| CheckOutcome::in_sync(""),
+    ..RUN
+};
 
-pub(crate) const STATES: &[StateFunction] = &[
-    RUN,
-    SCRIPT,
-    WAIT,
-    StateFunction { name: "cmd.wait_script", check: WAIT.check, ..SCRIPT },
-    StateFunction { name: "cmd.watch", ..WAIT },
-];
+const WAIT_SCRIPT: StateFunction = StateFunction {
+    name: "cmd.wait_script",
+    parameters: parameters!(
+        "name, source=None, template=None, cwd=None, runas=None, shell=None, env=None, \
+         stateful=False, use_vt=False, output_loglevel='debug', hide_output=False, \
+         success_retcodes=None, success_stdout=None, success_stderr=None, password=None, \
+         timeout=None, defaults=None, context=None, **kwargs"
+    ),
+    check: WAIT.check,
+    ..SCRIPT
+};
+
+pub(crate) const STATES: &[StateFunction] =
+    &[RUN, SCRIPT, WAIT, WAIT_SCRIPT, StateFunction { name: "cmd.watch", ..WAIT }];
 
 /// A function that runs the command or script given by the state's `name` argument.
 type ExecuteFn = fn(&HostMut, &Args) -> Result<StateResult, FunctionError>;
@@ -76,7 +92,7 @@ fn check_script(host: &Host, args: &Args) -> CheckResult {
             Some(_) => script::arguments(args)?,
             None => script::arguments(&args.clone().with("args", inline_args))?,
         };
-        let program = script::command(program, &file, arguments);
+        let program = script::command(program, &file, &content, arguments)?;
         let report =
             execute(host, args, program, format!("Command '{}' run", without_password(&name)))?;
         if args.flag("bg", false)? {
@@ -114,7 +130,9 @@ fn check_execution(host: &Host, args: &Args, quote: char, execute: ExecuteFn) ->
 
 /// Returns the state's `name` argument, or an empty string if it is not valid text.
 fn command_line(args: &Args) -> String {
-    args.text("name").ok().flatten().unwrap_or_default()
+    // YAML reads the programs `true` and `false` as booleans.
+    let program = args.get("name").and_then(Value::as_bool).map(|flag| flag.to_string());
+    program.or_else(|| args.text("name").ok().flatten()).unwrap_or_default()
 }
 
 /// Builds the command `SHELL -c` with the user, directory and environment that `args` specify.

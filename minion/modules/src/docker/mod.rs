@@ -36,7 +36,7 @@ pub(crate) const LIMITS: &[Limit] = &[
     .of_states(&["docker_*"]),
     Limit::arguments(&["networking_config", "platform", "use_config_proxy"])
         .of_states(&["docker_container.running"]),
-    Limit::arguments(&["insecure_registry", "sls"]).of_states(&["docker_image.present"]),
+    Limit::arguments(&["insecure_registry"]).of_states(&["docker_image.present"]),
     Limit::arguments(&["timeout"]).of_states(&["docker_container.stopped"]),
 ];
 
@@ -64,7 +64,8 @@ pub const STATES: &[StateFunction] = &[
         "docker_image.present",
         parameters!(
             "name, tag=None, build=None, load=None, force=False, insecure_registry=False, \
-             client_timeout=60, dockerfile=None, kwargs=None, **others"
+             client_timeout=60, dockerfile=None, !sls=None, ~base='opensuse/python', \
+             ~saltenv='base', ~pillarenv=None, ~pillar=None, kwargs=None, **others"
         ),
         image::present,
     )

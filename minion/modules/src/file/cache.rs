@@ -2,7 +2,7 @@
 //!
 //! The `cp` functions use the same cache. Other states never read a source from it.
 
-use crate::host::{CACHE_DIR, Permissions, Source, cannot, without_password};
+use crate::host::{Permissions, Source, cache_dir, cannot, without_password};
 use crate::source::{Algorithm, ContentSource};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Fetched, FunctionError, Host, HostMut,
@@ -27,7 +27,7 @@ pub(crate) fn cache_path(url: &str, args: &Args) -> Result<PathBuf, FunctionErro
         Source::Remote => {
             let origin = ContentSource::new(without_password(url), args.clone())?;
             let hash = blake3::hash(url.as_bytes()).to_hex();
-            format!("{CACHE_DIR}/extrn_files/{}-{}", &hash[..32], origin.file_name()).into()
+            format!("{}/extrn_files/{}-{}", cache_dir(), &hash[..32], origin.file_name()).into()
         }
     })
 }
@@ -41,12 +41,12 @@ pub(crate) fn environment_dir(saltenv: &str) -> Result<PathBuf, ArgumentError> {
 
     // Keep the environment `a/b` apart from the directory `b` of the environment `a`.
     let name = environment.as_str().replace('/', "+");
-    Ok(format!("{CACHE_DIR}/files/{name}").into())
+    Ok(format!("{}/files/{name}", cache_dir()).into())
 }
 
 /// Returns the directory in which copies of the host's own files are cached.
 pub(crate) fn local_files_dir() -> PathBuf {
-    Path::new(CACHE_DIR).join("localfiles")
+    Path::new(cache_dir()).join("localfiles")
 }
 
 /// Writes `content` to `path` in the cache, and creates its directory so that only the minion can

@@ -117,7 +117,8 @@ fn given_lines(args: &Args) -> Result<(String, usize), FunctionError> {
             "to write a line that contains an equals sign, pass it as args='a=b'",
         )?;
     }
-    let lines = [args.rest_texts()?, args.texts("args")?].concat();
+    let lines: Vec<String> =
+        args.rest().iter().chain(args.list("args")).map(crate::python::text).collect();
     Ok((lines.iter().flat_map(|line| [line, "\n"]).collect(), lines.len()))
 }
 

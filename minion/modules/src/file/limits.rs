@@ -35,6 +35,11 @@ pub(crate) const LIMITS: &[Limit] = &[
     Limit::arguments(&["binary"])
         .of_functions(&["file.read"])
         .never_bridged("copy the file with cp.push, or print it with the program base64"),
+    // Shadow mode allows `file.find` as read-only, so an action such as `delete` must not reach
+    // stock Salt.
+    Limit::check(action_of_find)
+        .of_functions(&["file.find"])
+        .never_bridged("pass criteria as NAME=VALUE, and delete with file.remove or file.tidied"),
     Limit::check(empty_mode)
         .of_states(&["file.directory", "file.managed", "file.recurse", "file.serialize"])
         .never_bridged("Salt reads it as 0000, so give that or another mode, or remove it"),
@@ -60,6 +65,12 @@ fn path_in_object_store(query: &Query<'_>) -> Option<String> {
     let url = query.text("path").or_else(|| query.text("name"))?;
     let scheme = ["s3://", "swift://"].into_iter().find(|scheme| url.starts_with(scheme))?;
     Some(format!("a source in {scheme}"))
+}
+
+/// Returns the first word after the path of `file.find`, other than the default action `print`.
+fn action_of_find(query: &Query<'_>) -> Option<String> {
+    let word = query.args.rest().iter().find(|word| **word != "print")?;
+    Some(format!("the argument '{}' of file.find", python::text(word)))
 }
 
 /// Returns the first argument for a mode that is an empty string.

@@ -3,7 +3,7 @@
 
 use super::content::Content;
 use super::{Ownership, absolute_path_arg, attributes, diff, ensure_parent, ownership};
-use crate::host::{CACHE_DIR, Permissions, cannot};
+use crate::host::{Permissions, cache_dir, cannot};
 use crate::paths::TemporaryFile;
 use crate::source::ContentSource;
 use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateResult};
@@ -411,10 +411,11 @@ impl ManagedFile {
             .unwrap_or_default()
             .strftime("%a_%b_%d_%H:%M:%S_%6f_%Y");
         let backup = PathBuf::from(format!(
-            "{CACHE_DIR}/file_backup{}_{now}",
+            "{}/file_backup{}_{now}",
+            cache_dir(),
             host.resolve(&self.path).display()
         ));
-        host.create_cache_dir(backup.parent().unwrap_or(Path::new(CACHE_DIR)))?;
+        host.create_cache_dir(backup.parent().unwrap_or(Path::new(cache_dir())))?;
         host.replace(&backup, &mut host.open_existing(&self.path)?, Permissions::of(metadata))
     }
 }

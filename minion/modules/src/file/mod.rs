@@ -117,8 +117,10 @@ pub(super) const STATES: &[StateFunction] = &[
         "file.directory",
         parameters!(
             "name, user=None, group=None, recurse=None, max_depth=None, dir_mode=None, \
-             file_mode=None, makedirs=False, clean=False, exclude_pat=None, follow_symlinks=False, \
-             force=False, backupname=None, allow_symlink=True, children_only=False, **kwargs"
+             file_mode=None, makedirs=False, clean=False, ~require=None, exclude_pat=None, \
+             follow_symlinks=False, force=False, backupname=None, allow_symlink=True, \
+             children_only=False, ~win_owner=None, ~win_perms=None, ~win_deny_perms=None, \
+             ~win_inheritance=True, ~win_perms_reset=False, **kwargs"
         ),
         directory::check,
     ),
@@ -161,10 +163,11 @@ pub(super) const STATES: &[StateFunction] = &[
              contents_pillar=None, contents_grains=None, contents_newline=True, \
              contents_delimiter=':', encoding=None, encoding_errors='strict', allow_empty=True, \
              follow_symlinks=True, check_cmd=None, skip_verify=False, selinux=None, \
-             verify_ssl=True, use_etag=False, signature=None, source_hash_sig=None, \
-             signed_by_any=None, signed_by_all=None, keyring=None, gnupghome=None, \
-             ignore_ordering=False, ignore_whitespace=False, ignore_comment_characters=None, \
-             new_file_diff=False, sig_backend='gpg', **kwargs"
+             ~win_owner=None, ~win_perms=None, ~win_deny_perms=None, ~win_inheritance=True, \
+             ~win_perms_reset=False, verify_ssl=True, use_etag=False, signature=None, \
+             source_hash_sig=None, signed_by_any=None, signed_by_all=None, keyring=None, \
+             gnupghome=None, ignore_ordering=False, ignore_whitespace=False, \
+             ignore_comment_characters=None, new_file_diff=False, sig_backend='gpg', **kwargs"
         ),
         managed::check,
     ),
@@ -201,10 +204,12 @@ pub(super) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "file.recurse",
         parameters!(
-            "name, source, keep_source=True, clean=False, user=None, group=None, dir_mode=None, \
-             file_mode=None, sym_mode=None, template=None, context=None, replace=True, \
-             defaults=None, include_empty=False, backup='', include_pat=None, exclude_pat=None, \
-             maxdepth=None, keep_symlinks=False, force_symlinks=False, merge=False, **kwargs"
+            "name, source, keep_source=True, clean=False, ~require=None, user=None, group=None, \
+             dir_mode=None, file_mode=None, sym_mode=None, template=None, context=None, \
+             replace=True, defaults=None, include_empty=False, backup='', include_pat=None, \
+             exclude_pat=None, maxdepth=None, keep_symlinks=False, force_symlinks=False, \
+             ~win_owner=None, ~win_perms=None, ~win_deny_perms=None, ~win_inheritance=True, \
+             merge=False, **kwargs"
         ),
         recurse::check,
     ),
@@ -241,7 +246,8 @@ pub(super) const STATES: &[StateFunction] = &[
         "file.symlink",
         parameters!(
             "name, target, force=False, backupname=None, makedirs=False, user=None, group=None, \
-             mode=None, atomic=False, disallow_copy_and_unlink=False, \
+             mode=None, ~win_owner=None, ~win_perms=None, ~win_deny_perms=None, \
+             ~win_inheritance=None, atomic=False, disallow_copy_and_unlink=False, \
              inherit_user_and_group=False, follow_symlinks=True, **kwargs"
         ),
         symlink::check,

@@ -7,7 +7,7 @@
 use super::content::Content;
 use super::queries::return_value;
 use super::{absolute_path_arg, cache, managed, text};
-use crate::host::{CACHE_DIR, Source, cannot, without_password};
+use crate::host::{Source, cache_dir, cannot, without_password};
 use crate::source::{Algorithm, Checksum, ContentSource};
 use crate::{
     Args, ArgumentError, CheckResult, Function, FunctionError, FunctionOutput, FunctionResult,
@@ -111,7 +111,7 @@ fn prepare_source(
     let checksum = Checksum { algorithm, digits };
 
     let path = if is_template {
-        PathBuf::from(format!("{CACHE_DIR}/rendered/{}", blake3::hash(name.as_bytes())))
+        PathBuf::from(format!("{}/rendered/{}", cache_dir(), blake3::hash(name.as_bytes())))
     } else if origin.is_remote() {
         cache::cache_path(&origin.url, args)?
     } else {

@@ -158,10 +158,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         run(host, args, &["symbolic-ref"], "dq delete quiet short", &["ref", "value"])
     }),
     Function::writes("git.tag", tag),
-    Function::reads("git.version", |host, _| {
-        Ok(json!(host.query(&Program::new("git").arg("--version"))?.checked()?.split(' ').nth(2))
-            .into())
-    }),
+    Function::reads("git.version", version),
     Function::writes("git.worktree_add", worktree_add),
     Function::writes("git.worktree_prune", |host, args| {
         let args = args.clone().with_default("verbose", true);
@@ -269,6 +266,21 @@ fn command(
 fn run_merged(host: &HostMut, program: Program) -> Result<String, FunctionError> {
     let output_bytes_max = host.context.output_bytes_max;
     host.run(&Program { merges_output: true, output_bytes_max, ..program })?.checked()
+}
+
+/// Implements `git.version`. With `versioninfo`, returns the version as a list of its parts, in
+/// which numeric parts are integers.
+fn version(host: &Host, args: &Args) -> FunctionResult {
+    let output = host.query(&Program::new("git").arg("--version"))?.checked()?;
+    let version = output.split(' ').nth(2);
+    if !args.flag("versioninfo", false)? {
+        return Ok(json!(version).into());
+    }
+
+    let parts = version.into_iter().flat_map(|version| version.split('.'));
+    let parts: Vec<Value> =
+        parts.map(|part| part.parse::<u64>().map_or_else(|_| json!(part), Value::from)).collect();
+    Ok(json!(parts).into())
 }
 
 /// Implements `git.checkout`. Without a revision or a new branch, git would do nothing and succeed.

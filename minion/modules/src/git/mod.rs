@@ -77,7 +77,7 @@ pub(super) const LIMITS: &[Limit] = &[
         .of_functions(&["git.diff"])
         .never_bridged("run `git diff --no-index` with cmd.run"),
     Limit::arguments(&["redact_auth"])
-        .of_functions(&["git.remote_get"])
+        .of_functions(&["git.remote_get", "git.remotes"])
         .never_bridged("read the URL with git.config_get"),
     Limit::arguments(&["https_user", "https_pass", "push_https_user", "push_https_pass"])
         .of_functions(&["git.remote_set"]),

@@ -23,8 +23,9 @@ pub use facts::{
     hostname, merge_layers, reported, too_large,
 };
 pub(crate) use lookup::lookup;
+pub use saltern_wire::stock::SALT_VERSION;
 pub(crate) use states::STATES;
-pub use system::{SALT_VERSION, local_time_zone};
+pub use system::local_time_zone;
 
 use super::{Args, ArgumentError, Context, Function, FunctionResult};
 use saltern_wire::{Map, Value};

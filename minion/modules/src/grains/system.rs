@@ -5,12 +5,9 @@ use super::facts::insert;
 use super::probe::{Probe, exists, read, read_or_empty, which};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use saltern_wire::stock::SALT_VERSION;
 use saltern_wire::{Map, Value};
 use serde_json::json;
-
-/// The Salt release whose behaviour the states implement. Formulas read it from the `saltversion`
-/// grain to choose their syntax.
-pub const SALT_VERSION: &str = "3008.5";
 
 /// Adds the grains about the system. `systemctl` is the output of `systemctl --version`.
 pub(super) fn add(facts: &mut Map, systemctl: &str) {

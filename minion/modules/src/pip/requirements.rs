@@ -185,8 +185,11 @@ impl InstallRequest {
         command: Program,
     ) -> Result<(Program, TempDir), FunctionError> {
         // As in Salt, a removed option is an error only if pip has to install something.
-        for name in removed_arguments(&self.args) {
-            self.args.reject_keyword(name, "pip no longer has that option, so remove it")?;
+        if let Some(name) = removed_arguments(&self.args).first() {
+            let message = format!(
+                "argument {name} is not allowed here; pip no longer has that option, so remove it"
+            );
+            return Err(ArgumentError(message).into());
         }
 
         let (files, dir) = requirement_options(host, &self.args)?;

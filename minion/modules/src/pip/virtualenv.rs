@@ -16,9 +16,10 @@ pub(crate) const STATES: &[StateFunction] = &[StateFunction {
         "name, venv_bin=None, requirements=None, system_site_packages=False, distribute=False, \
          use_wheel=False, clear=False, python=None, extra_search_dir=None, never_download=None, \
          prompt=None, user=None, cwd=None, index_url=None, extra_index_url=None, \
-         pre_releases=False, no_deps=False, pip_download_cache=None, pip_exists_action=None, \
-         pip_ignore_installed=False, proxy=None, use_vt=False, env_vars=None, no_use_wheel=False, \
-         pip_upgrade=False, pip_pkgs=None, pip_no_cache_dir=False, pip_cache_dir=None, \
+         pre_releases=False, no_deps=False, pip_download=None, pip_download_cache=None, \
+         pip_exists_action=None, pip_ignore_installed=False, proxy=None, use_vt=False, \
+         env_vars=None, no_use_wheel=False, pip_upgrade=False, pip_pkgs=None, \
+         pip_no_cache_dir=False, pip_cache_dir=None, process_dependency_links=False, \
          no_binary=None, **kwargs"
     ),
     check: managed,

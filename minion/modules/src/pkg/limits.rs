@@ -13,6 +13,7 @@ pub(crate) const LIMITS: &[Limit] = &[
         .of_states(&["pkg.*", "pkgrepo.*"])
         .of_functions(&["pkg.*"])
         .never_bridged("Salt does not have it either, so run the package manager with cmd.run"),
+    Limit::check(other_order).of_functions(&["pkg.*"]),
     Limit::check(source_in_object_store).of_states(&["pkg.installed"]),
     Limit::check(verify_options).of_states(&["pkg.installed"]),
     Limit::check(argument_of_provider).of_states(&["pkg.*"]),
@@ -57,6 +58,30 @@ fn missing_in_provider(query: &Query<'_>) -> Option<String> {
     let function = query.function;
     let is_missing = missing.split(' ').any(|name| name == function);
     is_missing.then(|| format!("{function} on os_family '{family}'"))
+}
+
+/// Returns the first positional argument whose meaning differs between Salt's `pkg` provider for
+/// this OS family and its provider for apt. The built-in functions use apt's parameter order.
+fn other_order(query: &Query<'_>) -> Option<String> {
+    if query.positional == 0 {
+        return None;
+    }
+
+    let function = query.function;
+    let family = query.grain("os_family")?;
+    let positions_in_common = match (function, family.as_str()) {
+        ("pkg.upgrade", "RedHat" | "Suse") | ("pkg.refresh_db", "Arch" | "Suse") => 0,
+        ("pkg.upgrade", "Arch")
+        | ("pkg.list_upgrades", "Arch" | "Suse")
+        | ("pkg.list_pkgs", "Suse") => 1,
+        ("pkg.install", "RedHat" | "Arch") | ("pkg.remove" | "pkg.purge", "Suse") => 2,
+        ("pkg.install", "Suse") => 3,
+        _ => return None,
+    };
+
+    let position = positions_in_common + 1;
+    (query.positional >= position)
+        .then(|| format!("positional argument {position} of {function} on os_family '{family}'"))
 }
 
 /// Returns an argument that Salt would pass on to the minion's package manager.

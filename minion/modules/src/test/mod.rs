@@ -22,6 +22,7 @@ const FIBONACCI_POSITION_MAX: u32 = 93;
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::immediate("test.arg", arg),
     Function::immediate("test.arg_clean", arg),
+    Function::immediate("test.arg_type", arg_type),
     Function::immediate("test.collatz", collatz),
     Function::reads("test.conf_test", |host, _| {
         Ok(host.tree().call_value("config.option", vec!["test.foo".into()], Map::new())?.into())
@@ -54,6 +55,27 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 fn arg(_: &Context, args: &Args) -> FunctionResult {
     Ok(json!({"args": args.rest(), "kwargs": args.keywords()}).into())
+}
+
+/// Implements `test.arg_type`, which returns the Python type of each argument.
+fn arg_type(_: &Context, args: &Args) -> FunctionResult {
+    let class = |value: &Value| {
+        let name = match value {
+            Value::Null => "NoneType",
+            Value::Bool(_) => "bool",
+            Value::Number(number) if number.is_f64() => "float",
+            Value::Number(_) => "int",
+            Value::String(_) => "str",
+            Value::Array(_) => "list",
+            Value::Object(_) => "dict",
+        };
+        Value::from(format!("<class '{name}'>"))
+    };
+
+    let positional: Vec<Value> = args.rest().iter().map(class).collect();
+    let keywords: Map =
+        args.keywords().iter().map(|(name, value)| (name.clone(), class(value))).collect();
+    Ok(json!({"args": positional, "kwargs": keywords}).into())
 }
 
 fn echo(_: &Context, args: &Args) -> FunctionResult {

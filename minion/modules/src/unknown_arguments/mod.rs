@@ -54,7 +54,8 @@ const LENIENT_FUNCTIONS: &str = "cmd.retcode cmd.run cmd.shell file.remove pkg.f
                                  pkg.version service.disable service.enable";
 
 /// The keywords that those functions read in Salt, apart from those that states read too.
-const READ_BY_FUNCTIONS: &str = "attr removed show_installed start use_context versions_as_list";
+const READ_BY_FUNCTIONS: &str =
+    "attr includes purge_desired removed show_installed start use_context versions_as_list";
 
 /// The global arguments to suggest for a misspelling, apart from the safeguards.
 const SUGGESTED: &str = "failhard listen listen_in names order require require_in watch watch_in";
@@ -134,7 +135,8 @@ fn describe_ignored(function: &str, parameters: &[Parameter], name: &str) -> Str
     let known_mistake = ADVICE
         .iter()
         .find(|(start, names, _)| function.starts_with(start) && has_word(names, name));
-    let declared = parameters.iter().filter(|known| known.is_single()).map(|known| known.name);
+    let obeyed = parameters.iter().filter(|known| known.is_single() && known.is_obeyed());
+    let declared = obeyed.map(|known| known.name);
     let similar = declared.chain(SUGGESTED.split(' ')).find(|known| resembles(name, known));
 
     let advice = match (known_mistake, similar) {

@@ -34,7 +34,6 @@ const READ: &[(&str, &str)] = &[
     ("cmd.script cmd.wait_script", "args retcode source_hash"),
     ("docker_container.running", "networking_config platform use_config_proxy"),
     ("docker_container.stopped", "client_timeout"),
-    ("docker_image.present", "base pillar pillarenv sls"),
     ("file. pkg. service.", "beacon beacon_data"),
     ("file.copy file.directory file.hardlink file.managed file.serialize file.symlink", "owner"),
     ("file.directory", "mode"),
@@ -51,11 +50,7 @@ const READ: &[(&str, &str)] = &[
          connection_default_group connection_host connection_pass connection_port \
          connection_unix_socket connection_use_unicode connection_user",
     ),
-    (
-        "pip.installed virtualenv.",
-        "allow_all_external allow_external allow_unverified build disable_version_check download \
-         mirrors no_download no_install pip_download process_dependency_links",
-    ),
+    ("pip.installed virtualenv.", "disable_version_check pip_download"),
     (
         "pkg.",
         "advisory_ids allow_downgrades allowerasing branch diff_attr disableexcludes disablerepo \

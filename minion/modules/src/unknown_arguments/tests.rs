@@ -79,7 +79,7 @@ fn harmless_mistakes_only_cause_a_warning() {
         ("file.recurse", json!({"clean": true, "makedirs": true}), "are always created"),
         ("module.run", json!({"name": "test.ping", "refresh": true}), "no argument 'refresh'"),
         ("module.run", json!({"name": "test.ping", "returner": "a"}), "Pass --return"),
-        ("pip.installed", json!({"repo": "a"}), "no argument 'repo'"),
+        ("pip.installed", json!({"repo": "a"}), "'repo' of pip.installed has no effect"),
         ("pkgrepo.managed", json!({"name": "deb a b c", "gpgcheck": 1}), "argument 'gpgcheck'"),
         ("schedule.absent", json!({"function": "a.b"}), "no argument 'function'"),
         ("schedule.present", json!({"args": ["a"]}), "Use 'job_args'"),

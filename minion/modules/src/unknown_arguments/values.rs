@@ -26,10 +26,16 @@ pub(super) fn warnings(state: &str, args: &Args) -> Vec<String> {
             lxc::ineffective_arguments(args),
             "has no effect with this origin and storage. Remove it",
         ),
-        ("pip", "installed") | ("virtualenv", _) => describe(
-            pip::requirements::removed_arguments(args),
-            "fails every installation, because pip no longer has that option. Remove it",
-        ),
+        ("pip", "installed") | ("virtualenv", _) => {
+            let mut warnings = describe(
+                pip::requirements::removed_arguments(args),
+                "fails every installation, because pip no longer has that option. Remove it",
+            );
+            if state == "pip.installed" && args.non_empty("repo").is_some() {
+                warnings.extend(describe(vec!["repo"], "has no effect, as in Salt. Remove it"));
+            }
+            warnings
+        }
         ("pkg", "installed" | "latest" | "purged" | "removed") if repeats_package(args) => {
             describe(vec!["pkgs"], "has a package twice, which fails the state. Remove one")
         }

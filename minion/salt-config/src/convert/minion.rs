@@ -5,6 +5,7 @@ use super::{
 };
 use crate::read::{SaltConfig, items, merge};
 use saltern_config_loader::salt::{Role, classify, is_true};
+use saltern_wire::catalog::salt_modules::{EXECUTION_FILES, STATE_FILES};
 use saltern_wire::{Map, Value, catalog, mine};
 use std::net::Ipv6Addr;
 
@@ -95,6 +96,18 @@ impl Converter<'_> {
                 }
             }
 
+            "disable_modules" | "disable_states" => {
+                let files = if key == "disable_modules" { EXECUTION_FILES } else { STATE_FILES };
+                for name in items(&value).iter().filter_map(Value::as_str) {
+                    if files.iter().any(|(_, module)| *module == name) {
+                        let consequence = "Salt ignores this name, because it is not that of the \
+                                           module's file; the minion now refuses the module";
+                        self.report(&format!("{key}:{name}"), Class::Differs, consequence);
+                    }
+                }
+                return Some(value);
+            }
+
             "mine_functions" => {
                 for (name, function) in mine::unavailable_entries(&value) {
                     let consequence =
@@ -102,6 +115,21 @@ impl Converter<'_> {
                     self.report(&format!("{key}:{name}"), Class::Unsupported, consequence);
                 }
                 return Some(value);
+            }
+
+            _ if self.report_unused_gitfs_key(key) => {}
+            "fileserver_backend" | "gitfs_remotes" => {
+                return self.convert_sources(key, &value, &mut Vec::new());
+            }
+            "ext_pillar" => {
+                if self.convert_sources(key, &value, &mut Vec::new()).is_some() {
+                    let consequence = "a minion without masters reads pillar only from \
+                                       `pillar_roots` and from git";
+                    self.report(key, Class::Unsupported, consequence);
+                }
+            }
+            "gitfs_base" | "git_pillar_base" | "git_pillar_branch" => {
+                return Some(to_text(&value).into());
             }
 
             "transport" => {
@@ -114,7 +142,8 @@ impl Converter<'_> {
                 self.report(key, Class::Unsupported, consequence);
             }
             "master_type" if value == "disable" => {
-                self.report(key, Class::NotNeeded, "`salt-call --local` contacts no master");
+                let consequence = "it becomes `file_client: local`, without `master`";
+                self.report(key, Class::Converted, consequence);
             }
             "master_type" => {
                 self.report(key, Class::NotNeeded, "minions fail over automatically");
@@ -160,6 +189,7 @@ impl Converter<'_> {
     /// Sets the keys that have several sources in Salt.
     fn complete_minion(&mut self) {
         self.convert_id();
+        self.add_git_defaults();
         let mut grains = self.convert_masters();
 
         let salt = self.salt;
@@ -219,6 +249,27 @@ impl Converter<'_> {
 
         let hosts = Some(salt.get("master")).filter(|hosts| is_true(hosts));
         let original = hosts.cloned().unwrap_or_else(|| "salt".into());
+        let is_local = *salt.get("file_client") == "local";
+        if *salt.get("master_type") == "disable" {
+            if !is_local && is_true(salt.get("startup_states")) {
+                let consequence = "Salt skips them without `file_client: local`; the service now \
+                                   applies them from the local files";
+                self.report("startup_states:master_type", Class::Differs, consequence);
+            }
+            self.set("master_type", "file_client", "local".into());
+            if hosts.is_some() {
+                self.report("master", Class::NotNeeded, "`master_type: disable` overrides it");
+            }
+            grains.insert("master".into(), original);
+            return grains;
+        }
+
+        // With local files, Salt does not look up its default master.
+        if hosts.is_none() && is_local && !is_true(salt.get("use_master_when_local")) {
+            grains.insert("master".into(), original);
+            return grains;
+        }
+
         let port = salt.options.get("master_port").map_or("4506".into(), to_text);
         let address = |host: &Value| with_port(&to_text(host), &port);
         let addresses = match original.as_array() {

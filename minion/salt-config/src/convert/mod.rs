@@ -13,6 +13,7 @@
 
 mod assessment;
 mod minion;
+mod remotes;
 mod roots;
 mod schedule;
 

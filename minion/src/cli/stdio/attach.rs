@@ -133,6 +133,9 @@ fn configure(start: &AttachStart) -> Result<Config, MinionCliError> {
         let program = std::env::current_exe().map_err(MinionCliError::other)?;
         config.data_dir = program.with_file_name(USER_DATA_DIR);
     }
+    if !rustix::process::geteuid().is_root() {
+        config.states.cache_dir = Some(config.data_dir.join("cache"));
+    }
     Ok(config)
 }
 

@@ -15,7 +15,7 @@ use crate::modules::Reference;
 use rustix::fs::Mode;
 use rustix::io::FdFlags;
 use saltern_tunnel::{End, GREETING, START_BYTES_MAX, Start, Tunnel};
-use std::io;
+use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::process::ExitCode;
 use tokio::net::unix::pipe;
@@ -41,6 +41,12 @@ pub(super) fn run(reference: Reference) -> Result<ExitCode, MinionCliError> {
 /// Adopts the working directory and the umask of the service, whatever the login has set. Each
 /// command of a function gets its own working directory, umask and PATH.
 fn run_as_service() -> io::Result<()> {
+    // Without a controlling terminal, a hang-up does not end a call, and no command can write into
+    // the tunnel through /dev/tty. This fails only for a program that was started by hand.
+    if io::stdin().is_terminal() {
+        let _ = rustix::process::setsid();
+    }
+
     rustix::process::umask(Mode::from_raw_mode(0o077));
     std::env::set_current_dir("/")
 }
@@ -57,8 +63,8 @@ async fn serve(tunnel: &Tunnel, reference: Reference) -> Result<ExitCode, Minion
     }
 }
 
-/// Greets the caller, and starts the tunnel on standard input and output, which are pipes or
-/// sockets.
+/// Greets the caller, and starts the tunnel on standard input and output, which are pipes, sockets
+/// or a raw terminal.
 fn open_tunnel() -> io::Result<Tunnel> {
     rustix::io::write(io::stdout(), GREETING.as_bytes())?;
 

@@ -107,6 +107,8 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
         }
     }
 
+    config.states.is_masterless = config.states.local && config.masters.is_empty();
+
     if let Some(value) = &keys.publish_port {
         config.publish_port = PublishPort::parse(value, &config.masters)
             .map_err(|cause| invalid("publish_port", &cause))?;

@@ -78,7 +78,7 @@ pub(super) fn scan_runner_calls(tag: &JinjaTag<'_>, file: &str, findings: &mut F
             continue;
         };
 
-        if !Runner::find(name).is_some_and(|runner| runner.work.only_reads()) {
+        if !Runner::find(name).is_some_and(|runner| runner.work.is_for_templates()) {
             let message = format!(
                 "a template can call only the built-in runners that read, and not {name}; call it \
                  with salt.runner, or pass its result as pillar"

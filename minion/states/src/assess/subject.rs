@@ -347,7 +347,7 @@ pub(super) fn with_entries<'a>(
 }
 
 /// Merges `part` over the pillar of `minion`.
-fn add_to_pillar(minion: &mut Minion, part: data::Value) -> Result<(), Error> {
+pub(crate) fn add_to_pillar(minion: &mut Minion, part: data::Value) -> Result<(), Error> {
     if minion.pillar.is_true() {
         return pillar::merge(&minion.options, &minion.pillar, &part);
     }

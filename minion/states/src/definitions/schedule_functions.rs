@@ -17,6 +17,9 @@ const KIND: Kind = Kind::Schedule;
 /// The keywords of `schedule.add` and `schedule.modify` that are not part of the schedule.
 const OPTIONS: [&str; 3] = ["test", "persist", "offline"];
 
+/// The keys that say when a schedule runs.
+const TIME_KEYS: [&str; 7] = ["seconds", "minutes", "hours", "days", "when", "cron", "once"];
+
 /// The keys of a schedule that the functions take under other names, and those names.
 pub(crate) const RENAMED_KEYS: [(&str, &str); 2] = [("args", "job_args"), ("kwargs", "job_kwargs")];
 
@@ -113,7 +116,13 @@ fn describe(store: &DefinitionStore, verb: &str, args: &Args) -> Reply {
 
 fn build_item(name: &str, args: &Args) -> Reply {
     let entry = build(name, args.keywords()).and_then(|entry| {
-        MinionSchedule::parse(name, &entry).map_err(|error| invalid(name, &error.to_string()))?;
+        // As in Salt, a schedule may omit its time. Add a placeholder to validate the other keys.
+        let mut timed = entry.clone();
+        if TIME_KEYS.iter().all(|key| entry.get(key).is_none()) {
+            timed["hours"] = 1.into();
+        }
+
+        MinionSchedule::parse(name, &timed).map_err(|error| invalid(name, &error.to_string()))?;
         Ok(entry)
     });
     entry.or_else(refused)

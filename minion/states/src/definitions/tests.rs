@@ -386,6 +386,18 @@ fn modifying_reports_the_difference() {
 }
 
 #[test]
+fn a_schedule_item_needs_no_timing() {
+    let mut minion = Minion::start(json!({}));
+
+    let item = minion.call("schedule.build_schedule_item a function=test.ping");
+
+    let expected = json!({
+        "function": "test.ping", "maxrunning": 1, "name": "a", "enabled": true, "jid_include": true,
+    });
+    assert_eq!(item, expected);
+}
+
+#[test]
 fn a_mistake_is_refused_with_its_reason() {
     let mut minion = Minion::start(json!({}));
     for (line, expected) in [

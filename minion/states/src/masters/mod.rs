@@ -199,6 +199,11 @@ pub trait Masters: Send + Sync {
     /// response.
     fn request(&self, request: Request) -> Pending<'_, Response>;
 
+    /// Returns whether the other end is an operator's `salt-ssh`, which has rendered the pillar.
+    fn is_ssh_caller(&self) -> bool {
+        false
+    }
+
     /// Runs a function that the agent implements itself, such as `mine.get`, and waits for its
     /// result.
     ///

@@ -2,14 +2,14 @@
 //! validation with which a real run starts.
 
 use super::engine::{Engine, RunLocation, failed};
-use super::pillar_passes;
 use super::roots::LocalRoots;
+use super::{checkouts, pillar_passes};
 use crate::assess::{
     FileTemplate, HostEngine, Layout, PillarPass, SaltProcesses, Site, StateCheck, salt_release,
 };
 use crate::definitions::obstacles;
 use crate::masters::{Masters, Pending, Request, RequestError, Response};
-use crate::settings::StateSettings;
+use crate::settings::{GitSettings, StateSettings};
 use parking_lot::Mutex;
 use saltern_bridge::{Bridge, CustomModules};
 use saltern_modules::{Context, FunctionError, find_state, module_run_calls};
@@ -83,13 +83,32 @@ pub fn assess(
     let is_whole = installation.is_some();
     let mut served =
         installation.unwrap_or_else(|| ServedTrees { host_access: true, ..ServedTrees::default() });
+    let mut pillar_checkouts = Vec::new();
     if served.pillar_sources.is_empty() {
+        let files = LocalRoots::of_files(&settings, data_dir);
+        files.prepare().map_err(failed)?;
+        files.pin(&mut settings);
+
         served.file_roots = settings.file_roots.iter().cloned().collect();
         served.pillar_roots = settings.pillar_roots.iter().cloned().collect();
         served.file_link_targets.clone_from(&settings.file_link_targets);
         served.pillar_link_targets.clone_from(&settings.pillar_link_targets);
         served.options.clone_from(&settings.options);
+
+        if !settings.git.remotes.pillar.is_empty() {
+            let selected = ["pillarenv", "saltenv"]
+                .map(|name| settings.options.get(name).and_then(Value::as_str));
+            pillar_checkouts =
+                checkouts::check_out_pillar(&settings, data_dir, selected, &mut served)
+                    .map_err(failed)?;
+            settings.pillar_roots = served.pillar_roots.clone().into_iter().collect();
+        }
     }
+
+    // The roots now include all checkouts. Drop the remotes, so that the engine of each host does
+    // not fetch them again.
+    let failed_environments = std::mem::take(&mut settings.git.failed_environments);
+    settings.git = GitSettings { failed_environments, ..GitSettings::default() };
 
     let release =
         request.salt_release.or_else(|| minions.values().flatten().filter_map(salt_release).min());
@@ -110,11 +129,13 @@ pub fn assess(
     let pillar_environment = pillar_environment.or(environment.filter(|_| follows_saltenv));
 
     // Without a master's sources, there is one pass over the whole pillar tree.
-    let pillar: Arc<dyn Tree> = Arc::new(LocalRoots::of_pillar(&settings));
+    let failed_pillar = checkouts::failed_environments(&pillar_checkouts);
+    let pillar: Arc<dyn Tree> =
+        Arc::new(LocalRoots::of_pillar(&settings).with_failed(failed_pillar));
     let passes = if served.pillar_sources.is_empty() {
         vec![PillarPass { tree: pillar.clone(), is_local: true }]
     } else {
-        pillar_passes::of_master(&served, pillar_environment, environment)
+        pillar_passes::of_master(&served, &pillar_checkouts, pillar_environment, environment)
     };
 
     let new_bridge = || Bridge::new(settings.salt.process.clone(), context.clock.clone());
@@ -136,7 +157,7 @@ pub fn assess(
         is_whole,
         has_masters,
         version,
-        files: Arc::new(LocalRoots::of_files(&settings)),
+        files: Arc::new(LocalRoots::of_files(&settings, data_dir)),
         layout: Layout::of(&served, has_masters),
         environment,
         pillar,

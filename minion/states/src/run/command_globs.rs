@@ -1,7 +1,7 @@
 //! Obeys the settings `cmd_blacklist_glob` and `cmd_whitelist_glob`.
 //!
 //! As in Salt, they restrict only the commands that an operator passes to a `cmd` function or to
-//! `state.single`. They do not apply to the commands in SLS files and templates.
+//! `state.single` or `state.low`. They do not apply to the commands in SLS files and templates.
 
 use super::controls::command_globs;
 use super::engine::RunLocation;
@@ -23,6 +23,8 @@ pub(super) async fn refusal(
     location: &RunLocation,
     call: &Invocation,
 ) -> Option<String> {
+    let single = single_of_low(call);
+    let call = single.as_ref().unwrap_or(call);
     let parameters = catalog::parameters_of(&call.function)?;
 
     // A call with an unknown argument may still run, because the bridge can pass it to Salt.
@@ -53,6 +55,18 @@ pub(super) async fn refusal(
              and cmd_whitelist_glob, and do not pass template"
         )
     })
+}
+
+/// Converts a call of `state.low` into the equivalent call of `state.single`. Returns `None` if
+/// `call` is invalid or calls another function.
+fn single_of_low(call: &Invocation) -> Option<Invocation> {
+    if call.function != "state.low" {
+        return None;
+    }
+
+    let parameters = catalog::parameters_of(&call.function)?;
+    let args = Args::bind(parameters, &call.arguments, &call.keywords).ok()?;
+    super::low::as_single(&args.mapping("data").ok()?).ok()
 }
 
 /// Returns the command line that `function` would run with `args`, or `None` if the settings do not

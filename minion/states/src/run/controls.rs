@@ -31,8 +31,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
 
-/// The function that a minion in blackout always runs.
-pub(super) const REFRESH_PILLAR: &str = "saltutil.refresh_pillar";
+/// The two names of the function that a minion in blackout always runs.
+pub(super) const REFRESH_PILLAR: [&str; 2] = ["saltutil.refresh_pillar", "saltutil.pillar_refresh"];
 
 /// The name of the file in the data directory that holds the [`StoredBlackout`].
 const FILE: &str = "blackout";
@@ -102,7 +102,7 @@ pub async fn blackout_refusal(
         return stored_refusal;
     }
 
-    match current_controls(context, settings, location).await {
+    match current_controls(context, &settings.without_fetching(), location).await {
         Ok(Some(controls)) => blackout_message(controls.blackout.as_deref(), "pillar", function),
         // A mistake in the pillar must neither end a blackout nor lock operators out of the host.
         Ok(None) => stored_refusal,
@@ -154,7 +154,8 @@ pub(super) async fn command_globs(
     location: &RunLocation,
 ) -> CommandGlobs {
     if (location.masters.is_none() || settings.local)
-        && let Ok(Some(controls)) = current_controls(context, settings, location).await
+        && let Ok(Some(controls)) =
+            current_controls(context, &settings.without_fetching(), location).await
     {
         return controls.commands;
     }
@@ -355,7 +356,8 @@ pub(super) fn blackout_message(
     source: &str,
     function: &str,
 ) -> Option<String> {
-    let is_allowed = function == REFRESH_PILLAR || whitelist?.iter().any(|name| name == function);
+    let is_allowed =
+        REFRESH_PILLAR.contains(&function) || whitelist?.iter().any(|name| name == function);
 
     // Scripts that were written for Salt look for the first sentence.
     (!is_allowed).then(|| {

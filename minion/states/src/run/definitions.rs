@@ -133,8 +133,9 @@ impl RunContext {
     /// Implements `saltutil.sync_<kind>`. If a module in `_beacons` has changed, the Python beacons
     /// are started again, because they outlive the job.
     pub(super) fn sync_and_refresh(&self, call: &Invocation, kind: &str) -> FunctionResult {
-        let refreshes = bind(call)?.flag("refresh", true)?;
-        let returned = self.sync(kind)?;
+        let args = bind(call)?;
+        let refreshes = args.flag("refresh", true)?;
+        let returned = self.sync(kind, &args)?;
 
         let changed = if kind == "beacons" { &returned.value } else { &returned.value["beacons"] };
         if refreshes && changed.as_array().is_some_and(|names| !names.is_empty()) {

@@ -16,6 +16,7 @@ use crate::definitions;
 use crate::files::RemoteFiles;
 use crate::live::LiveOutput;
 use crate::masters::Masters;
+use crate::policy;
 use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
 use jiff::tz::TimeZone;
@@ -130,6 +131,8 @@ pub(super) struct RunContext {
     /// be staged.
     pub keeps_sync_private: Cell<bool>,
     pub secrets: Arc<KnownSecrets>,
+    /// The `publish.*` call that started the run, if it came from this host's command line.
+    pub(super) typed_publish: OnceCell<Invocation>,
     /// The host whose functions read this tree. It owns the run context, so the link is weak.
     host: OnceCell<Weak<HostMut>>,
 }
@@ -182,11 +185,12 @@ impl Engine {
             location,
             remote,
             bridged: BridgeState::new(data_dir.clone()),
-            roots: Arc::new(LocalRoots::of_files(&settings)),
+            roots: Arc::new(LocalRoots::of_files(&settings, &data_dir)),
             templates: Arc::new(TemplateHost {
                 secrets: Arc::clone(&secrets),
                 context: context.clone(),
-                masterless: masters.is_none() && !settings.options.contains_key("master"),
+                masterless: settings.is_masterless
+                    || (masters.is_none() && !settings.options.contains_key("master")),
                 masters,
             }),
             template_data: TemplateData::new(Arc::clone(&context.grains), options),
@@ -195,6 +199,7 @@ impl Engine {
             unrestricted_at: Cell::default(),
             keeps_sync_private: Cell::default(),
             secrets,
+            typed_publish: OnceCell::new(),
             host: OnceCell::new(),
             settings,
         });
@@ -363,26 +368,41 @@ impl RunContext {
         }
 
         // Without masters, render the pillar from the local pillar tree.
-        let pillar_renderer = Renderer::new(
-            Arc::new(LocalRoots::of_pillar(&self.settings)),
-            self.templates.clone(),
-            &minion,
-        );
+        let pillar = if self.settings.git.remotes.pillar.is_empty() {
+            let tree = Arc::new(LocalRoots::of_pillar(&self.settings));
+            self.render_pillar_tree(tree, &minion, |renderer| {
+                pillar::render(renderer, self.option("pillarenv").as_str())
+            })?
+        } else {
+            self.render_pillar_with_remotes(&minion)?
+        };
+        let renderer = Renderer::new(files, self.templates.clone(), &Minion { pillar, ..minion });
+        Ok(self.template_data.renderer.borrow_mut().insert(renderer).clone())
+    }
+
+    /// Calls `render` with a renderer of the local pillar `tree`, and returns the pillar data.
+    ///
+    /// Fails if `render` fails.
+    pub(super) fn render_pillar_tree(
+        &self,
+        tree: Arc<dyn saltern_sls::Tree>,
+        minion: &Minion,
+        render: impl FnOnce(&Renderer) -> Result<data::Value, saltern_sls::Error>,
+    ) -> Result<data::Value, FunctionError> {
+        let pillar_renderer = Renderer::new(tree, self.templates.clone(), minion);
 
         // A function that a pillar template calls may read the pillar. Install the pillar's
         // renderer meanwhile, so that such a call does not start to render it again.
         self.template_data.renderer.replace(Some(pillar_renderer.clone()));
         self.template_data.is_rendering_pillar.set(true);
-        let pillar = pillar::render(&pillar_renderer, self.option("pillarenv").as_str());
+        let pillar = render(&pillar_renderer);
         self.collect_mistakes(&pillar_renderer);
         self.template_data.is_rendering_pillar.set(false);
         self.template_data.renderer.take();
 
-        let pillar = pillar.map_err(|error| {
+        pillar.map_err(|error| {
             failed(format!("Pillar failed to render: {}", self.without_pillar_values(error)))
-        })?;
-        let renderer = Renderer::new(files, self.templates.clone(), &Minion { pillar, ..minion });
-        Ok(self.template_data.renderer.borrow_mut().insert(renderer).clone())
+        })
     }
 
     /// Returns a pillar error or warning for the call. In a job, the details are withheld,
@@ -505,6 +525,10 @@ impl modules::Tree for RunContext {
         self.save_secrets().map(|()| text)
     }
 
+    fn refusal(&self, function: &str) -> Option<String> {
+        policy::disabled_refusal(&self.settings.salt, function)
+    }
+
     fn setting(&self, layer: Layer, key: &str) -> Option<Value> {
         match layer {
             Layer::Config => modules::limits::find_nested(&self.template_data.options(), key),
@@ -523,7 +547,7 @@ impl modules::Tree for RunContext {
             if of_states {
                 !super::validate::is_orchestration_state(name)
             } else {
-                crate::policy::is_bridged(&self.settings.salt, name)
+                policy::is_bridged(&self.settings.salt, name)
             }
         };
 
@@ -550,8 +574,14 @@ impl modules::Tree for RunContext {
         if call.function == "mine.get" && self.templates.masterless {
             return Some(Ok(json!({}).into()));
         }
-        if call.function == super::controls::REFRESH_PILLAR {
+        if super::controls::REFRESH_PILLAR.contains(&call.function.as_str()) {
             return Some(self.refresh_pillar());
+        }
+        match call.function.as_str() {
+            "event.fire" => return Some(self.fire_locally(call)),
+            "key.finger" | "key.finger_master" => return Some(self.key_fingerprint(call)),
+            "state.sls_exists" | "state.id_exists" => return Some(self.test_existence(call)),
+            _ => {}
         }
 
         if call.function == "saltutil.clear_cache" {
@@ -612,6 +642,13 @@ impl TemplateHost {
         Self::run_context().filter(|run_context| run_context.settings.salt.bridge)
     }
 
+    /// Returns whether `disable_modules` forbids `function`.
+    fn is_disabled(function: &str) -> bool {
+        Self::run_context().is_some_and(|run_context| {
+            policy::disabled_refusal(&run_context.settings.salt, function).is_some()
+        })
+    }
+
     /// Returns whether templates and states can call `function` without the help of stock Salt.
     pub(super) fn is_built_in(&self, function: &str) -> bool {
         if Renderer::has_function(function) || modules::grains::is_setter(function) {
@@ -628,6 +665,9 @@ impl TemplateHost {
 
 impl saltern_sls::Host for TemplateHost {
     fn has_function(&self, function: &str) -> bool {
+        if Self::is_disabled(function) {
+            return false;
+        }
         if self.is_built_in(function) {
             return true;
         }
@@ -640,22 +680,30 @@ impl saltern_sls::Host for TemplateHost {
             && !function.starts_with("__filter__.")
             && let Some(run_context) = Self::run_context()
         {
+            let advice = if saltern_bridge::needs_daemons(function) {
+                "the bridge to Salt does not run it either, so Salt may take another branch"
+            } else {
+                "if Salt has it, set `salt_bridge: true` to get Salt's result"
+            };
             run_context.notes.warn(format!(
                 "A template of this run looked for the function '{function}', which is not built \
-                 in; if Salt has it, set `salt_bridge: true` to get Salt's result"
+                 in; {advice}"
             ));
         }
         false
     }
 
     fn advice_for_missing_function(&self, function: &str) -> Option<String> {
-        let advice = if saltern_bridge::needs_daemons(function) {
+        let advice = if Self::is_disabled(function) {
+            "is not available, because the minion's `disable_modules` forbids it; remove the call"
+        } else if saltern_bridge::needs_daemons(function) {
             "is not available to templates, because it needs Salt's own daemons; remove the call"
         } else {
+            Self::bridged_run_context()?;
             "is not built in, and the installed Salt lacks it too; check its name, and install \
              what its module needs"
         };
-        Self::bridged_run_context().map(|_| advice.into())
+        Some(advice.into())
     }
 
     fn render(
@@ -812,7 +860,8 @@ mod tests {
                 || name.starts_with("machine.")
                 || name.starts_with("publish.")
                 || matches!(name, "schedule.reload" | "schedule.copy" | "schedule.move")
-                || matches!(name, "event.send" | "event.fire_master")
+                || matches!(name, "event.send" | "event.fire" | "event.fire_master")
+                || matches!(name, "key.finger" | "key.finger_master" | "saltutil.pillar_refresh")
                 || matches!(name, "cp.push" | "saltutil.clear_cache" | "saltutil.refresh_pillar");
             assert!(is_handled || Renderer::has_function(name), "{name} has no implementation");
         }

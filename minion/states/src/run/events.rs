@@ -1,5 +1,5 @@
-//! Sends events from a call: the functions `event.send` and `event.fire_master`, and the events
-//! about finished states that `fire_event` and `state_events` request.
+//! Sends events from a call: the functions `event.*`, and the events about finished states
+//! that `fire_event` and `state_events` request.
 //!
 //! **Invariants.** Secrets are masked in the tag and the data before an event leaves this process.
 //! A dry run sends no event about its states, because a reaction would then act on changes that
@@ -24,6 +24,28 @@ const NO_JID: &str = "req";
 
 /// The reason why a masterless run sends no event.
 const NO_MASTER: &str = "this run has no master";
+
+/// The tag prefixes that make Salt's minion refresh something, each with the function that has the
+/// same effect.
+const REFRESHING_TAGS: [(&str, &str); 5] = [
+    ("beacons_refresh", "saltutil.refresh_beacons"),
+    ("grains_refresh", "saltutil.refresh_grains"),
+    ("matchers_refresh", "saltutil.refresh_matchers"),
+    ("module_refresh", "saltutil.refresh_modules"),
+    ("pillar_refresh", "saltutil.refresh_pillar"),
+];
+
+/// The other tag prefixes that Salt's minion treats as commands, each with advice for the user.
+const INTERNAL_TAGS: [(&str, &str); 8] = [
+    ("__beacons_return", "use event.send"),
+    ("__master_", "remove the call"),
+    ("__schedule_return", "use the schedule's `return_job`"),
+    ("_minion_mine", "use mine.send"),
+    ("_salt_error", "use event.send"),
+    ("environ_setenv", "use environ.setenv"),
+    ("manage_beacons", "use the functions beacons.*"),
+    ("manage_schedule", "use the functions schedule.*"),
+];
 
 /// The events that a state run sends about its finished states.
 pub(super) struct StateEvents {
@@ -116,6 +138,49 @@ impl RunContext {
             tracing::warn!("the event was not sent, because {NO_MASTER}");
         }
         Ok(Value::from(is_sent).into())
+    }
+
+    /// Runs `event.fire`. This minion has no event bus, so a tag has an effect only if Salt's
+    /// minion treats it as a command. Any other tag produces a warning.
+    ///
+    /// Fails if an argument is invalid, if no function is equivalent to the command, or if the
+    /// equivalent function fails.
+    pub(super) fn fire_locally(&self, call: &Invocation) -> FunctionResult {
+        let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
+        let args = Args::bind(parameters, &call.arguments, &call.keywords)?;
+        let tag = args.required_text("tag")?;
+        let matches = |(start, _): &(&str, &str)| tag.starts_with(start);
+        let run = |function: &str, arguments: Vec<Value>| -> FunctionResult {
+            let host = self.host().ok_or_else(|| failed("the run has ended"))?;
+            let call = Invocation { function: function.into(), arguments, keywords: Map::new() };
+            modules::call(&host, &call)
+        };
+
+        if let Some((_, function)) = REFRESHING_TAGS.into_iter().find(matches) {
+            return run(function, Vec::new());
+        }
+        if let Some((_, advice)) = INTERNAL_TAGS.into_iter().find(matches) {
+            return Err(failed(format!(
+                "the tag '{tag}' is a command to Salt's own minion, and is not supported; {advice}"
+            )));
+        }
+
+        if tag.starts_with("fire_master") {
+            let event = args.get("data").unwrap_or_default();
+            if !event["tag"].is_string() || modules::python::is_true(&event["events"]) {
+                return Err(failed(
+                    "the tag 'fire_master' needs one event, with the keys `data` and `tag`; use \
+                     event.send",
+                ));
+            }
+            return run("event.fire_master", vec![event["data"].clone(), event["tag"].clone()]);
+        }
+
+        self.notes.warn(format!(
+            "The event '{tag}' of event.fire has no effect, because nothing listens on a minion; \
+             send it to the masters with event.send"
+        ));
+        Ok(Value::from(true).into())
     }
 
     /// Builds the data of `event.send`. As in Salt, the argument `data` overrides further keyword

@@ -44,6 +44,10 @@ impl Engine {
             _ => {}
         }
 
+        if entry.name.starts_with("publish.") {
+            self.run_context.note_direct_publish(call);
+        }
+
         // These functions have arguments with the names of run options, but with other meanings.
         let has_own_meanings = entry.name == "pillar.filter_by"
             || entry.name.starts_with("slsutil.")
@@ -60,6 +64,10 @@ impl Engine {
         }
 
         match call.function.strip_prefix("state.") {
+            // A concurrent run waits for no other run, so Salt reports none.
+            Some("running") if args.flag("concurrent", false)? => {
+                Ok(Value::Array(Vec::new()).into())
+            }
             Some("running") => {
                 Ok(Value::from_iter(RunLock::holder(&self.data_dir).map_err(failed)?).into())
             }
@@ -68,6 +76,14 @@ impl Engine {
             Some("shadow") => self.shadow(&args),
             // Run the checks in the state tree's test files against this host.
             Some("check") => self.run_checks(&args),
+            Some("sls_exists" | "id_exists") => {
+                let result = self.run_context.test_existence(call);
+                self.run_context.log_warnings();
+                result
+            }
+            Some("low") => self.run_low(&args, call),
+            // No run caches its rendered states, so there are no files to remove.
+            Some("clear_cache") => Ok(Value::Array(Vec::new()).into()),
             Some("disable") => self.set_disabled(&args, true),
             Some("enable") => self.set_disabled(&args, false),
             Some("list_disabled") => Ok(self.list_disabled().into()),
@@ -85,6 +101,9 @@ impl Engine {
                 let is_shown = match entry.name {
                     "pillar.keys" | "pillar.ls" | "pillar.obfuscate" => true,
                     "pillar.raw" => args.flag("unmask", true)?,
+                    name if self.shows_pillar(name) => {
+                        !entry.has_parameter("unmask") || args.flag("unmask", true)?
+                    }
                     "pillar.items" | "pillar.data" if args.rest().is_empty() => {
                         args.flag("unmask", self.run_context.option("pillar_mask_output") == false)?
                     }
@@ -96,6 +115,14 @@ impl Engine {
                 Ok(returned)
             }
         }
+    }
+
+    /// Returns whether a direct call of `function` returns the pillar with its secrets unmasked.
+    /// `pillar.*` does so over SSH, where the result goes only to the operator, who already has the
+    /// pillar and its keys.
+    pub(super) fn shows_pillar(&self, function: &str) -> bool {
+        let masters = self.run_context.templates.masters.as_ref();
+        function.starts_with("pillar.") && masters.is_some_and(|masters| masters.is_ssh_caller())
     }
 
     /// Runs `call`, a call of `state.<verb>` such as `state.show_sls`. `entry` describes that
@@ -111,19 +138,14 @@ impl Engine {
         let args = Args::bind(entry.parameters, &call.arguments, &declared)?;
 
         // This also refuses the keywords that only Salt obeys, such as `localconfig`.
-        let test = CallOptions::parse(&Args::bind(catalog::ANYTHING, &[], &others)?)?.test;
-        let takes_test = verb.ends_with("_sls");
+        CallOptions::parse(&Args::bind(catalog::ANYTHING, &[], &others)?)?;
         for name in others.keys() {
-            let is_known = name == "queue" || (name == "test" && takes_test);
-            if !is_known {
-                self.run_context.notes.add_mistake(format!(
-                    "state.{verb} has no argument '{name}', so it is ignored; correct or remove it"
-                ));
-            }
+            self.run_context.notes.add_mistake(format!(
+                "state.{verb} has no argument '{name}', so it is ignored; correct or remove it"
+            ));
         }
 
-        let options =
-            CallOptions { test: test.filter(|_| takes_test), ..CallOptions::parse(&args)? };
+        let options = CallOptions::parse(&args)?;
         self.run_context.template_data.adopt_call_options(&options);
         self.run_states(&RunOptions::parse(verb, &args, options)?).result
     }

@@ -22,6 +22,7 @@ mod aggregate;
 mod apply;
 mod assess;
 mod bridge;
+mod checkouts;
 mod command_globs;
 mod condition;
 mod controls;
@@ -29,14 +30,17 @@ mod definitions;
 mod disabled;
 mod engine;
 mod events;
+mod exists;
 mod faults;
 mod freeze;
 mod functions;
 mod grains;
+mod keys;
 mod last_good;
 mod limits;
 mod live;
 mod lock;
+mod low;
 mod machines;
 mod notes;
 mod options;
@@ -108,6 +112,10 @@ pub async fn run(
     mut location: RunLocation,
     mut call: Invocation,
 ) -> Outcome {
+    if let Some(dir) = &settings.cache_dir {
+        modules::host::set_cache_dir(dir);
+    }
+
     // Only a run of one of the minion's own schedules has a local jid.
     if context.job.is_some_and(|jid| jid.is_local())
         && !catalog::is_in_state_module(&call.function)
@@ -139,7 +147,7 @@ async fn run_opened(
     location: RunLocation,
     call: Invocation,
 ) -> Outcome {
-    let mut refusal = policy::shadow_refusal(&settings.salt, &call);
+    let mut refusal = policy::refusal(&settings.salt, &call);
     if refusal.is_none() && context.job.is_some() {
         refusal = blackout_refusal(&context, &settings, &location, &call).await;
     }
@@ -171,6 +179,9 @@ async fn run_opened(
         return KnownSecrets::load(&location.data_dir).masked(outcome);
     }
 
+    // Evaluating a function's limits may read the pillar. The last git checkout is enough for that.
+    let settings = if needs_engine { settings } else { settings.without_fetching() };
+
     let clock = context.clock.clone();
     let function = call.function.clone();
     let started = clock.monotonic();
@@ -188,7 +199,8 @@ async fn run_opened(
         } else {
             modules::limits::divert(&engine.host, &call)
         };
-        result.map(|result| engine.run_context.mask_secrets(result)).transpose()
+        let shows_secrets = engine.shows_pillar(&call.function);
+        result.map(|result| engine.run_context.mask_secrets(result, shows_secrets)).transpose()
     };
 
     // Join the thread in a blocking task. The runtime waits for such tasks at shutdown, so a

@@ -183,7 +183,8 @@ impl Engine {
         let minion = self.renderer()?.minion_for_copy();
         let grains = Arc::new(to_json(&minion.grains).as_object().cloned().unwrap_or_default());
         let context = Context { grains, ..self.host.context.clone() };
-        let settings = run_context.settings.clone();
+        let mut settings = run_context.settings.without_fetching();
+        run_context.roots.pin(&mut settings);
         let revisions = run_context.remote.as_ref().map(|remote| remote.revisions().cloned());
         let revisions = revisions.transpose().map_err(failed)?;
         let location = RunLocation { revisions, ..run_context.location.clone() };

@@ -120,7 +120,12 @@ impl RunContext {
 
     /// Masks all known secrets in the result of a call, so that it may leave this host. Also saves
     /// the strings that the call derived from secrets, so that later calls mask them too.
-    pub(super) fn mask_secrets(&self, mut result: FunctionResult) -> FunctionResult {
+    /// If `shows_value` is true, only an error is masked, and a returned value stays unchanged.
+    pub(super) fn mask_secrets(
+        &self,
+        mut result: FunctionResult,
+        shows_value: bool,
+    ) -> FunctionResult {
         if let Err(error) = self.secrets.save() {
             tracing::warn!(
                 %error,
@@ -130,6 +135,7 @@ impl RunContext {
         }
 
         match &mut result {
+            Ok(_) if shows_value => {}
             Ok(returned) => self.secrets.mask_json(&mut returned.value),
             Err(FunctionError::Failed(text) | FunctionError::Arguments(ArgumentError(text))) => {
                 *text = self.secrets.mask(text)

@@ -6,6 +6,7 @@ use crate::assess::PillarPass;
 use crate::settings::EnvironmentRoots;
 use saltern_repository::manifest::Role;
 use saltern_repository::passes::{self, Pass, PillarLayer};
+use saltern_repository::remote::Checkout;
 use saltern_sls::Tree;
 use saltern_wire::Value;
 use saltern_wire::master_options::top_file_path;
@@ -33,18 +34,25 @@ struct PassTree {
 
 /// Returns the passes over the pillar sources of `served` for a run with `pillarenv` and `saltenv`,
 /// in the order in which they are merged.
+///
+/// `checkouts` holds one checkout for each source after `pillar_roots`, or is empty if this process
+/// made none. A pass fails if it reads an environment that a checkout failed to provide.
 pub(super) fn of_master(
     served: &ServedTrees,
+    checkouts: &[Checkout],
     pillarenv: Option<&str>,
     saltenv: Option<&str>,
 ) -> Vec<PillarPass> {
     let mut layers: BTreeMap<String, Vec<Layer>> = BTreeMap::new();
     for (rank, source) in (0_u32..).zip(&served.pillar_sources) {
+        let checkout = rank.checked_sub(1).and_then(|index| checkouts.get(index as usize));
+        let failed = checkout.map(|checkout| checkout.failed.clone()).unwrap_or_default();
+
         let roots: EnvironmentRoots = source.roots.clone().into_iter().collect();
         let files = LocalRoots::new(&roots, &served.pillar_link_targets, "pillar_link_targets");
         let role = source.top_file.map_or(Role::Watched, Role::Repository);
-        let layer = Layer { role, rank, files: Arc::new(files) };
-        for environment in source.roots.keys() {
+        let layer = Layer { role, rank, files: Arc::new(files.with_failed(failed.clone())) };
+        for environment in source.roots.keys().chain(failed.keys()) {
             layers.entry(environment.clone()).or_default().push(layer.clone());
         }
     }

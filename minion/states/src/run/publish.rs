@@ -7,8 +7,10 @@
 use super::engine::{RunContext, failed};
 use crate::masters::Masters;
 use saltern_modules::{Args, ArgumentError, FunctionError, FunctionResult, Host};
+use saltern_sls::SALT_WORDS;
 use saltern_system::clock::SystemEntropy;
-use saltern_wire::function::Invocation;
+use saltern_wire::freeze::RunSource;
+use saltern_wire::function::{Invocation, WordRule};
 use saltern_wire::io::draw;
 use saltern_wire::peer::{
     PeerCallId, PeerRequest, PeerResponse, PeerReturn, RETURNS_BYTES_MAX, TIMEOUT_MS_MAX,
@@ -39,6 +41,14 @@ struct PeerClient<'a> {
 }
 
 impl RunContext {
+    /// Records that `call` was typed on this host's command line, and not made by a template or a
+    /// state. Does nothing if the run has another source.
+    pub(super) fn note_direct_publish(&self, call: &Invocation) {
+        if self.location.source == RunSource::Local {
+            self.typed_publish.get_or_init(|| call.clone());
+        }
+    }
+
     /// Runs `publish.publish`, `publish.full_data` or `publish.runner`.
     ///
     /// Fails if an argument is invalid, if the masters refuse the call, or if none responds.
@@ -48,7 +58,19 @@ impl RunContext {
         let is_runner = call.function == "publish.runner";
         let timeout = timeout(&args)?;
 
-        let remote = remote_call(&args, is_runner)?;
+        // Parse arguments by Salt's rule only if the call was typed on the command line. In any
+        // other call, a template, a reaction or an orchestration may have inserted untrusted text,
+        // which is no longer marked as such.
+        let is_typed = self.typed_publish.get() == Some(call);
+        let rule = if is_typed { SALT_WORDS } else { WordRule::Saltern };
+        let remote = remote_call(rule, &args, is_runner)?;
+        if !remote_call(SALT_WORDS, &args, is_runner).is_ok_and(|in_salt| in_salt == remote) {
+            tracing::warn!(
+                "{} has read a string in `arg` as `saltern run` does, and Salt would give it \
+                 another value; pass the value itself, such as false instead of \"off\"",
+                call.function
+            );
+        }
         self.refuse_secrets(&remote)?;
 
         let host = self.host();
@@ -215,10 +237,11 @@ fn target(args: &Args) -> Result<Target, ArgumentError> {
     Ok(Target::new(kind, expression))
 }
 
-/// Builds the call that the arguments `fun` and `arg` describe.
+/// Builds the call that the arguments `fun` and `arg` describe. `rule` decides how strings in `arg`
+/// are parsed.
 ///
 /// As in Salt, `arg` is one argument or a list of them.
-fn remote_call(args: &Args, is_runner: bool) -> Result<Invocation, ArgumentError> {
+fn remote_call(rule: WordRule, args: &Args, is_runner: bool) -> Result<Invocation, ArgumentError> {
     let function = args.required_text("fun")?;
 
     let items = match args.get("arg") {
@@ -231,5 +254,5 @@ fn remote_call(args: &Args, is_runner: bool) -> Result<Invocation, ArgumentError
         Some(other) => vec![other.clone()],
     };
 
-    parse_call(function, items, is_runner).map_err(|error| ArgumentError(error.to_string()))
+    parse_call(rule, function, items, is_runner).map_err(|error| ArgumentError(error.to_string()))
 }

@@ -167,9 +167,10 @@ impl<'a> Rendering<'a> {
                 let keywords = args.keywords().iter().filter(|(name, _)| !is_for_run(name));
                 let arguments: Value =
                     keywords.map(|(name, value)| json!({ name: value })).collect();
-                let declaration = json!({
-                    args.required_text("name")?: { args.required_text("fun")?: arguments }
-                });
+
+                // Salt accepts `name=None` for states that ignore their name, as with `pkgs`.
+                let name = args.text("name")?.unwrap_or_else(|| "None".into());
+                let declaration = json!({ name: { args.required_text("fun")?: arguments } });
                 Document::from_data(from_json(&declaration, keep_key_order))
             }
             "high" => {

@@ -9,7 +9,7 @@ use super::options::{CallOptions, RunOptions};
 use super::phases::FinishedRun;
 use crate::files;
 use saltern_modules::dir::MinionDataDir;
-use saltern_modules::host::CACHE_DIR;
+use saltern_modules::host::cache_dir;
 use saltern_modules::{Args, FunctionError, FunctionResult, HostMut};
 use saltern_system::disk::SystemDisk;
 use saltern_wire::{Map, Value, catalog};
@@ -31,7 +31,7 @@ impl Engine {
     /// Implements `state.request`, which does a dry run and stores it with its arguments.
     pub(super) fn request(&self, options: &RunOptions<'_>) -> FunctionResult {
         let args = options.args;
-        let dry_run = self.run_context.mask_secrets(self.run_states(options).result)?;
+        let dry_run = self.run_context.mask_secrets(self.run_states(options).result, false)?;
 
         let mut keywords = given(args, &RUN_ARGUMENTS);
         keywords.extend(given(args, &["name"]));
@@ -107,7 +107,7 @@ impl RunContext {
         files::clear_cache(data_dir).map_err(failed)?;
         store(data_dir, &Map::new())?;
 
-        let copies = format!("{CACHE_DIR}/files");
+        let copies = format!("{}/files", cache_dir());
         if host.is_dir(&copies) {
             host.remove(&copies)?;
         }

@@ -1,26 +1,44 @@
 //! Reads a state tree or pillar tree from local directories, which are `file_roots` or
-//! `pillar_roots`.
+//! `pillar_roots`. A state tree also has the checkouts of `gitfs_remotes`, which are brought up to
+//! date when the tree is first read.
 //!
 //! The first directory that has a file wins. A path cannot leave the directories through `..`, and
 //! links are followed only as far as [`saltern_repository::boundary`] allows. A file that cannot be
 //! read causes an error, and is not treated as missing.
 
+use super::checkouts::{self, FileRemotes};
 use crate::settings::{EnvironmentRoots, StateSettings};
 use saltern_modules::TreeEntry;
 use saltern_repository::boundary::{Boundary, LinkPolicy};
+use saltern_repository::remote::{CheckoutError, FailedEnvironments};
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 /// A state tree or pillar tree that consists of local root directories.
 pub(super) struct LocalRoots {
+    configured: Directories,
+    /// The git remotes of the tree, if it has any.
+    remotes: Option<FileRemotes>,
+    /// The configured directories with the checkouts of `remotes`, once the tree has been read.
+    checked_out: OnceLock<Result<Directories, CheckoutError>>,
+    /// The globs of the paths that are treated as if they did not exist (`file_ignore_glob`).
+    ignored: Vec<String>,
+}
+
+/// The root directories of a tree.
+struct Directories {
     dirs: EnvironmentRoots,
     /// The locations to which symbolic links in the tree may point.
     links: LinkPolicy,
-    /// The globs of the paths that are treated as if they did not exist (`file_ignore_glob`).
-    ignored: Vec<String>,
+    /// The environments that lack the files of a git remote. Nothing in them can be read, because
+    /// the missing files might hide or complete those of the other roots.
+    failed: FailedEnvironments,
+    /// The messages about checkouts that may be out of date.
+    warnings: Vec<String>,
 }
 
 /// A path inside one root directory of a local tree.
@@ -33,11 +51,21 @@ struct RootedPath<'a> {
     relative: PathBuf,
 }
 
+impl Directories {
+    fn new(dirs: EnvironmentRoots, targets: &[PathBuf], option: &'static str) -> Self {
+        let roots = dirs.iter().flat_map(|(_, dirs)| dirs).cloned().collect();
+        let links = LinkPolicy { roots, targets: targets.to_vec(), option };
+        Self { dirs, links, failed: FailedEnvironments::new(), warnings: Vec::new() }
+    }
+}
+
 impl LocalRoots {
-    /// Returns the local state tree (`file_roots`).
-    pub(super) fn of_files(settings: &StateSettings) -> Self {
+    /// Returns the local state tree: `file_roots`, and `gitfs_remotes` with a cache in `data_dir`.
+    pub(super) fn of_files(settings: &StateSettings, data_dir: &Path) -> Self {
         let all = Self::new(&settings.file_roots, &settings.file_link_targets, "file_link_targets");
-        Self { ignored: settings.ignored_files.clone(), ..all }
+        let all = all.with_failed(settings.git.failed_environments.clone());
+        let remotes = FileRemotes::of(settings, data_dir);
+        Self { remotes, ignored: settings.ignored_files.clone(), ..all }
     }
 
     /// Returns the local pillar tree (`pillar_roots`).
@@ -48,15 +76,65 @@ impl LocalRoots {
     /// Creates a tree from root directories. `targets` are further locations to which links may
     /// point, and `option` is the name of that setting for error messages.
     pub(super) fn new(dirs: &EnvironmentRoots, targets: &[PathBuf], option: &'static str) -> Self {
-        let roots = dirs.iter().flat_map(|(_, dirs)| dirs).cloned().collect();
-        let links = LinkPolicy { roots, targets: targets.to_vec(), option };
-        Self { dirs: dirs.clone(), links, ignored: Vec::new() }
+        let configured = Directories::new(dirs.clone(), targets, option);
+        Self { configured, remotes: None, checked_out: OnceLock::new(), ignored: Vec::new() }
+    }
+
+    /// Returns this tree, in which every read of the `failed` environments fails.
+    pub(super) fn with_failed(mut self, failed: FailedEnvironments) -> Self {
+        self.configured.failed = failed;
+        self
+    }
+
+    /// Returns the root directories. The first call checks out the git remotes.
+    ///
+    /// Fails if the files of a remote are not available.
+    fn directories(&self) -> io::Result<&Directories> {
+        let Some(remotes) = &self.remotes else { return Ok(&self.configured) };
+        let check_out = || -> Result<Directories, CheckoutError> {
+            let Directories { dirs, links, .. } = &self.configured;
+            let (dirs, fetched) = remotes.check_out(dirs)?;
+            Ok(Directories {
+                failed: checkouts::failed_environments(&fetched),
+                warnings: checkouts::warnings(&fetched),
+                ..Directories::new(dirs, &links.targets, links.option)
+            })
+        };
+        let checked_out = self.checked_out.get_or_init(check_out);
+        checked_out.as_ref().map_err(|error| io::Error::other(error.clone()))
+    }
+
+    /// Checks out the git remotes, unless an earlier call has already tried.
+    ///
+    /// Fails if the files of a remote are not available.
+    pub(super) fn prepare(&self) -> io::Result<()> {
+        self.directories().map(drop)
+    }
+
+    /// Replaces the git remotes in `settings` with the checkouts of this state tree, if it has been
+    /// read. Another engine with these settings then sees the same commits.
+    pub(super) fn pin(&self, settings: &mut StateSettings) {
+        if let Some(Ok(checked_out)) = self.checked_out.get() {
+            settings.file_roots.clone_from(&checked_out.dirs);
+            settings.git.failed_environments.clone_from(&checked_out.failed);
+            settings.git.remotes.files.clear();
+        }
+    }
+
+    /// Returns the messages about the git remotes that have failed, if the tree has been read.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        match self.checked_out.get() {
+            Some(Ok(checked_out)) => checked_out.warnings.clone(),
+            Some(Err(error)) => vec![error.to_string()],
+            None => Vec::new(),
+        }
     }
 
     /// Returns the local path of the file `path` in the first root that has it, or `None` if no
     /// root does.
     pub(super) fn file(&self, environment: &str, path: &str) -> io::Result<Option<PathBuf>> {
-        let rooted = self.find_in_roots(environment, path, Metadata::is_file).next().transpose()?;
+        let rooted =
+            self.find_in_roots(environment, path, Metadata::is_file)?.next().transpose()?;
         Ok(rooted.map(|rooted| rooted.dir.join(rooted.relative)))
     }
 
@@ -68,7 +146,7 @@ impl LocalRoots {
         dir: &str,
     ) -> io::Result<Option<Vec<TreeEntry>>> {
         let mut entries = None;
-        for rooted in self.find_in_roots(environment, dir, Metadata::is_dir) {
+        for rooted in self.find_in_roots(environment, dir, Metadata::is_dir)? {
             let rooted = rooted?;
             let ancestors = Vec::from_iter(rooted.directory_identity(&rooted.relative)?);
             rooted.walk(&rooted.relative, "", &ancestors, entries.get_or_insert_default())?;
@@ -78,17 +156,26 @@ impl LocalRoots {
 
     /// Looks up `path` in each root of `environment`, in order, and yields the matches whose
     /// metadata satisfies `is_wanted`. A path that contains `..` matches nothing.
+    ///
+    /// Fails if the files of a git remote for `environment` are not available.
     fn find_in_roots(
         &self,
         environment: &str,
         path: &str,
         is_wanted: fn(&Metadata) -> bool,
-    ) -> impl Iterator<Item = io::Result<RootedPath<'_>>> {
+    ) -> io::Result<impl Iterator<Item = io::Result<RootedPath<'_>>>> {
+        let Directories { dirs, links, failed, .. } = self.directories()?;
+        if let Some(error) = failed.get(environment) {
+            let message = format!("the environment '{environment}' is not available: {error}");
+            return Err(io::Error::other(message));
+        }
+
         let leads_out = path.split('/').any(|part| part == "..");
         let relative = Path::new(path.trim_start_matches('/'));
-        let dirs = self.dirs.iter().filter(move |(name, _)| name == environment && !leads_out);
+        let dirs = dirs.iter().filter(move |(name, _)| name == environment && !leads_out);
         let dirs = dirs.flat_map(|(_, dirs)| dirs);
-        dirs.filter_map(move |dir| self.find_in_root(dir, relative, is_wanted).transpose())
+        Ok(dirs
+            .filter_map(move |dir| self.find_in_root(dir, links, relative, is_wanted).transpose()))
     }
 
     /// Looks up the path `relative` in the root `dir`. Returns `None` if it is missing or does not
@@ -96,6 +183,7 @@ impl LocalRoots {
     fn find_in_root<'a>(
         &'a self,
         dir: &'a Path,
+        links: &'a LinkPolicy,
         relative: &Path,
         is_wanted: fn(&Metadata) -> bool,
     ) -> io::Result<Option<RootedPath<'a>>> {
@@ -104,7 +192,7 @@ impl LocalRoots {
             return Ok(None);
         }
 
-        let boundary = Boundary::new(dir, &self.links, &self.ignored)
+        let boundary = Boundary::new(dir, links, &self.ignored)
             .map_err(|error| error_with_path(dir, &error))?;
         if boundary.hides(relative) {
             return Ok(None);
@@ -117,12 +205,17 @@ impl LocalRoots {
 
 impl saltern_sls::Tree for LocalRoots {
     fn environments(&self) -> Vec<String> {
-        self.dirs.iter().map(|(name, _)| name.clone()).collect()
+        // This method cannot fail. If a remote is unavailable, list `base`, so that the caller gets
+        // the error when it reads a file.
+        match self.directories() {
+            Ok(directories) => directories.dirs.iter().map(|(name, _)| name.clone()).collect(),
+            Err(_) => vec![saltern_sls::BASE.into()],
+        }
     }
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
         let Some(rooted) =
-            self.find_in_roots(environment, path, Metadata::is_file).next().transpose()?
+            self.find_in_roots(environment, path, Metadata::is_file)?.next().transpose()?
         else {
             return Ok(None);
         };

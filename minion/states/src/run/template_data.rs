@@ -43,6 +43,9 @@ pub(super) struct TemplateData {
     pub contents: RefCell<Option<data::Value>>,
     /// Whether a template of the current state has failed to render.
     pub has_broken_template: Cell<bool>,
+    /// The environment and the SLS names of each call of `state.sls_exists` or `state.id_exists`
+    /// that is in progress.
+    pub tested_sls: RefCell<Vec<(String, String)>>,
 }
 
 /// Salt's `opts`: the minion's options, overridden by those of the cluster and of the call. The

@@ -8,10 +8,11 @@ use super::faults::{FailsAt, state_error};
 use super::limits;
 use crate::assess::{FileTemplate, OfflineHost, StateCheck, failure_only_in_salt};
 use crate::definitions::obstacles;
+use crate::policy;
 use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::{self as modules, FunctionError, find_state};
 use saltern_sls::compile::{Low, State, is_global_argument};
-use saltern_sls::data::is_binary;
+use saltern_sls::data::{is_binary, to_json};
 use saltern_sls::run::called_functions;
 use saltern_sls::{Error, Minion, Renderer, SourceLocation};
 use saltern_wire::catalog::{self, Flag};
@@ -171,6 +172,11 @@ impl Engine {
         state: &State,
         minion: &Minion,
     ) -> StateProblems {
+        if let Some(reason) = self.reason_to_forbid(state) {
+            let faults = vec![(FailsAt::Start, state_error(state, reason))];
+            return StateProblems { faults, warnings: Vec::new() };
+        }
+
         let name = state.full_function();
         let not_built_in = |error| StateProblems {
             faults: vec![(FailsAt::Function, error)],
@@ -210,6 +216,31 @@ impl Engine {
 
         problems.warnings.extend(super::events::problem_with_fire_event(state));
         problems
+    }
+
+    /// Returns the reason why `disable_states` or `disable_modules` forbids `state`, or `None` if
+    /// it may run.
+    fn reason_to_forbid(&self, state: &State) -> Option<String> {
+        let settings = &self.run_context.settings.salt;
+        if let Some(key) = policy::key_against_states(settings, &state.module) {
+            let name = state.full_function();
+            return Some(format!(
+                "the state function '{name}' is not available, because the minion's `{key}` \
+                 forbids it; remove the state"
+            ));
+        }
+
+        // A condition whose command cannot be started would skip the state without a failure.
+        policy::disabled_refusal(settings, "cmd.retcode")?;
+        let has_command = |name: &&str| {
+            let value = state.chunk.get(*name).map(to_json).unwrap_or_default();
+            value.is_string() || value.as_array().into_iter().flatten().any(Value::is_string)
+        };
+        let name = ["onlyif", "unless", "check_cmd"].into_iter().find(has_command)?;
+        Some(format!(
+            "{name} has a command, and the minion's `disable_modules` forbids cmd; remove the \
+             command"
+        ))
     }
 
     /// Returns the problems in the arguments that `state` passes to its built-in `function`.
@@ -266,7 +297,9 @@ impl Engine {
         minion: &Minion,
     ) -> Vec<Error> {
         let name = &call.function;
-        if self.runs_built_in(custom_python, name) {
+        if let Some(reason) = policy::disabled_refusal(&self.run_context.settings.salt, name) {
+            vec![state_error(state, reason)]
+        } else if self.runs_built_in(custom_python, name) {
             let locate = |refusal: Error| {
                 if refusal.needs_bridge() {
                     Error { location: state.location.clone(), ..refusal }
@@ -360,7 +393,7 @@ pub(super) fn argument_warnings(
 fn misspelt_condition(custom_python: &CustomModules, state: &State) -> Option<Error> {
     let is_own = |name: &str| !name.starts_with("__") && !is_global_argument(name);
     state.chunk.iter().filter(|(name, _)| is_own(name)).find_map(|(name, value)| {
-        let value = saltern_sls::data::to_json(value);
+        let value = to_json(value);
         let meant = modules::unknown_arguments::condition_meant_by(name, &value)?;
         if custom_python.may_read(&state.module, name) {
             return None;

@@ -59,7 +59,7 @@ impl RunContext {
 
     /// Logs the warnings of a call whose result has no place for them.
     pub(super) fn log_warnings(&self) {
-        for warning in self.notes.take_warnings() {
+        for warning in self.notes.take_warnings().into_iter().chain(self.roots.warnings()) {
             tracing::warn!("{}", self.secrets.mask(&warning));
         }
     }
@@ -73,7 +73,8 @@ impl RunContext {
         }
         let Some(results) = results.as_object_mut() else { return };
 
-        let run_warnings = self.notes.take_warnings();
+        let mut run_warnings = self.notes.take_warnings();
+        run_warnings.extend(self.roots.warnings());
         let mut summary = run_warnings.clone();
         summary.extend(results.values().flat_map(located_warnings));
         if summary.is_empty() {

@@ -96,6 +96,9 @@ const STATES: &[(&str, &str, &str)] = &[
 /// Calls that reach a limit, each with the minion's pillar and a part of the refusal.
 const CALLS: &[(&str, &str, &str)] = &[
     ("file.read /etc/hosts binary=True", "{}", "copy the file with cp.push, or print it with the"),
+    ("user.info root root=/mnt", "{}", "the argument 'root' of user.info is not built in"),
+    ("group.info root /mnt", "{}", "the argument 'root' of group.info is not built in"),
+    ("file.find /missing delete", "{}", "and delete with file.remove or file.tidied"),
     ("virt.purge a dirs=True", "{}", "the argument 'dirs' of virt.purge"),
     ("virt.start a username=b", "{}", "the argument 'username' of virt.start"),
     ("archive.list /a.tar options=xz", "{}", "the argument 'options' of archive.list"),
@@ -120,6 +123,38 @@ fn sandbox(state: &str, pillar: &str) -> StateSandbox {
 fn configure(sandbox: &StateSandbox, settings: &str) {
     let configuration = std::fs::read_to_string(sandbox.path("minion.yaml")).expect("written");
     sandbox.write("minion.yaml", &format!("{configuration}{settings}\n"));
+}
+
+#[test]
+fn arguments_of_state_functions_have_the_positions_that_they_have_in_salt() {
+    let sandbox = sandbox("test.nop", "{}");
+    sandbox.write("salt/top.sls", "base: {'*': [a]}");
+    sandbox.write("salt/b.sls", "{{ 'dry' if opts.test else 'real' }}: test.nop");
+
+    sandbox.call("state.highstate True True");
+    assert!(!sandbox.path("ran").exists());
+    assert_eq!(sandbox.call("state.show_low_sls b True")[0]["name"], "dry");
+    assert_eq!(sandbox.call("state.running True"), json!([]));
+}
+
+#[test]
+fn a_script_gets_the_pillar_with_the_keys_of_the_call() {
+    let sandbox = sandbox("test.nop", "{a: {80: own}, b: own}");
+    sandbox.write("salt/script", "#!/bin/sh\necho {{ pillar.a[80] }} {{ pillar['b'] }}\n");
+
+    let returned = sandbox.call("cmd.script salt://script template=jinja pillar='{b: 1}'");
+    assert_eq!(returned["stdout"], "own 1");
+}
+
+/// Without the bridge, a sync fails if it includes a module.
+#[test]
+fn a_sync_skips_the_modules_that_its_lists_exclude() {
+    let sandbox = sandbox("test.nop", "{}");
+    sandbox.write("salt/_modules/shop.py", "");
+
+    assert_eq!(sandbox.call("saltutil.sync_modules extmod_whitelist=a,b"), json!([]));
+    assert_eq!(sandbox.call("saltutil.sync_all extmod_blacklist=shop")["modules"], json!([]));
+    sandbox.assert_fails("saltutil.sync_modules extmod_whitelist=a,shop", 1, &["shop.py"]);
 }
 
 #[test]

@@ -3,7 +3,9 @@
 mod arguments;
 mod cases;
 mod command;
+mod disabled_modules;
 mod faults;
+mod functions;
 mod grains;
 mod leftovers;
 mod limits;

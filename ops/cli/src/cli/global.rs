@@ -119,7 +119,7 @@ impl GlobalOptions {
     }
 
     /// Builds an API client like [`Self::client`], but with `token` as its only credentials.
-    pub(super) fn client_with(
+    pub(crate) fn client_with(
         &self,
         token: Option<&Token>,
         entropy: Arc<dyn Entropy>,
@@ -225,7 +225,7 @@ impl GlobalOptions {
 
     /// Returns the login that `saltern login` has stored for the selected cluster, if there is one.
     /// Fails if its file is unreadable or malformed.
-    pub(super) fn stored_login(&self) -> Result<Option<Token>, CliError> {
+    pub(crate) fn stored_login(&self) -> Result<Option<Token>, CliError> {
         let path = self.login_file().filter(|path| path.is_file());
         path.map(|path| read_token_file(&path)).transpose()
     }

@@ -21,7 +21,7 @@ use saltern_wire::io::Entropy;
 use std::fs::{self, DirBuilder};
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,10 +49,10 @@ Examples:
 pub struct LoginArguments {
     /// The provider that checks your identity [default: the first of these that the master offers]
     #[arg(long, value_parser = ["oidc", "ldap", "pam"])]
-    provider: Option<String>,
+    pub(crate) provider: Option<String>,
     /// Sign in with this user name and a password
     #[arg(long, short, value_name = "NAME")]
-    user: Option<String>,
+    pub(crate) user: Option<String>,
 }
 
 /// The way in which a user signs in.
@@ -74,28 +74,9 @@ pub async fn log_in(
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
-    let mut client = global.client_with(None, Arc::clone(&entropy))?;
-    let Some(path) = global.login_file() else {
-        let message = "there is no directory for the login; set HOME or XDG_STATE_HOME";
-        return Err(CliError::Usage(message.into()));
-    };
-
-    let offered: LoginMethods = client.send(ListLoginMethods).await?.value;
-    let login = match choose_method(&arguments, &offered)? {
-        Method::Device => confirm_in_browser(&mut client, screen).await?,
-        Method::Password(provider) => {
-            let request = read_credentials(provider, arguments.user, screen)?;
-            client.send_credentials(LogIn.body(&request)).await?.value
-        }
-    };
-
-    let replaced = global.stored_login().ok().flatten();
-    store(&path, &login.token).map_err(|error| file_error(&path, &error))?;
-    if let Some(token) = replaced
-        && let Err(error) = end_login(&token, global, entropy).await
-    {
-        screen.warn(&format!("your earlier login stays valid until it expires: {error}"))?;
-    }
+    let path = login_file(global)?;
+    let login = sign_in(arguments, None, global, Arc::clone(&entropy), screen).await?;
+    remember(&path, &login, global, entropy, screen).await?;
 
     let NewLogin { name, grant, expires, .. } = login;
     let name = sanitize(&name);
@@ -107,6 +88,53 @@ pub async fn log_in(
         )?;
     }
     Ok(0)
+}
+
+/// Returns the path at which a new login is stored. Fails if the user has no directory for it.
+pub(crate) fn login_file(global: &GlobalOptions) -> Result<PathBuf, CliError> {
+    let message = "there is no directory for the login; set HOME or XDG_STATE_HOME";
+    global.login_file().ok_or_else(|| CliError::Usage(message.into()))
+}
+
+/// Signs in, and returns the login without storing it. Asks for the password unless it is given.
+///
+/// Fails if the credentials cannot be read, if a request fails, or if the master does not offer the
+/// provider or refuses the sign-in.
+pub(crate) async fn sign_in(
+    arguments: LoginArguments,
+    password: Option<Password>,
+    global: &GlobalOptions,
+    entropy: Arc<dyn Entropy>,
+    screen: &mut Screen,
+) -> Result<NewLogin, CliError> {
+    let mut client = global.client_with(None, entropy)?;
+    let offered: LoginMethods = client.send(ListLoginMethods).await?.value;
+    match choose_method(&arguments, &offered)? {
+        Method::Device => confirm_in_browser(&mut client, screen).await,
+        Method::Password(provider) => {
+            let request = read_credentials(provider, arguments.user, password, screen)?;
+            Ok(client.send_credentials(LogIn.body(&request)).await?.value)
+        }
+    }
+}
+
+/// Stores `login` at `path`, and ends the login that it replaces. Fails if `login` cannot be
+/// stored. A failure to end the earlier login is only a warning.
+pub(crate) async fn remember(
+    path: &Path,
+    login: &NewLogin,
+    global: &GlobalOptions,
+    entropy: Arc<dyn Entropy>,
+    screen: &mut Screen,
+) -> Result<(), CliError> {
+    let replaced = global.stored_login().ok().flatten();
+    store(path, &login.token).map_err(|error| file_error(path, &error))?;
+    if let Some(token) = replaced
+        && let Err(error) = end_login(&token, global, entropy).await
+    {
+        screen.warn(&format!("your earlier login stays valid until it expires: {error}"))?;
+    }
+    Ok(())
 }
 
 /// Runs `saltern logout` and returns the exit code 0, also if there is no login.
@@ -137,7 +165,7 @@ pub async fn log_out(
 }
 
 /// Ends the login with the secret `token` on the masters. Returns `None` if it had already ended.
-async fn end_login(
+pub(crate) async fn end_login(
     token: &Token,
     global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
@@ -157,7 +185,7 @@ fn choose_method(arguments: &LoginArguments, offered: &LoginMethods) -> Result<M
     }
 
     // The holder of an API token has no need to sign in.
-    let mut names = Vec::from_iter(offered.oidc.then_some("oidc without --user"));
+    let mut names = Vec::from_iter(offered.oidc.then_some("oidc without a user name"));
     for provider in offered.password.iter().filter(|each| **each != PasswordProvider::Token) {
         if is_wanted(provider.as_str()) {
             return Ok(Method::Password(*provider));
@@ -171,16 +199,17 @@ fn choose_method(arguments: &LoginArguments, offered: &LoginMethods) -> Result<M
         return Err(CliError::Usage(message.into()));
     }
     Err(CliError::Usage(format!(
-        "this master does not offer that way of signing in; use --provider {}",
+        "this master does not offer that way of signing in; use the provider {}",
         names.join(", or ")
     )))
 }
 
-/// Asks for the password, and for the name unless `user` is given. Without a terminal, reads the
+/// Asks for the name and the password, unless they are given. Without a terminal, reads the
 /// password from standard input.
 fn read_credentials(
     provider: PasswordProvider,
     user: Option<String>,
+    password: Option<Password>,
     screen: &mut Screen,
 ) -> Result<LoginRequest, CliError> {
     let unreadable = |error: io::Error| CliError::Input {
@@ -196,12 +225,15 @@ fn read_credentials(
             read_line().map_err(unreadable)?
         }
         None => {
-            let message = "cannot ask for the user name without a terminal; pass --user NAME";
+            let message = "cannot ask for the user name without a terminal; pass --user NAME, or \
+                           --username NAME to a Salt command";
             return Err(CliError::Usage(message.into()));
         }
     };
 
-    let password = if has_terminal {
+    let password = if let Some(password) = password {
+        Ok(password)
+    } else if has_terminal {
         prompt_secret("Password: ").map(|typed| Password::from(typed.as_str()))
     } else {
         read_line().map(Password::from)

@@ -128,7 +128,7 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     let scratch = tempfile::tempdir()?;
     if let Some(dir) = &arguments.salt_config {
         command.arg("--salt-config").arg(dir);
-        if let Some(served) = installation::read_master(dir, release, scratch.path()).await? {
+        if let Some(served) = installation::read_master(dir, release, scratch.path())? {
             let path = scratch.path().join("served.json");
             std::fs::write(&path, document(&served).to_string())?;
             command.arg("--served").arg(path);

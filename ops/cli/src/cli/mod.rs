@@ -44,7 +44,7 @@ mod installation;
 mod job;
 mod key;
 mod live;
-mod login;
+pub(crate) mod login;
 pub(crate) mod lookup;
 pub(crate) mod machine;
 pub mod manual;

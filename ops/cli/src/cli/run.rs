@@ -90,7 +90,7 @@ pub struct RunArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     subset: Option<u32>,
     /// Print all returns together at the end
-    #[arg(short, long = "static")]
+    #[arg(short = 's', long = "static")]
     at_end: bool,
     /// Show the output of commands, and the states that start and finish, on stderr while the job
     /// runs. The returns are printed at the end. With --async, `saltern job follow` shows the

@@ -7,10 +7,12 @@ use crate::output::table::Table;
 use crate::output::{Printable, nested};
 use crate::termination::termination_signal;
 use saltern_api_types::endpoints::{CallRunner, Endpoint};
+use saltern_api_types::query::RunnerQuery;
 use saltern_model::automation::runner_response::RunnerResponse;
+use saltern_wire::function::{WordRule, items_of};
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::runner::catalog::{Callee, RUNNERS, Work, classify};
-use saltern_wire::{RequestId, Value};
+use saltern_wire::{JobId, RequestId, Value};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -53,9 +55,9 @@ pub async fn run(arguments: RunnerArguments, session: &mut Session) -> Result<u8
         return Ok(0);
     };
 
-    let (runner_call, _) = parse(&function, &arguments.arguments)?;
+    let (runner_call, _) = parse(WordRule::Saltern, &function, &arguments.arguments)?;
     let waiting = if arguments.is_async { Waiting::No } else { Waiting::WithProgress };
-    let response = call(&runner_call, waiting, session).await?;
+    let response = call(&runner_call, waiting, None, session).await?;
     if has_output(&response) {
         session.screen.show(&Returned(response.value))?;
     }
@@ -64,8 +66,12 @@ pub async fn run(arguments: RunnerArguments, session: &mut Session) -> Result<u8
 
 /// Parses a function and its arguments, and looks the function up. Fails with a usage error if no
 /// master would accept the call.
-pub fn parse(function: &str, words: &[String]) -> Result<(RunnerCall, Callee), CliError> {
-    let call = RunnerCall::from_words(function, words)
+pub fn parse(
+    rule: WordRule,
+    function: &str,
+    words: &[String],
+) -> Result<(RunnerCall, Callee), CliError> {
+    let call = RunnerCall::read(rule, function, &items_of(words))
         .map_err(|error| CliError::Usage(error.to_string()))?;
     let callee = classify(&call).map_err(|error| CliError::Usage(error.to_string()))?;
     Ok((call, callee))
@@ -79,13 +85,14 @@ pub fn has_output(response: &RunnerResponse) -> bool {
 
 /// Makes `call`, prints its warnings and errors, and returns its complete result. With
 /// [`Waiting::No`], the value is the call's id unless the call has already failed. If a signal
-/// interrupts the waiting, the response is still `running` and has the signal's exit code.
+/// interrupts the waiting, the response is still `running` and has the signal's exit code. The call
+/// gets the id `chosen_jid`, if there is one.
 ///
-/// Fails if a request fails. With [`Waiting::No`], fails with a usage error if the function only
-/// reads, because it then has no id.
+/// Fails if a request fails.
 pub async fn call(
     call: &RunnerCall,
     waiting: Waiting,
+    chosen_jid: Option<JobId>,
     session: &mut Session,
 ) -> Result<RunnerResponse, CliError> {
     let work = match classify(call) {
@@ -94,15 +101,16 @@ pub async fn call(
     };
     let is_async = waiting == Waiting::No;
     let only_reads = work.is_some_and(|work| work.only_reads() || work == Work::ShowOrchestration);
-    if only_reads && is_async {
-        return Err(CliError::Usage(format!(
-            "{} only reads, so it returns at once and has no job id; remove --async",
-            call.function
-        )));
+
+    let returns_secrets = work.is_some_and(Work::returns_secrets);
+    if chosen_jid.is_some() && returns_secrets {
+        session.screen.warn("--jid is ignored, because this result is never stored")?;
     }
 
-    let request = (!only_reads).then(|| session.client.next_request_id());
-    let mut response = send(call, request, session).await?;
+    // A function that only reads needs a record only if its result is looked up by an id.
+    let needs_id = is_async || (chosen_jid.is_some() && !returns_secrets);
+    let request = (needs_id || !only_reads).then(|| session.client.next_request_id());
+    let mut response = send(call, request, chosen_jid, session).await?;
     if let Some(jid) = response.jid {
         if is_async {
             response.value = jid.to_string().into();
@@ -112,7 +120,7 @@ pub async fn call(
                 orchestration::wait_for_result(jid, waiting == Waiting::Quietly, session).await?
             } else {
                 let ending = tokio::select! {
-                    result = wait(call, request, session) => result.map(Ending::Ended),
+                    result = wait(call, request, chosen_jid, session) => result.map(Ending::Ended),
                     code = termination_signal() => Ok(Ending::Detached(code)),
                 };
                 if !matches!(ending, Ok(Ending::Ended(_))) {
@@ -129,7 +137,7 @@ pub async fn call(
     }
 
     while let Some(next) = response.next.take() {
-        response.add_page(send(&next, None, session).await?);
+        response.add_page(send(&next, None, None, session).await?);
     }
 
     session.show_notices(&response.warnings)?;
@@ -143,10 +151,11 @@ pub async fn call(
 async fn wait(
     call: &RunnerCall,
     request: Option<RequestId>,
+    jid: Option<JobId>,
     session: &mut Session,
 ) -> Result<RunnerResponse, CliError> {
     loop {
-        let response = send(call, request, session).await?;
+        let response = send(call, request, jid, session).await?;
         if !response.running {
             return Ok(response);
         }
@@ -156,9 +165,13 @@ async fn wait(
 async fn send(
     call: &RunnerCall,
     request: Option<RequestId>,
+    jid: Option<JobId>,
     session: &mut Session,
 ) -> Result<RunnerResponse, CliError> {
-    let response = session.client.send_with_id(CallRunner.body(call), request).await?;
+    // The masters are asked to record a call only if it has a request id.
+    let query = RunnerQuery { record: request.is_some(), jid, ..RunnerQuery::default() };
+    let response =
+        session.client.send_with_id(CallRunner.query_and_body(&query, call), request).await?;
     session.unwrap_response(response)
 }
 

@@ -135,6 +135,11 @@ impl Tally {
         &self.returns
     }
 
+    /// Returns the results received so far, so that the caller can merge in those of a later job.
+    pub fn returns_mut(&mut self) -> &mut BTreeMap<MinionId, ReturnView> {
+        &mut self.returns
+    }
+
     /// Returns the minions that have not returned, each with the reason. A placeholder is used if
     /// no master gave a reason.
     pub fn missing(&self) -> Vec<MissingMinion> {

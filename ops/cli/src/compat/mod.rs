@@ -20,10 +20,12 @@
 //!
 //! This module emulates only these seven programs, and adds no commands of its own to them.
 
+mod auth;
 mod config_dir;
 mod salt;
 mod salt_cloud;
 mod salt_cp;
+mod salt_functions;
 mod salt_key;
 mod salt_run;
 mod salt_ssh;
@@ -34,9 +36,10 @@ pub use saltern_salt_cli::options::{CommonOptions, REFUSED_BY_ALL, UnsupportedFl
 use crate::cli::migration::minion_program;
 use crate::cli::{CliError, EXIT_PIPE, EXIT_USAGE, GlobalOptions, Session};
 use crate::output::{ColorWhen, Format, Screen};
+use auth::Authentication;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use saltern_api_types::endpoints::ListSettings;
-use saltern_salt_cli::{options, salt_call};
+use saltern_salt_cli::{options, salt_call, versions};
 use saltern_system::clock::SystemClock;
 use saltern_system::stdio;
 use saltern_wire::io::Entropy;
@@ -44,6 +47,12 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::sync::Arc;
+
+/// Salt's exit code for an incomplete command line, such as one without a target.
+const EXIT_INCOMPLETE: u8 = 42;
+
+/// The exit code of Salt's `salt-ssh` if any host has not succeeded.
+const EXIT_HOST_FAILED: u8 = 20;
 
 /// One of Salt's programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,19 +114,22 @@ impl SaltCommand {
 
     /// Returns the clap definition of the program's command line.
     pub fn command(self) -> clap::Command {
-        match self {
+        let command = match self {
             Self::Salt => salt::Arguments::command(),
-            // In `salt-key`, `-l` means `--list`, so `--log-level` loses its short form.
+            // In `salt-key`, `-l` means `--list` and `-a` means `--accept`.
             Self::SaltKey => salt_key::Arguments::command()
+                .mut_arg("auth", |argument| argument.short(clap::builder::Resettable::Reset))
                 .mut_arg("log_level", |argument| argument.short(clap::builder::Resettable::Reset)),
             Self::SaltRun => salt_run::Arguments::command(),
-            Self::SaltCall => salt_call::Arguments::command(),
+            // This definition is shared with the minion, and already has the version flags.
+            Self::SaltCall => return salt_call::Arguments::command(),
             Self::SaltCp => salt_cp::Arguments::command(),
             Self::SaltCloud => salt_cloud::Arguments::command(),
             Self::SaltSsh => salt_ssh::Arguments::command().mut_arg("config_dir", |argument| {
                 argument.help("The directory of Salt's `master` and `roster` [default: /etc/salt]")
             }),
-        }
+        };
+        command.disable_version_flag(true).args(versions::flags())
     }
 }
 
@@ -194,6 +206,12 @@ fn start_salt_call(arguments: &[OsString]) -> CliError {
     CliError::Input { path, cause }
 }
 
+/// Converts the exit `code` of `saltern` for a job to Salt's. Salt uses 1 both for a minion that
+/// did not return and for one that failed.
+fn salt_code(code: u8) -> u8 {
+    if code == crate::cli::EXIT_MISSING { 1 } else { code }
+}
+
 /// Returns the error for `--doc` with more than one name.
 fn too_many_doc_names() -> CliError {
     CliError::Usage(options::TOO_MANY_DOC_NAMES.into())
@@ -208,12 +226,9 @@ struct EnvironmentGlobals {
     global: GlobalOptions,
 }
 
-/// Creates a client session with the masters that `SALTERN_SERVER` and the related environment
-/// variables name, unless `common` has a `--config-dir`. `common` also selects where output goes.
-fn session_from_environment(
-    common: &CommonOptions,
-    entropy: Arc<dyn Entropy>,
-) -> Result<Session, CliError> {
+/// Returns the masters and the credentials that `SALTERN_SERVER` and the related environment
+/// variables name. A `--config-dir` in `common` selects the master instead.
+fn globals_from_environment(common: &CommonOptions) -> Result<GlobalOptions, CliError> {
     let mut words = vec!["saltern".to_owned()];
     if let Some(dir) = &common.config_dir {
         words.push(format!("--server={}", config_dir::master_address(dir)?));
@@ -222,7 +237,7 @@ fn session_from_environment(
     let parsed = EnvironmentGlobals::try_parse_from(words);
     let EnvironmentGlobals { global } =
         parsed.map_err(|error| CliError::Usage(error.to_string().trim_end().to_owned()))?;
-    Ok(Session::new(global.client(entropy)?, screen(common)?))
+    Ok(global)
 }
 
 /// Parses and runs the command line of a Salt program. Prints any error and returns the process's
@@ -236,6 +251,10 @@ pub async fn main(
         Ok(matches) => matches,
         // The minion answers `--version` and reports errors itself.
         Err(_) if salt_command == SaltCommand::SaltCall => clap::ArgMatches::default(),
+        Err(error) if error.kind() == clap::error::ErrorKind::DisplayVersion => {
+            let printed = stdio::print(versions::text(salt_command.name(), &arguments));
+            return printed.map_or(crate::cli::EXIT_OUTPUT, |()| 0);
+        }
         Err(error) => return report_usage_error(salt_command, &error),
     };
 
@@ -247,9 +266,12 @@ pub async fn main(
                 }
                 salt::run(parsed, session).await
             };
-            run_in_session(&matches, entropy, run).await
+            run_in_session(&matches, entropy, salt::Arguments::authentication, run).await
         }
-        SaltCommand::SaltKey => run_in_session(&matches, entropy, salt_key::run).await,
+        SaltCommand::SaltKey => {
+            let authentication = salt_key::Arguments::authentication;
+            run_in_session(&matches, entropy, authentication, salt_key::run).await
+        }
         SaltCommand::SaltRun => {
             let run = async |mut parsed: salt_run::Arguments, session: &mut Session| {
                 if parsed.needs_masters() {
@@ -257,10 +279,12 @@ pub async fn main(
                 }
                 salt_run::run(parsed, session).await
             };
-            run_in_session(&matches, entropy, run).await
+            run_in_session(&matches, entropy, salt_run::Arguments::authentication, run).await
         }
-        SaltCommand::SaltCp => run_in_session(&matches, entropy, salt_cp::run).await,
-        SaltCommand::SaltCloud => run_in_session(&matches, entropy, salt_cloud::run).await,
+        SaltCommand::SaltCp => run_in_session(&matches, entropy, no_sign_in, salt_cp::run).await,
+        SaltCommand::SaltCloud => {
+            run_in_session(&matches, entropy, no_sign_in, salt_cloud::run).await
+        }
         SaltCommand::SaltSsh => salt_ssh::run(&matches, &arguments).await,
         SaltCommand::SaltCall => Err(start_salt_call(&arguments)),
     };
@@ -275,11 +299,17 @@ pub async fn main(
     })
 }
 
+/// Returns the authentication of a program that has no `--auth`.
+fn no_sign_in<A>(_: &A) -> Authentication {
+    Authentication::default()
+}
+
 /// Converts `matches` into the program's argument type, creates a session, and runs `program` with
 /// both. Returns its exit code.
 async fn run_in_session<A: FromArgMatches + AsRef<CommonOptions>>(
     matches: &clap::ArgMatches,
     entropy: Arc<dyn Entropy>,
+    authentication_of: fn(&A) -> Authentication,
     program: impl AsyncFnOnce(A, &mut Session) -> Result<u8, CliError>,
 ) -> Result<u8, CliError> {
     let arguments =
@@ -287,8 +317,12 @@ async fn run_in_session<A: FromArgMatches + AsRef<CommonOptions>>(
     let common: &CommonOptions = arguments.as_ref();
     let log_file = common.open_log_file().map_err(|error| CliError::Usage(error.to_string()))?;
 
-    let result = match session_from_environment(common, entropy) {
-        Ok(mut session) => program(arguments, &mut session).await,
+    let authentication = authentication_of(&arguments);
+    let opened = globals_from_environment(common).and_then(|global| Ok((global, screen(common)?)));
+    let result = match opened {
+        Ok((global, screen)) => {
+            authentication.run(&global, entropy, screen, arguments, program).await
+        }
         Err(error) => Err(error),
     };
     if let (Err(error), Some(log_file)) = (&result, log_file) {
@@ -325,6 +359,11 @@ fn report_usage_error(salt_command: SaltCommand, error: &clap::Error) -> u8 {
 
     // If the terminal is gone, there is nowhere to report a write error.
     let _ = error.print();
+    if salt_command == SaltCommand::Salt
+        && error.kind() == clap::error::ErrorKind::MissingRequiredArgument
+    {
+        return EXIT_INCOMPLETE;
+    }
     if error.use_stderr() { EXIT_USAGE } else { 0 }
 }
 

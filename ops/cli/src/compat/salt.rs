@@ -6,8 +6,9 @@
 //! `saltutil.find_job`. Saltern reads the job's progress from the cluster and does not query the
 //! minions.
 
+use super::auth::{AuthOptions, Authentication};
 use super::form::{Outputter, SaltFormat};
-use super::{CommonOptions, SaltOutput, UnsupportedFlag};
+use super::{CommonOptions, SaltOutput, UnsupportedFlag, salt_functions};
 use crate::cli::follow::TIMEOUT_SECONDS_MAX;
 use crate::cli::submission::{JobReporter, WaitEnd, WaitOptions, submit_and_report};
 use crate::cli::tally::Tally;
@@ -15,8 +16,10 @@ use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session, lookup};
 use saltern_api_types::waiting::missing_text;
 use saltern_api_types::{MissingMinion, ReturnView, SubmitJobRequest, SubmittedJob};
+use saltern_sls::SALT_WORDS;
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
+use saltern_wire::function::Invocation;
 use saltern_wire::job::Progress;
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, Map, MinionId, Value};
@@ -52,8 +55,9 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         instead: "executors cannot be chosen; remove the option",
     },
     UnsupportedFlag {
-        flags: &["--args-stdin", "--args-separator", "--no-parse"],
-        instead: "pass each argument as a separate word on the command line",
+        flags: &["--args-stdin", "--no-parse"],
+        instead: "pass each argument as a word, and put a value in a second pair of quotes \
+                  to keep it text",
     },
     UnsupportedFlag {
         flags: &["--start-event"],
@@ -92,7 +96,7 @@ pub struct Arguments {
     /// expression
     #[arg(value_name = "target", required_unless_present = "doc")]
     expression: Option<String>,
-    /// The function to run, as module.function
+    /// The function to run, as module.function, or several separated by commas
     #[arg(required_unless_present = "doc")]
     function: Option<String>,
     /// The arguments of the function; NAME=VALUE passes a keyword argument
@@ -110,7 +114,7 @@ pub struct Arguments {
     )]
     timeout: Option<u64>,
     /// Print all returns together at the end
-    #[arg(short, long = "static")]
+    #[arg(short = 's', long = "static")]
     at_end: bool,
     /// Print the job id and exit without waiting for returns
     #[arg(long = "async")]
@@ -155,6 +159,12 @@ pub struct Arguments {
     /// Print a summary at the end
     #[arg(long)]
     summary: bool,
+    /// The word between the arguments of several functions, as in `test.echo,test.arg a , b`
+    #[arg(long, value_name = "SEPARATOR", default_value = ",")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    args_separator: String,
+    #[command(flatten)]
+    auth: AuthOptions,
     #[command(flatten)]
     common: CommonOptions,
 }
@@ -166,13 +176,67 @@ impl AsRef<CommonOptions> for Arguments {
 }
 
 impl Arguments {
+    /// Returns the way in which the command authenticates.
+    pub(super) fn authentication(&self) -> Authentication {
+        Authentication { options: self.auth.clone(), is_async: self.no_wait, names_user: false }
+    }
+
     /// Returns whether the arguments describe a job. Otherwise [`run`] only reports their mistake.
     pub(super) fn needs_masters(&self) -> bool {
+        if self.has_several_functions() {
+            return self.split().is_ok_and(|calls| self.to_requests(&calls).is_ok());
+        }
         (!self.doc || self.clone().expand_doc().is_ok()) && self.to_request().is_ok()
     }
 
     fn function(&self) -> &str {
         self.function.as_deref().unwrap_or_default()
+    }
+
+    fn has_several_functions(&self) -> bool {
+        !self.doc && self.function().contains(',')
+    }
+
+    /// Returns one command line for each function in a list of functions. Fails with Salt's message
+    /// if the number of argument lists is wrong.
+    fn split(&self) -> Result<Vec<Self>, &'static str> {
+        let functions = self.function().split(',');
+        let count = functions.clone().count();
+        let lists = salt_functions::split_arguments(count, &self.arguments, &self.args_separator)?;
+
+        let call = |(function, arguments): (&str, Vec<String>)| Self {
+            function: Some(function.to_owned()),
+            arguments,
+            ..self.clone()
+        };
+        Ok(functions.zip(lists).map(call).collect())
+    }
+
+    /// Builds the requests for the `calls` of a list of functions. Fails if one is invalid, or if
+    /// an option needs a single job.
+    fn to_requests(&self, calls: &[Self]) -> Result<Vec<SubmitJobRequest>, CliError> {
+        // In batches, `service.stop,service.start` would stop the whole fleet before it starts any.
+        for (is_given, flag, advice) in [
+            (self.no_wait, "--async", "remove the option"),
+            (self.batch.is_some(), "--batch", "put the steps into a state"),
+        ] {
+            if is_given {
+                return Err(CliError::Usage(format!(
+                    "{flag} does not work with several functions, because each is a job of its \
+                     own; {advice}"
+                )));
+            }
+        }
+
+        // A minion that connects after the command has moved on must not run one function alone.
+        let ttl_ms = Some(self.timeout.unwrap_or(TIMEOUT_SECONDS_DEFAULT) * 1000);
+        let mut requests = Vec::new();
+        for call in calls {
+            saltern_wire::function::check_name(call.function())
+                .map_err(|error| CliError::Usage(error.to_string()))?;
+            requests.push(SubmitJobRequest { ttl_ms, ..call.to_request()? });
+        }
+        Ok(requests)
     }
 
     /// Turns `--doc [TARGET [NAME]]` into a call of `sys.doc`. Fails if there is more than one
@@ -203,13 +267,15 @@ impl Arguments {
         let safe_limit = self.safe_limit();
         let slot_seconds =
             self.timeout.filter(|seconds| self.batch.is_some() && *seconds < LONG_TIMEOUT_SECONDS);
+        let call = Invocation::read_words(SALT_WORDS, self.function(), &self.arguments)
+            .map_err(|error| CliError::Usage(error.to_string()))?;
 
         Ok(SubmitJobRequest {
             target: self.target.target(self.expression.as_deref().unwrap_or("*").to_owned())?,
-            function: self.function().to_owned(),
-            arguments: Vec::new(),
-            keywords: Map::new(),
-            raw_arguments: self.arguments.clone(),
+            function: call.function,
+            arguments: call.arguments,
+            keywords: call.keywords,
+            raw_arguments: Vec::new(),
             ttl_ms: slot_seconds.map(|seconds| seconds * 1000),
             batch: self.batch.or(safe_limit.map(|_| self.batch_safe_size)).map(|size| Batch {
                 size,
@@ -234,8 +300,8 @@ impl Arguments {
 
 /// Runs `salt`: submits the job and, unless `--async` is given, prints its returns.
 ///
-/// Returns the exit code: 0 if all minions succeeded, 1 if some failed, 2 if none matched, and 3 if
-/// some did not return. If a minion fails in a batch, the exit code is the highest retcode.
+/// Returns the exit code: 0 if all minions succeeded, 1 if some failed or did not return, and 2 if
+/// none matched. If a minion fails in a batch, the exit code is the highest retcode.
 ///
 /// Fails if the arguments are invalid, a request fails, or output cannot be written.
 pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
@@ -247,7 +313,6 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
         arguments.expand_doc()?;
     }
 
-    let submit = arguments.to_request()?;
     let options = WaitOptions {
         no_wait: arguments.no_wait,
         timeout: Duration::from_secs(arguments.timeout.unwrap_or(TIMEOUT_SECONDS_DEFAULT)),
@@ -255,8 +320,49 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
         show_jid: arguments.show_jid,
         show_progress: false,
     };
+    let is_async = arguments.no_wait;
+    if arguments.has_several_functions() {
+        return run_functions(arguments, options, session).await;
+    }
+
+    let submit = arguments.to_request()?;
     let output = SaltReporter { arguments, announced: BTreeSet::new() };
-    submit_and_report(&submit, options, output, session).await
+    let code = submit_and_report(&submit, options, output, session).await?;
+    Ok(if is_async { super::salt_code(code) } else { code })
+}
+
+/// Runs a list of functions, prints their merged returns and returns the exit code.
+async fn run_functions(
+    arguments: Arguments,
+    options: WaitOptions,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    let requests = match arguments.split() {
+        Ok(calls) => arguments.to_requests(&calls)?,
+        Err(message) => {
+            session.screen.note(message)?;
+            return Ok(super::EXIT_INCOMPLETE);
+        }
+    };
+
+    // The requests also carry the limit, in case the target grows after this check.
+    if let Some(limit) = arguments.safe_limit()
+        && let Some(first) = requests.first()
+    {
+        salt_functions::check_safe_limit(first, limit, session).await?;
+    }
+
+    let outcome = salt_functions::run(&requests, options, &arguments.common, session).await?;
+    let output = SaltReporter { arguments, announced: BTreeSet::new() };
+    let Some((end, mut tally)) = outcome else {
+        output.no_match(session)?;
+        return Ok(crate::cli::EXIT_NO_MATCH);
+    };
+
+    for minion in tally.returns().keys() {
+        output.returned(minion, &tally, session)?;
+    }
+    output.ended(end, &mut tally, session)
 }
 
 /// The output of `salt`.
@@ -471,7 +577,7 @@ fn print_final_report(
     let finished = tally.returns().values().filter(|view| view.state != Progress::LeftOut);
     let retcode = finished.map(|view| view.retcode).max().unwrap_or(0);
     let batch_code = u8::try_from(retcode).ok().filter(|code| renderer.batch && *code > 0);
-    Ok(batch_code.unwrap_or_else(|| tally.exit_code()))
+    Ok(batch_code.unwrap_or_else(|| super::salt_code(tally.exit_code())))
 }
 
 /// A formatter for the output of `salt`. It does no I/O, so that its output can be compared with

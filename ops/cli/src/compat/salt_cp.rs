@@ -212,9 +212,10 @@ impl CopyJobs {
 }
 
 /// Runs `salt-cp`: sends the chunks one job at a time, and prints each minion's combined result.
-/// Returns the highest exit code of the jobs, or that of an interrupting signal.
+/// Returns the highest exit code of the jobs, or that of an interrupting signal. Returns 42, as
+/// Salt does, if a source cannot be read.
 ///
-/// Fails if a source cannot be read, a request fails, or output cannot be written.
+/// Fails if a request fails, or output cannot be written.
 pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
     let kinds = [
         (arguments.regex, TargetKind::Regex),
@@ -229,9 +230,17 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         arguments.delimiter.clone(),
     )?;
 
+    let copy_jobs = match CopyJobs::from_arguments(&arguments) {
+        Err(error @ CliError::Input { .. }) => {
+            session.screen.error(&error.to_string())?;
+            return Ok(super::EXIT_INCOMPLETE);
+        }
+        result => result?,
+    };
+
     let mut results = BTreeMap::<MinionId, Value>::new();
     let mut code = 0;
-    for keywords in CopyJobs::from_arguments(&arguments)?.keywords {
+    for keywords in copy_jobs.keywords {
         // The inner `Err` holds the exit code of a signal that interrupted the wait.
         let tally = match send_chunk(&target, &keywords, arguments.timeout, session).await? {
             Ok(tally) => tally,
@@ -253,7 +262,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
             );
         }
 
-        code = code.max(tally.exit_code());
+        code = code.max(super::salt_code(tally.exit_code()));
 
         // Only the minions that received this chunk get the next one.
         let succeeded: Vec<&str> = tally

@@ -5,6 +5,7 @@
 //! Salt does. If standard input is not a terminal, it requires `--yes`. Salt would treat the end of
 //! its input as a yes.
 
+use super::auth::{AuthOptions, Authentication};
 use super::form::Outputter;
 use super::{CommonOptions, SaltOutput, UnsupportedFlag};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
@@ -110,12 +111,21 @@ pub struct Arguments {
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
+    auth: AuthOptions,
+    #[command(flatten)]
     common: CommonOptions,
 }
 
 impl AsRef<CommonOptions> for Arguments {
     fn as_ref(&self) -> &CommonOptions {
         &self.common
+    }
+}
+
+impl Arguments {
+    /// Returns the way in which the command authenticates.
+    pub(super) fn authentication(&self) -> Authentication {
+        Authentication { options: self.auth.clone(), is_async: false, names_user: true }
     }
 }
 
@@ -312,7 +322,8 @@ fn no_match_message(glob: &str, description: &str) -> String {
 /// Accepts, rejects or deletes the `keys` that the arguments select, after confirmation.
 ///
 /// Returns the exit code: `EXIT_NO_MATCH` if a glob other than `*` selects no key, 1 if some key
-/// could not be changed, and otherwise 0.
+/// could not be changed, and otherwise 0. A glob that selects no key also gives 0 when deleting,
+/// and when accepting if it matches a key that is already accepted.
 async fn change_keys(
     action: KeyAction,
     arguments: &Arguments,
@@ -350,7 +361,16 @@ async fn change_keys(
         };
         arguments.common.print_message(&no_match_message(pattern, description), session)?;
         arguments.common.print_if_json(&json!({ action.past_tense(): [] }), session)?;
-        return Ok(if pattern == "*" { 0 } else { EXIT_NO_MATCH });
+
+        // The command has not failed if the keys are already in the requested state.
+        let is_accepted =
+            |key: &KeyView| key.state == KeyState::Accepted && glob.matches(key.minion.as_str());
+        let is_achieved = match action {
+            KeyAction::Accept => keys.iter().any(is_accepted),
+            KeyAction::Reject => false,
+            KeyAction::Delete => true,
+        };
+        return Ok(if is_achieved || pattern == "*" { 0 } else { EXIT_NO_MATCH });
     }
 
     // Show the selected keys and have the operator confirm them.

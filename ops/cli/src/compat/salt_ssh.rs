@@ -2,13 +2,14 @@
 //! agent. The work is that of `saltern ssh run`, and needs no master.
 
 use super::{CommonOptions, SaltCommand, UnsupportedFlag};
-use crate::cli::CliError;
 use crate::cli::ssh::calls::{Action, Reply};
 use crate::cli::ssh::hosts::HostOptions;
 use crate::cli::ssh::settings::SaltSettings;
 use crate::cli::ssh::trees::CallOptions;
+use crate::cli::{CliError, EXIT_MISSING};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
+use saltern_sls::SALT_WORDS;
 use saltern_system::clock::SystemClock;
 use saltern_wire::{Map, MinionId, Value};
 use std::ffi::OsString;
@@ -24,13 +25,12 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         flags: &["--no-host-keys"],
         instead: "use -i, which accepts new host keys but no changed ones",
     },
-    UnsupportedFlag { flags: &["--key-deploy"], instead: "install the key with ssh-copy-id" },
     UnsupportedFlag {
         flags: &["-G", "--grain", "-P", "--grain-pcre", "-R", "--range", "--delimiter"],
         instead: "a roster is matched by id; use a glob, -L, -E or -N",
     },
     UnsupportedFlag {
-        flags: &["--update-roster", "--scan-ports", "--scan-timeout"],
+        flags: &["--update-roster"],
         instead: "list the hosts in the roster yourself, or name one as USER@HOST",
     },
     UnsupportedFlag {
@@ -49,10 +49,6 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         instead: "the host needs no Python; run any other preparation with -r",
     },
     UnsupportedFlag {
-        flags: &["-W", "--rand-thin-dir"],
-        instead: "the directory on the host is private; use -w to remove it afterwards",
-    },
-    UnsupportedFlag {
         flags: &["--remote-port-forwards"],
         instead: "use --ssh-option 'RemoteForward=PORT HOST:PORT'",
     },
@@ -62,7 +58,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     },
     UnsupportedFlag {
         flags: &["--no-parse"],
-        instead: "text arguments are passed as you typed them; remove the option",
+        instead: "put a value in a second pair of quotes to keep it text",
     },
 ];
 
@@ -204,7 +200,8 @@ fn list_hosts(arguments: &Arguments, settings: &SaltSettings) -> Result<u8, CliE
 /// Runs the function or the shell command, prints the results and returns the exit code.
 async fn run_on_hosts(arguments: &Arguments, settings: SaltSettings) -> Result<u8, CliError> {
     let function = arguments.function.as_deref().unwrap_or_default();
-    let action = Action::parse(function, &arguments.arguments, arguments.raw, &arguments.hosts)?;
+    let action =
+        Action::parse(SALT_WORDS, function, &arguments.arguments, arguments.raw, &arguments.hosts)?;
     let target = arguments.expression.as_deref().unwrap_or_default();
     let selection = arguments.hosts.select(target, settings)?;
 
@@ -235,5 +232,7 @@ async fn run_on_hosts(arguments: &Arguments, settings: SaltSettings) -> Result<u
         };
         screen.write_data(&text)?;
     }
-    replies.conclude(&mut screen)
+
+    let code = replies.conclude(&mut screen)?;
+    Ok(if matches!(code, 1 | EXIT_MISSING) { super::EXIT_HOST_FAILED } else { code })
 }

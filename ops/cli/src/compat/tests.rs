@@ -47,6 +47,7 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
     for line in [
         "salt * test.ping",
         "salt * test.ping --out=json --static",
+        "salt -s * test.ping",
         "salt * test.ping --out json --out-indent -1",
         "salt -v web-a cmd.run_all uptime",
         "salt -b 1 * test.ping",
@@ -59,6 +60,10 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
         "salt -N web test.ping -c /etc/saltern",
         "salt -S 10.0.0.0/8 test.ping --batch-safe-limit 10 --batch-safe-size 2",
         "salt -P --delimiter % os%Deb.* test.ping",
+        "salt -a pam -T --username a --password -b * test.ping",
+        "salt --args-separator :: * test.ping,test.echo :: a",
+        "salt-key --eauth pam -a web-a",
+        "salt-run --external-auth ldap --jid 20261123000630290107 state.orch web",
         "salt -d",
         "salt-run -d",
         "salt-call -t 5 test.ping",

@@ -438,12 +438,12 @@ async fn salt_key_previews_changes_and_selects_keys_by_id_and_fingerprint() {
         "{output}"
     );
 
-    // A glob without matches exits with 2. The last two commands only list keys.
+    // Deleting an absent key succeeds. The last two commands only list keys.
     let output =
         run_as_salt_command(dir.path(), &master.path, &words("salt-key -y -d absent")).await;
     assert_eq!(
         output,
-        "The key glob 'absent' does not match any accepted, unaccepted or rejected keys.\n[rc=2]\n"
+        "The key glob 'absent' does not match any accepted, unaccepted or rejected keys.\n[rc=0]\n"
     );
 
     let output =
@@ -484,14 +484,26 @@ async fn salt_commands_explain_invalid_arguments() {
         ("salt * test.ping --out=fancy", 64, "newline_values_only"),
         ("salt * test.ping --batch-wait=-1 -b 1", 64, "invalid --batch-wait -1"),
         ("salt -C web*\u{20}and test.ping", 64, "position"),
+        ("salt -V", 0, "Salt Version:\n          Salt: 3008."),
+        ("salt-key -l acc --versions-report", 0, "\n \nSaltern Version:\n"),
+        ("salt-run --version", 0, "salt-run 3008."),
+        ("salt * test.ping,test.echo", 42, "without defining all arguments"),
+        ("salt * test.ping,test.echo , a , b", 42, "with more arguments than commands"),
+        ("salt * test.ping,echo , a", 64, "invalid function name \"echo\""),
+        ("salt -b 1 * test.ping,test.echo , a", 64, "--batch does not work with several functions"),
+        ("salt --async * test.ping,test.echo , a", 64, "--async does not work with several"),
+        ("salt-run --jid 12 manage.up", 64, "--jid"),
         ("salt-run no_such", 64, "'no_such' is not available; run `salt-run --help`"),
         ("salt-run jobs.lookup_jid", 64, "jobs.lookup_jid is missing the argument jid"),
-        ("salt-run jobs.list_jobs 1 2", 64, "does not accept 1, 2"),
+        ("salt-run manage.versions 1 2", 64, "does not accept 1, 2"),
         ("salt-run state.event count=many", 64, "state.event: invalid argument count="),
         ("salt-run --async state.event", 64, "state.event prints a stream; remove --async"),
-        ("salt-run --async manage.up", 64, "only reads, so it returns at once and has no job id"),
         ("salt-run -d absent", 64, "'absent' is not available"),
         ("salt-run mine.get *", 64, "mine.get is missing the argument fun"),
+        ("salt *", 42, "required arguments were not provided"),
+        ("salt-cp * /absent /tmp", 42, "/absent"),
+        ("salt-key -y -a absent", 2, "does not match any unaccepted keys"),
+        ("salt-key -y -r absent", 2, "does not match any unaccepted keys"),
         ("salt-key -f absent", 2, "The key glob 'absent' does not match any keys."),
     ] {
         // Split at spaces, but keep the compound target `web* and` as one argument. U+0001 stands

@@ -109,7 +109,7 @@ fn a_bad_host_stops_the_command_before_any_login() {
     for (line, expected) in [
         ("host: -oProxyCommand=id", "etc/roster:3: invalid host \"-oProxyCommand=id\""),
         ("user: a b", "etc/roster:3: invalid user \"a b\""),
-        ("tty: True", "etc/roster:3: the roster key `tty` is not supported"),
+        ("winrm: True", "etc/roster:3: the roster key `winrm` is not supported"),
     ] {
         let roster = format!("good: 192.0.2.1\nbad:\n  {line}\n");
         let files = [("etc/roster", roster.as_str())];
@@ -130,7 +130,7 @@ fn a_setting_that_cannot_be_obeyed_is_refused() {
         ("Saltfile", "salt-ssh: {ssh_max_procs: 0}", "must be a whole number, 1 or more"),
         ("Saltfile", "salt-ssh: {ssh_wipe: maybe}", "`ssh_wipe` must be True or False"),
         ("Saltfile", "salt-ssh: {ssh_port: 0}", "`ssh_port` in Saltfile: invalid port 0"),
-        ("etc/master", "roster: scan", "is not supported; use flat or sshconfig"),
+        ("etc/master", "roster: range", "is not supported; use flat, sshconfig or scan"),
         ("etc/master", "ext_pillar: [{cmd_yaml: id}]", "`ext_pillar` is not supported over SSH"),
         ("etc/master", "pillar_opts: True", "`pillar_opts` is not supported over SSH"),
         ("etc/master", "fileserver_followsymlinks: False", "False` is not supported over SSH"),

@@ -124,7 +124,7 @@ impl<'a> MasterConverter<'a> {
 
     /// Sets the roots of both trees, and the paths to which their symbolic links may point.
     fn convert_trees(&mut self) {
-        if self.has_backend("roots") {
+        if self.converter.has_backend("roots") {
             let dirs = self.converter.convert_roots(FILE_TREE);
             self.converter.add_link_targets(FILE_TREE, &dirs);
         } else if self.salt.options.contains_key(FILE_TREE.key) {

@@ -50,6 +50,7 @@ ln -s usr/{bin,sbin,lib,lib64} root/
 mkdir root/run/sshd root/run/keys
 cp "$directory/host_key" "$directory/client_key.pub" root/run/keys/
 cp "$packages/bin/busybox" root/run/
+[ ! -e "$packages/bin/tcsh" ] || cp "$packages/bin/tcsh" root/usr/bin/
 mkdir root/old
 pivot_root root root/old
 cd /
@@ -89,7 +90,7 @@ printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$name" >/etc/hosts
 cat >/run/sshd/config <<EOF
 ListenAddress 127.0.0.1:$port
 HostKey /run/keys/host_key
-AuthorizedKeysFile /run/keys/client_key.pub
+AuthorizedKeysFile /run/keys/client_key.pub .ssh/authorized_keys
 PidFile /run/sshd/pid
 Banner /etc/banner
 PermitRootLogin yes

@@ -47,8 +47,8 @@ pub enum HostResult {
 }
 
 /// Logs in to `host` and runs `call` there, with files and pillar from `trees`. With `wipe`, the
-/// host then removes the program and its data. `log` gets each line of the host's log as it
-/// arrives, without control characters.
+/// host then removes the program and its data, unless it has `disable_wipe`. `log` gets each line
+/// of the host's log as it arrives, without control characters.
 ///
 /// Dropping the future ends `ssh`, but a function that has started runs to its end.
 pub async fn run(
@@ -94,7 +94,7 @@ async fn run_through(
         minion_opts: host.minion_opts.clone(),
         grains: host.grains.clone(),
         call: call.clone(),
-        wipe,
+        wipe: wipe && !host.disable_wipe,
     };
     let mut stream = tunnel.open().await?;
     stream.send(&Start::Call(Box::new(start))).await?;

@@ -2,15 +2,13 @@
 
 use super::askpass::UNKNOWN_KEY_PROMPT;
 use super::error::{LoginError, quote};
-use super::process::Exit;
+use super::process::{Exit, SSH_FAILED};
 use super::script::Stage;
 use crate::roster::Host;
+use std::ops::RangeInclusive;
 
-/// The exit code of `ssh` for its own failures. Any other code comes from the remote command.
-pub(super) const SSH_FAILED: i32 = 255;
-
-/// The exit code of a shell for a file that it cannot execute.
-const NOT_EXECUTABLE: i32 = 126;
+/// The exit codes with which a shell reports a program that a signal has killed.
+const KILLED: RangeInclusive<i32> = 129..=192;
 
 /// Parts of the messages with which `ssh` reports that it has not reached an SSH server.
 const UNREACHABLE: [&str; 5] = [
@@ -41,15 +39,17 @@ pub(super) fn diagnose(
     let cause = exit.last_words();
     match stage {
         Stage::Write(directory) => LoginError::Write { directory, cause },
-        Stage::Start(directory)
-            if exit.code == Some(NOT_EXECUTABLE) && !cause.contains("format error") =>
-        {
-            LoginError::NoExec(directory)
-        }
         Stage::Login | Stage::Start(_) if exit.code.is_none_or(|code| code == SSH_FAILED) => {
             ssh_failure(host, exit, unanswered).unwrap_or(LoginError::Unreachable(cause))
         }
-        Stage::Start(directory) => LoginError::NotStarted { directory, cause },
+        Stage::Start(directory) => {
+            let signal = exit.code.filter(|code| KILLED.contains(code)).map(|code| code - 128);
+            let killed = signal.map(|signal| format!("the program was killed by signal {signal}"));
+            LoginError::NotStarted { directory, cause: killed.unwrap_or(cause) }
+        }
+        Stage::Login if host.sudo && exit.stderr.contains("must have a tty") => {
+            LoginError::NeedsTerminal
+        }
         Stage::Login if host.sudo && exit.stderr.contains("sudo") => LoginError::Sudo(cause),
         Stage::Login => LoginError::Shell(cause),
     }
@@ -88,6 +88,9 @@ pub(super) fn ssh_failure(
         return Some(LoginError::Denied(quote(unusable_key.unwrap_or(denial))));
     }
 
+    if find("PTY allocation request failed").is_some() {
+        return Some(LoginError::NeedsTerminal);
+    }
     if let Some(line) = MISCONFIGURED.into_iter().find_map(find) {
         return Some(LoginError::Configuration(quote(line)));
     }
@@ -158,8 +161,13 @@ mod tests {
         assert_eq!(diagnosed(Stage::Login, 127, missing), LoginError::Sudo(missing.into()));
         assert_eq!(diagnosed(Stage::Login, 1, "\x1b[2Jno"), LoginError::Shell("?[2Jno".into()));
 
+        let no_terminal = "sudo: sorry, you must have a tty to run sudo";
+        assert_eq!(diagnosed(Stage::Login, 1, no_terminal), LoginError::NeedsTerminal);
+
         let start = || Stage::Start("/opt".into());
-        assert_eq!(diagnosed(start(), 126, "Permission denied"), LoginError::NoExec("/opt".into()));
+        let cause = "the program was killed by signal 11".into();
+        let killed = LoginError::NotStarted { directory: "/opt".into(), cause };
+        assert_eq!(diagnosed(start(), 139, "Segmentation fault"), killed);
         assert_eq!(
             diagnosed(start(), 126, "Exec format error"),
             LoginError::NotStarted { directory: "/opt".into(), cause: "Exec format error".into() }

@@ -21,12 +21,6 @@ pub enum LoginError {
     /// The socket for the prompts of `ssh` cannot be set up.
     #[error("cannot listen for the prompts of ssh: {0}; set TMPDIR to a short, writable path")]
     Askpass(String),
-    /// An option would let a changed host key pass.
-    #[error(
-        "the ssh option {0:?} would let a changed host key pass; use \
-         StrictHostKeyChecking=accept-new or -i to accept new hosts"
-    )]
-    UnsafeOption(String),
     /// `ssh` has refused an option or a configuration file.
     #[error("ssh refused its configuration: {0}; check ssh_options and ~/.ssh/config")]
     Configuration(String),
@@ -77,11 +71,20 @@ pub enum LoginError {
     )]
     Unanswered(String),
     /// `sudo` has not started the script.
-    #[error(
-        "sudo failed: {0}; allow the user to run sudo without a password and without a terminal \
-         (NOPASSWD and !requiretty in sudoers), or log in as root"
-    )]
+    #[error("sudo failed: {0}; set passwd in the roster or pass --askpass, and check sudoers")]
     Sudo(String),
+    /// `sudo` has asked for the password a second time.
+    #[error("sudo refused the password; check passwd in the roster")]
+    SudoPassword,
+    /// `sudo` or the roster asks for a terminal, and the login has none.
+    #[error(
+        "the login needs a terminal, and the host gave none; allow PermitTTY in sshd, or remove \
+         requiretty from sudoers and tty from the roster"
+    )]
+    NeedsTerminal,
+    /// The public key cannot be stored on the host.
+    #[error("cannot add the key to ~/.ssh/authorized_keys: {0}; check the user's home directory")]
+    KeyDeploy(String),
     /// The login shell has printed too much.
     #[error(
         "the login printed more than 64 KiB before the minion started; make the start-up files of \
@@ -138,16 +141,17 @@ pub enum LoginError {
     /// The uploaded file has the wrong SHA-256.
     #[error("the minion arrived damaged in {0} on the host; check the host's disk, and try again")]
     Damaged(String),
-    /// The host does not allow programs in the directory.
+    /// Each of the listed directories is mounted with `noexec`, cannot be created, or is exposed to
+    /// other users.
     #[error(
-        "the host does not allow programs to run from {0}; set thin_dir to a directory on a file \
-         system that is not mounted with noexec"
+        "the host does not allow programs to run from {0}; set thin_dir to a directory that only \
+         this user can write to, on a file system that is not mounted with noexec"
     )]
     NoExec(String),
     /// The minion has exited before its greeting.
     #[error(
-        "the minion in {directory} on the host did not start: {cause}; delete saltern-minion-* \
-         there, so that the next login uploads it again"
+        "the minion in {directory} on the host did not start, even after a new upload: {cause}; \
+         check the host's disk and its security policy"
     )]
     NotStarted {
         /// The directory on the host.

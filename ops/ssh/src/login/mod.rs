@@ -27,7 +27,7 @@ pub use script::Upload;
 use crate::roster::Host;
 use askpass::Askpass;
 use saltern_tunnel::{End, Tunnel};
-use script::{Dialogue, Interruption};
+use script::{Attempt, Dialogue, Interruption};
 
 /// A minion that runs on a host, and waits for its first stream.
 pub struct Login {
@@ -59,16 +59,42 @@ pub async fn connect_with_progress(
     programs: &Programs,
     progress: &(dyn Fn(Upload) + Send + Sync),
 ) -> Result<Login, LoginError> {
+    raw::deploy_key(host, programs).await?;
+
+    // A failed login has run no function, so a retry is safe. Retry at most once with a terminal,
+    // and once with a new upload.
+    let mut attempt = Attempt { terminal: host.sudo && host.tty, replaces: false };
+    loop {
+        match log_in(host, programs, attempt, progress).await {
+            Err(LoginError::NeedsTerminal) if host.sudo && !attempt.terminal => {
+                attempt.terminal = true;
+            }
+            Err(LoginError::NotStarted { .. }) if !attempt.replaces => attempt.replaces = true,
+            result => return result,
+        }
+    }
+}
+
+/// Makes one `attempt` to log in and to start the minion.
+async fn log_in(
+    host: &Host,
+    programs: &Programs,
+    attempt: Attempt,
+    progress: &(dyn Fn(Upload) + Send + Sync),
+) -> Result<Login, LoginError> {
     let mut askpass = Askpass::new(programs.askpass())?;
-    let (child, pipes) = process::spawn(host, &askpass, &script::remote_command(host)).await?;
+    let command = script::remote_command(host, attempt);
+    let (child, pipes) = process::spawn(host, &askpass, &command, attempt.terminal).await?;
     let ssh_id = child.id();
-    let mut ssh = SshProcess::new(child, pipes.stderr);
+    let mut ssh = SshProcess::new(child, pipes.stderr, attempt.terminal);
 
     let mut dialogue = Dialogue::new(pipes.stdout, pipes.stdin);
+    let stderr = ssh.stderr();
     let started = tokio::select! {
-        started = dialogue.start_minion(host, programs, progress) => started,
+        started = dialogue.start_minion(host, programs, attempt, stderr, progress) => started,
         error = askpass.serve(host, ssh_id) => return Err(error),
     };
+    ssh.hide(host.passwd.clone().filter(|_| dialogue.has_sent_password()));
 
     match started {
         Ok(()) => {
@@ -78,8 +104,9 @@ pub async fn connect_with_progress(
         Err(Interruption::Failed(error)) => Err(error),
         Err(Interruption::Ended(stage)) => {
             // The reason is on standard error, which is complete only when `ssh` has exited.
+            let noise = dialogue.noise();
             drop(dialogue);
-            let exit = ssh.finish().await;
+            let exit = ssh.finish_failed(&noise).await;
             Err(diagnosis::diagnose(host, stage, &exit, askpass.unanswered()))
         }
     }

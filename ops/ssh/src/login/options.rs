@@ -1,6 +1,5 @@
 //! Turns a roster's entry into the arguments of `ssh`. No argument contains a password.
 
-use super::error::LoginError;
 use crate::roster::{Host, HostKeys};
 use std::ffi::OsString;
 
@@ -21,16 +20,11 @@ const DEFAULTS: [&str; 8] = [
     "ServerAliveCountMax=4",
 ];
 
-/// Returns the arguments with which `ssh` runs `command` on `host`.
-///
-/// Fails if one of the host's options turns off the check of its key.
-pub(super) fn arguments(host: &Host, command: &str) -> Result<Vec<OsString>, LoginError> {
-    if let Some(option) = host.ssh_options.iter().find(|option| accepts_changed_keys(option)) {
-        return Err(LoginError::UnsafeOption(option.clone()));
-    }
-
-    // A terminal would alter the bytes of the program and of the tunnel.
-    let mut arguments: Vec<OsString> = vec!["-T".into()];
+/// Returns the arguments with which `ssh` runs `command` on `host`, with or without a `terminal`.
+pub(super) fn arguments(host: &Host, command: &str, terminal: bool) -> Vec<OsString> {
+    // With a terminal, `ssh` would otherwise look for its escape character in the data.
+    let flags: &[&str] = if terminal { &["-tt", "-e", "none"] } else { &["-T"] };
+    let mut arguments: Vec<OsString> = flags.iter().copied().map(OsString::from).collect();
     if let Some(file) = &host.ssh_config_file {
         arguments.extend(["-F".into(), file.into()]);
     }
@@ -50,7 +44,7 @@ pub(super) fn arguments(host: &Host, command: &str) -> Result<Vec<OsString>, Log
     }
 
     arguments.extend(["--".into(), host.host.as_str().into(), command.into()]);
-    Ok(arguments)
+    arguments
 }
 
 /// Returns the options that follow from the other keys of the roster, and the defaults.
@@ -81,14 +75,6 @@ fn own_options(host: &Host) -> Vec<String> {
     options
 }
 
-/// Returns whether `option` makes `ssh` log in to a host whose key has changed.
-fn accepts_changed_keys(option: &str) -> bool {
-    let option = option.to_ascii_lowercase();
-    let mut words = option.split([' ', '\t', '=', '"', '\'']).filter(|word| !word.is_empty());
-    words.next() == Some("stricthostkeychecking")
-        && matches!(words.next(), Some("no" | "off" | "false"))
-}
-
 /// Returns whether `option` forwards a port or a tunnel device.
 fn forwards_port(option: &str) -> bool {
     let option = option.trim_start().to_ascii_lowercase();
@@ -106,7 +92,7 @@ mod tests {
     }
 
     fn line(host: &Host) -> String {
-        arguments(host, "true").unwrap().join(std::ffi::OsStr::new(" ")).into_string().unwrap()
+        arguments(host, "true", false).join(std::ffi::OsStr::new(" ")).into_string().unwrap()
     }
 
     #[test]
@@ -141,13 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn no_spelling_turns_off_the_check_of_host_keys() {
-        for option in ["StrictHostKeyChecking=no", " stricthostkeychecking = \"Off\""] {
-            let mut host = host();
-            host.ssh_options = vec![option.into()];
-
-            assert_eq!(arguments(&host, "true"), Err(LoginError::UnsafeOption(option.into())));
-        }
-        assert!(!accepts_changed_keys("StrictHostKeyChecking=accept-new"));
+    fn a_terminal_has_no_escape_character() {
+        assert_eq!(arguments(&host(), "true", true)[..3], ["-tt", "-e", "none"]);
     }
 }

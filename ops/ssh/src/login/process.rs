@@ -2,8 +2,9 @@
 
 use super::askpass::Askpass;
 use super::error::{LoginError, quote};
+use super::script::MARKER;
 use super::{options, version};
-use crate::roster::Host;
+use crate::roster::{Host, Password};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -12,12 +13,19 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+/// The exit code of `ssh` for its own failures. Any other code comes from the remote command.
+pub(super) const SSH_FAILED: i32 = 255;
+
 /// The number of bytes that are kept from the end of standard error. The longest message of `ssh`,
 /// about a changed host key, has about one kilobyte.
 const STDERR_BYTES_MAX: usize = 8192;
 
 /// The time that `ssh` gets to exit after its input has been closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time that `ssh` gets to exit if the login has a terminal. It is short because a terminal
+/// does not pass the end of the input on to the host.
+const TERMINAL_EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The time for reading the rest of standard error after `ssh` has exited. A `ProxyCommand` or a
 /// shared connection may keep the pipe open for much longer.
@@ -26,6 +34,9 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// A running `ssh`, which is killed when this value is dropped.
 pub struct SshProcess {
     child: Child,
+    has_terminal: bool,
+    /// The password that sudo has been given, and that a wrapper of sudo might repeat.
+    password: Option<Password>,
     stderr: watch::Receiver<Vec<u8>>,
     _stderr_reader: AbortOnDropHandle<()>,
 }
@@ -47,21 +58,47 @@ pub(super) struct Exit {
 
 impl SshProcess {
     /// Takes over `child`, and reads its standard error in a task.
-    pub(super) fn new(child: Child, stderr: ChildStderr) -> Self {
+    pub(super) fn new(child: Child, stderr: ChildStderr, has_terminal: bool) -> Self {
         let (sender, receiver) = watch::channel(Vec::new());
         let reader = AbortOnDropHandle::new(tokio::spawn(keep_tail(stderr, sender)));
-        Self { child, stderr: receiver, _stderr_reader: reader }
+        Self { child, has_terminal, password: None, stderr: receiver, _stderr_reader: reader }
+    }
+
+    /// Returns a receiver of the last bytes of standard error, which is updated as `ssh` writes.
+    pub(super) fn stderr(&self) -> watch::Receiver<Vec<u8>> {
+        self.stderr.clone()
+    }
+
+    /// Keeps `password` out of all messages about this process.
+    pub(super) fn hide(&mut self, password: Option<Password>) {
+        self.password = password;
     }
 
     /// Ends `ssh` after its tunnel has broken, and returns the last message of `ssh` or of the
     /// minion, or else the exit status. The result is one line that is safe to print.
     pub async fn explain_exit(&mut self) -> String {
-        self.finish().await.last_words()
+        let cause = self.finish().await.last_words();
+        if self.has_terminal {
+            return format!("{cause}; see saltern-errors beside the program on the host");
+        }
+        cause
     }
 
-    /// Waits briefly for `ssh` to exit, and kills it otherwise.
+    /// Ends `ssh` after its tunnel has closed.
     pub(super) async fn finish(&mut self) -> Exit {
-        let code = match tokio::time::timeout(EXIT_TIMEOUT, self.child.wait()).await {
+        let timeout = if self.has_terminal { TERMINAL_EXIT_TIMEOUT } else { EXIT_TIMEOUT };
+        self.wait(timeout, "").await
+    }
+
+    /// Ends `ssh` after a failed login. `noise` is the part of standard output that was not a reply
+    /// of the script.
+    pub(super) async fn finish_failed(&mut self, noise: &str) -> Exit {
+        self.wait(EXIT_TIMEOUT, noise).await
+    }
+
+    /// Waits up to `timeout` for `ssh` to exit, and kills it otherwise.
+    async fn wait(&mut self, timeout: Duration, noise: &str) -> Exit {
+        let code = match tokio::time::timeout(timeout, self.child.wait()).await {
             Ok(status) => status.ok().and_then(|status| status.code()),
             Err(_) => {
                 // Killing fails only if the process has exited in the meantime.
@@ -72,14 +109,24 @@ impl SshProcess {
 
         let drained = async { while self.stderr.changed().await.is_ok() {} };
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
-        Exit { code, stderr: String::from_utf8_lossy(&self.stderr.borrow()).into_owned() }
+        let mut stderr = String::from_utf8_lossy(&self.stderr.borrow()).into_owned();
+
+        // A terminal sends the host's errors to standard output.
+        if self.has_terminal && code != Some(SSH_FAILED) {
+            stderr = format!("{stderr}\n{noise}");
+        }
+        if let Some(password) = self.password.as_ref().filter(|it| !it.expose().is_empty()) {
+            stderr = stderr.replace(password.expose(), "***");
+        }
+        Exit { code, stderr }
     }
 }
 
 impl Exit {
-    /// Returns the lines of standard error that are not empty.
+    /// Returns the lines of standard error that are neither empty nor a prompt of sudo.
     pub fn lines(&self) -> impl DoubleEndedIterator<Item = &str> {
-        self.stderr.lines().map(str::trim).filter(|line| !line.is_empty())
+        let lines = self.stderr.lines().map(str::trim);
+        lines.filter(|line| !line.is_empty() && !line.starts_with(MARKER))
     }
 
     /// Returns the sanitized last line of standard error, or else describes the exit status.
@@ -95,7 +142,7 @@ impl Exit {
 /// Returns whether a `ControlMaster` is logged in to `host`, so that `ssh` runs commands over its
 /// connection. This does not contact the host.
 pub(super) async fn has_shared_connection(host: &Host) -> bool {
-    let Ok(arguments) = options::arguments(host, "true") else { return false };
+    let arguments = options::arguments(host, "true", false);
     let mut ssh = Command::new("ssh");
     ssh.args(["-O", "check"]).args(arguments).kill_on_drop(true);
     ssh.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -106,11 +153,12 @@ pub(super) async fn has_shared_connection(host: &Host) -> bool {
 
 /// Starts `ssh`, which runs `command` on `host` and sends its prompts to `askpass`.
 ///
-/// Fails if an option is refused, or if `ssh` cannot be started or is too old for a password.
+/// Fails if `ssh` cannot be started or is too old for a password.
 pub(super) async fn spawn(
     host: &Host,
     askpass: &Askpass,
     command: &str,
+    terminal: bool,
 ) -> Result<(Child, Pipes), LoginError> {
     version::check(host).await?;
 
@@ -123,7 +171,7 @@ pub(super) async fn spawn(
     }
 
     let mut child = ssh
-        .args(options::arguments(host, command)?)
+        .args(options::arguments(host, command, terminal))
         .env("SSH_ASKPASS", askpass.program())
         .env("SSH_ASKPASS_REQUIRE", "force")
         .stdin(Stdio::piped())

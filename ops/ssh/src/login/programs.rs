@@ -44,6 +44,8 @@ pub struct ProgramError {
 pub(super) struct Minion {
     /// The name on hosts, as `ARCHITECTURE-ID`.
     pub name: String,
+    /// The size, by which a host recognizes a truncated copy.
+    pub size_bytes: u64,
     architecture: String,
     path: PathBuf,
     /// The file that `name` was derived from, even if an upgrade has replaced it since.
@@ -147,6 +149,7 @@ impl Minion {
 
         Ok(Self {
             name: format!("{architecture}-{id}"),
+            size_bytes: size,
             architecture: architecture.to_owned(),
             path: path.to_owned(),
             file: Arc::new(file),

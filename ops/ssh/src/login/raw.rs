@@ -1,12 +1,12 @@
-//! Runs a shell command on a host without the minion, for `salt-ssh -r`.
+//! Runs a shell command on a host without the minion, for `salt-ssh -r` and `--key-deploy`.
 
 use super::askpass::Askpass;
-use super::diagnosis::{SSH_FAILED, ssh_failure};
+use super::diagnosis::ssh_failure;
 use super::error::LoginError;
-use super::process::{self, DRAIN_TIMEOUT, Exit};
+use super::process::{self, DRAIN_TIMEOUT, Exit, SSH_FAILED};
 use super::programs::Programs;
 use crate::roster::Host;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 /// The maximum size of each of a command's two outputs, which are held in memory.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
@@ -17,6 +17,19 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// Only this line tells that from a failed login. A shared connection does not print it, so
 /// [`process::has_shared_connection`] decides in that case.
 const LOGGED_IN: &str = "saltern-logged-in\n";
+
+/// The command that adds the public key on its standard input to `authorized_keys`, unless it is
+/// there. It follows the rules of `script/start.sh`. `ssh-copy-id` cannot be used, because its
+/// `ssh` is not a child of this process, and so would get no password.
+const DEPLOY_KEY: &str = concat!(
+    "exec /bin/sh -c '",
+    "read -r kind key rest || exit 1; cd && umask 077 && mkdir -p .ssh || exit 1; ",
+    "file=.ssh/authorized_keys; ",
+    r##"grep -v "^[[:space:]]*#" $file 2>/dev/null | grep -qF "$key" && exit 0; "##,
+    r#"[ -z "$(tail -c1 $file 2>/dev/null)" ] || echo >>$file; "#,
+    r#"echo "$kind $key $rest" >>$file || exit 1; "#,
+    "restorecon -F .ssh $file 2>/dev/null; exit 0'",
+);
 
 /// The result of a shell command. Its text comes from the host and is not sanitized.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,17 +43,56 @@ pub struct RawOutput {
 }
 
 /// Runs `command` in the login shell of `host`, with empty input. As in Salt, the roster's `sudo`
-/// does not apply, and the command has no time limit.
+/// does not apply, and the command has no time limit. With the roster's `tty`, the command never
+/// sees the end of its input. The host's `key_to_deploy`, if any, is installed first.
 ///
-/// Fails if `ssh` cannot log in, or if the command prints too much.
+/// Fails if `ssh` cannot log in, if the key cannot be installed, or if the command prints too much.
 pub async fn raw(host: &Host, programs: &Programs, command: &str) -> Result<RawOutput, LoginError> {
+    deploy_key(host, programs).await?;
+    run(host, programs, command, "", host.tty).await
+}
+
+/// Adds the `key_to_deploy` of `host`, if any, to `authorized_keys` in a separate login.
+///
+/// Fails if the login fails, times out or prints too much, or if the host cannot store the key.
+pub(super) async fn deploy_key(host: &Host, programs: &Programs) -> Result<(), LoginError> {
+    let Some(key) = &host.key_to_deploy else { return Ok(()) };
+
+    let input = format!("{key}\n");
+    let running = run(host, programs, DEPLOY_KEY, &input, false);
+    let timed_out = |_| LoginError::Timeout { seconds: host.timeout.as_secs() };
+    let output = tokio::time::timeout(host.timeout, running).await.map_err(timed_out)?;
+
+    // The message of `TooMuchOutput` would wrongly say that the operator's command has run.
+    if output == Err(LoginError::TooMuchOutput) {
+        return Err(LoginError::Noise);
+    }
+
+    let RawOutput { stderr, exit_code, .. } = output?;
+    if exit_code != 0 {
+        return Err(LoginError::KeyDeploy(Exit { code: Some(exit_code), stderr }.last_words()));
+    }
+    Ok(())
+}
+
+/// Runs `command` on `host`. `input` has to fit into the buffer of a pipe.
+async fn run(
+    host: &Host,
+    programs: &Programs,
+    command: &str,
+    input: &str,
+    terminal: bool,
+) -> Result<RawOutput, LoginError> {
     let mut host = host.clone();
     host.ssh_options.push("PermitLocalCommand=yes".into());
     host.ssh_options.push(format!("LocalCommand=echo {}", LOGGED_IN.trim_end()));
 
     let mut askpass = Askpass::new(programs.askpass())?;
-    let (mut child, pipes) = process::spawn(&host, &askpass, command).await?;
+    let (mut child, mut pipes) = process::spawn(&host, &askpass, command, terminal).await?;
     let ssh_id = child.id();
+
+    // Writing fails if `ssh` has exited, and its exit code then says why.
+    let _ = pipes.stdin.write_all(input.as_bytes()).await;
     drop(pipes.stdin);
 
     let mut stdout = Vec::new();

@@ -24,7 +24,7 @@ pub struct Host {
     pub port: Option<u16>,
     /// The file with the private key, which the roster calls `priv`.
     pub priv_key: Option<PathBuf>,
-    /// The user's password.
+    /// The user's password, for the login and for `sudo`.
     pub passwd: Option<Password>,
     /// The passphrase of the private key.
     pub priv_passwd: Option<Password>,
@@ -32,6 +32,13 @@ pub struct Host {
     pub sudo: bool,
     /// The user that `sudo` switches to instead of root. It is set only together with `sudo`.
     pub sudo_user: Option<String>,
+    /// Whether sudo and shell commands get a terminal.
+    pub tty: bool,
+    /// Whether the host keeps its files even if the command asks for a wipe.
+    pub disable_wipe: bool,
+    /// The line of a public key that is added to the user's `authorized_keys` before the login, or
+    /// `None` to add no key.
+    pub key_to_deploy: Option<String>,
     /// The time that connecting and authenticating may take.
     pub timeout: Duration,
     /// Whether `ssh` offers only the configured keys, and not all keys of the agent.
@@ -78,6 +85,9 @@ impl Host {
             priv_passwd: None,
             sudo: false,
             sudo_user: None,
+            tty: false,
+            disable_wipe: false,
+            key_to_deploy: None,
             timeout: TIMEOUT_DEFAULT,
             identities_only: false,
             ssh_options: Vec::new(),

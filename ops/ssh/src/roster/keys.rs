@@ -1,6 +1,6 @@
 //! The keys of a roster entry: which values are valid, and what they set in a [`Host`].
 
-use super::{Entry, Host, Password, RosterError, Setting};
+use super::{Entry, Host, HostKeys, Password, RosterError, Setting};
 use saltern_config_loader::salt::is_true;
 use saltern_wire::{Map, Value};
 use std::time::Duration;
@@ -10,8 +10,7 @@ const TIMEOUT_SECONDS_MAX: u64 = 86_400;
 
 /// The keys that Salt has and Saltern lacks, each with the alternative. They are accepted if they
 /// are off or empty.
-const UNSUPPORTED: [(&str, &str); 11] = [
-    ("tty", "a terminal would corrupt the connection, so remove `requiretty` from sudoers"),
+const UNSUPPORTED: [(&str, &str); 9] = [
     ("winrm", "only Linux hosts are supported"),
     ("ssh_pre_flight", "the host needs no Python, and `salt-ssh -r` runs any other preparation"),
     ("ssh_pre_flight_args", "remove it together with `ssh_pre_flight`"),
@@ -20,7 +19,6 @@ const UNSUPPORTED: [(&str, &str); 11] = [
     ("cmd_umask", "set `umask` or `mode` in the states that need it"),
     ("set_path", "set `prepend_path` in the states that need it"),
     ("mine_functions", "the mine needs a cluster, so use `saltern ssh attach` and the pillar"),
-    ("disable_wipe", "leave this host out of runs with --wipe"),
     ("relenv", "the host needs no Python, so remove the key"),
 ];
 
@@ -61,6 +59,18 @@ impl HostBuilder {
             return Err(RosterError::Invalid { origin: own.origin.clone(), problem });
         }
 
+        // A changed host key is never accepted. An option that turns the check off has the effect
+        // of `-i`, which accepts only new keys.
+        let is_off = |value: &str| matches!(value, "no" | "off" | "false");
+        if first_host_key_checking(&host).as_deref().is_some_and(is_off) {
+            host.host_keys = HostKeys::AcceptNew;
+        }
+        for option in &mut host.ssh_options {
+            if host_key_checking(option).as_deref().is_some_and(is_off) {
+                *option = "StrictHostKeyChecking=accept-new".into();
+            }
+        }
+
         let interval = if self.keepalive { self.keepalive_interval_seconds } else { Some(0) };
         host.ssh_options.extend(interval.map(|seconds| format!("ServerAliveInterval={seconds}")));
         let count = self.keepalive_count_max;
@@ -84,6 +94,8 @@ impl HostBuilder {
             "priv_passwd" => host.priv_passwd = text(key, value)?.map(Password::new),
             "sudo" => host.sudo = boolean(key, value)?,
             "sudo_user" => host.sudo_user = word(key, value)?,
+            "tty" => host.tty = boolean(key, value)?,
+            "disable_wipe" => host.disable_wipe = boolean(key, value)?,
             "timeout" => {
                 host.timeout = Duration::from_secs(number(key, value, 1, TIMEOUT_SECONDS_MAX)?);
             }
@@ -108,6 +120,26 @@ impl HostBuilder {
         }
         Ok(())
     }
+}
+
+/// Returns whether a login to `host` accepts a key that `known_hosts` lacks.
+pub(super) fn accepts_new_keys(host: &Host) -> bool {
+    host.host_keys == HostKeys::AcceptNew
+        || first_host_key_checking(host).as_deref() == Some("accept-new")
+}
+
+/// Returns the value of `StrictHostKeyChecking` that `ssh` takes from the options of `host`, or
+/// `None` if no option sets it.
+fn first_host_key_checking(host: &Host) -> Option<String> {
+    host.ssh_options.iter().map(String::as_str).find_map(host_key_checking)
+}
+
+/// Returns the value of `option` in lower case, if it is `StrictHostKeyChecking`.
+fn host_key_checking(option: &str) -> Option<String> {
+    let option = option.to_ascii_lowercase();
+    let mut words = option.split([' ', '\t', '=', '"', '\'']).filter(|word| !word.is_empty());
+    words.next().filter(|name| *name == "stricthostkeychecking")?;
+    words.next().map(str::to_owned)
 }
 
 /// Accepts a key that Saltern lacks if it asks for nothing. Fails for any other key.

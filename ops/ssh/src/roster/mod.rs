@@ -3,6 +3,7 @@
 //! ```text
 //!   flat file (Jinja, YAML) ─┐
 //!   ~/.ssh/config ───────────┼─▶ Roster ── select(target, defaults) ──▶ Vec<Host>
+//!   scan of a network ───────┤
 //!   USER@HOST ───────────────┘
 //! ```
 //!
@@ -13,9 +14,11 @@
 mod flat;
 mod host;
 mod keys;
+mod scan;
 mod ssh_config;
 
 pub use host::{Host, HostKeys, Password};
+pub use scan::Scan;
 
 use keys::HostBuilder;
 use saltern_wire::target::{Budget, Target, TargetKind};

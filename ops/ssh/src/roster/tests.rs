@@ -44,7 +44,9 @@ db:
   thin_dir: /opt/my dir
   minion_opts: {failhard: True}
   grains: {role: db}
-  tty: False
+  tty: True
+  disable_wipe: True
+  winrm: False
 "#;
 
     let hosts = select(text, "db").unwrap();
@@ -57,6 +59,8 @@ db:
         passwd: Some(Password::new("1234")),
         priv_passwd: Some(Password::new("open sesame")),
         sudo: true,
+        tty: true,
+        disable_wipe: true,
         sudo_user: Some("postgres".into()),
         timeout: Duration::from_secs(5),
         identities_only: true,
@@ -170,7 +174,6 @@ fn a_bad_setting_is_refused_with_its_line() {
         ("{passwd:hunter2}", "lacks a space after its colon; add one"),
         ("host: 192.0.2.1:22", "a host cannot have a port"),
         ("pasword: hunter2", "unknown roster key \"pasword\""),
-        ("tty: True", "`tty` is not supported"),
         ("winrm: True", "`winrm` is not supported"),
         ("ssh_pre_flight: a.sh", "`ssh_pre_flight` is not supported"),
         ("remote_port_forwards: '80:a:80'", "`remote_port_forwards` is not supported"),
@@ -247,4 +250,14 @@ fn the_keys_and_the_included_files_of_the_ssh_configuration_are_private() {
 
     assert!(files.contains(&PathBuf::from("keys/db")), "{files:?}");
     assert!(files.contains(&included.canonicalize().unwrap()), "{files:?}");
+}
+
+#[test]
+fn no_spelling_turns_off_the_check_of_host_keys() {
+    for option in ["StrictHostKeyChecking=no", " stricthostkeychecking = \"Off\""] {
+        let hosts = select(&format!("web: {{ssh_options: ['{option}']}}"), "web").unwrap();
+
+        assert_eq!(hosts[0].ssh_options, ["StrictHostKeyChecking=accept-new"]);
+        assert_eq!(hosts[0].host_keys, HostKeys::AcceptNew);
+    }
 }

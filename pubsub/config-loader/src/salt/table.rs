@@ -30,9 +30,11 @@ pub static ROWS: &[Row] = &[
     row(
         MASTER,
         NotNeeded,
-        "id enable_gpu_grains",
-        "a master is named after its host and has no grains",
+        "id",
+        "a master is named after its host; if scripts look for `ID_master` in the results of \
+         orchestrations, run `saltern config set salt_master_id ID_master`",
     ),
+    row(MASTER, NotNeeded, "enable_gpu_grains", "a master has no grains"),
     row(MINION, Same, "grains", "the minion keeps its static grains"),
     row(
         MINION,
@@ -66,7 +68,8 @@ pub static ROWS: &[Row] = &[
         MINION,
         Rewritten,
         "master_type",
-        "list the addresses of the masters in `master`; minions fail over automatically",
+        "list the addresses of the masters in `master`; minions fail over automatically; for \
+         `disable`, set `file_client: local` and no `master`",
     ),
     row(
         MASTER,
@@ -461,10 +464,16 @@ pub static ROWS: &[Row] = &[
     ),
     row(
         MINION,
+        Same,
+        "disable_modules disable_states",
+        "the minion refuses the functions and states of these modules",
+    ),
+    row(
+        MINION,
         Unsupported,
-        "disable_modules disable_states whitelist_modules whitelist_state_modules",
-        "all functions and states are available on the minion; restrict operators with the \
-         permissions of their tokens",
+        "whitelist_modules whitelist_state_modules",
+        "functions and states of other modules are available too; list those in `disable_modules` \
+         and `disable_states`, or restrict operators with the permissions of their tokens",
     ),
     row(
         MINION,
@@ -549,12 +558,48 @@ pub static ROWS: &[Row] = &[
     row(
         MINION,
         Unsupported,
-        "fileserver_backend file_ignore_glob file_ignore_regex gitfs_* git_pillar_* ext_pillar \
-         ext_pillar_first master_tops",
-        "a minion without masters reads all files in `file_roots` and `pillar_roots`, and nothing \
-         else",
+        "file_ignore_glob file_ignore_regex master_tops",
+        "a minion without masters reads all files of its directories and git remotes, and no other \
+         source",
     ),
     // Git remotes
+    row(
+        MINION,
+        Same,
+        "fileserver_backend gitfs_remotes gitfs_base gitfs_root gitfs_mountpoint gitfs_fallback \
+         gitfs_ref_types gitfs_saltenv gitfs_saltenv_whitelist gitfs_saltenv_blacklist \
+         gitfs_disable_saltenv_mapping gitfs_ssl_verify gitfs_user gitfs_password gitfs_privkey \
+         gitfs_insecure_auth gitfs_proxy",
+        "local runs get the same files from the same branches",
+    ),
+    row(
+        MINION,
+        Same,
+        "ext_pillar_first git_pillar_base git_pillar_branch git_pillar_env git_pillar_root \
+         git_pillar_fallback git_pillar_includes git_pillar_ssl_verify git_pillar_user \
+         git_pillar_password git_pillar_privkey git_pillar_insecure_auth git_pillar_proxy",
+        "local runs get the same pillar from the same branches",
+    ),
+    row(
+        MINION,
+        Rewritten,
+        "ext_pillar",
+        "list git repositories under `git_pillar`; a minion has no other external pillar",
+    ),
+    row(
+        MINION,
+        Unsupported,
+        "gitfs_passphrase git_pillar_passphrase",
+        "a minion cannot use an encrypted key; remove its passphrase",
+    ),
+    row(
+        MINION,
+        NotNeeded,
+        "gitfs_provider gitfs_global_lock gitfs_depth gitfs_pubkey gitfs_update_interval \
+         git_pillar_provider git_pillar_global_lock git_pillar_depth git_pillar_pubkey \
+         git_pillar_update_interval",
+        "each local run fetches with the program `git`",
+    ),
     row(
         MASTER,
         Same,
@@ -587,7 +632,7 @@ pub static ROWS: &[Row] = &[
          secret",
     ),
     row(
-        MASTER,
+        BOTH,
         Unsupported,
         "gitfs_refspecs git_pillar_refspecs git_pillar_ref_types \
          git_pillar_disable_saltenv_mapping",

@@ -11,6 +11,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use indexmap::IndexMap;
 use libyaml_safer::{EventData as Event, ScalarStyle};
 use minijinja::value::{Value, ValueKind};
+use saltern_wire::Decoder;
+use saltern_wire::value::TooComplex;
 use std::collections::HashMap;
 
 /// The prefix of YAML's standard tags, which `!!` abbreviates.
@@ -83,6 +85,19 @@ pub(crate) fn deserialize(text: &str) -> Result<Value, YamlError> {
     parse_document(text, false, true, 0).map(|(data, _)| data)
 }
 
+/// Parses a word of a command line by Salt's rules. Returns `None` if it is not valid YAML.
+///
+/// The word is untrusted, so this fails if it uses an alias, nests too deeply, or has more values
+/// than a message may have.
+pub(crate) fn load_word(word: &str) -> Result<Option<Value>, TooComplex> {
+    let Ok(text) = prepare(word) else { return Ok(None) };
+    let nodes_left = Some(Decoder::MESSAGE.values_max());
+    let mut loader = YamlLoader { ordered: true, nodes_left, ..YamlLoader::new(text.events()) };
+
+    let document = loader.read_document().ok();
+    if loader.is_too_complex { Err(TooComplex) } else { Ok(document) }
+}
+
 /// Parses one YAML document, and returns its data and the line numbers of the keys in its first
 /// `levels` levels.
 ///
@@ -95,34 +110,9 @@ fn parse_document(
     levels: usize,
 ) -> Result<(Value, KeyLines), YamlError> {
     let text = prepare(text)?;
-    let mut loader = YamlLoader {
-        events: text.events(),
-        anchors: HashMap::new(),
-        ordered,
-        octal,
-        path: Vec::new(),
-        lines: KeyLines::new(),
-        levels,
-        expanded_bytes: 0,
-    };
-
-    // Read the stream, which may hold at most one document.
-    let mut document = None;
-    loop {
-        match loader.events.read()? {
-            (
-                Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. },
-                _,
-            ) => {}
-            (Event::StreamEnd, _) => {
-                return Ok((document.unwrap_or(Value::from(())), loader.lines));
-            }
-            (_, line) if document.is_some() => {
-                return Err(error_at(line, "expected a single document; remove the extra `---`"));
-            }
-            event => document = Some(loader.read_node(event)?),
-        }
-    }
+    let mut loader = YamlLoader { ordered, octal, levels, ..YamlLoader::new(text.events()) };
+    let document = loader.read_document()?;
+    Ok((document, loader.lines))
 }
 
 /// Creates an error at `line`.
@@ -146,9 +136,65 @@ struct YamlLoader<'a> {
     levels: usize,
     /// The approximate size in bytes of the data read so far, counting each alias as a copy.
     expanded_bytes: usize,
+    /// The number of nodes that an untrusted text may still have. Such a text may use no alias.
+    nodes_left: Option<usize>,
+    /// Whether reading has failed because of the depth or of `nodes_left`.
+    is_too_complex: bool,
 }
 
-impl YamlLoader<'_> {
+impl<'a> YamlLoader<'a> {
+    /// Creates a loader for a trusted text, which records no line numbers.
+    fn new(events: Events<'a>) -> Self {
+        Self {
+            events,
+            anchors: HashMap::new(),
+            ordered: false,
+            octal: false,
+            path: Vec::new(),
+            lines: KeyLines::new(),
+            levels: 0,
+            expanded_bytes: 0,
+            nodes_left: None,
+            is_too_complex: false,
+        }
+    }
+
+    /// Reads the whole stream, which may hold at most one document.
+    fn read_document(&mut self) -> Result<Value, YamlError> {
+        let mut document = None;
+        loop {
+            match self.events.read()? {
+                (
+                    Event::StreamStart { .. }
+                    | Event::DocumentStart { .. }
+                    | Event::DocumentEnd { .. },
+                    _,
+                ) => {}
+                (Event::StreamEnd, _) => return Ok(document.unwrap_or(Value::from(()))),
+                (_, line) if document.is_some() => {
+                    let message = "expected a single document; remove the extra `---`";
+                    return Err(error_at(line, message));
+                }
+                event => document = Some(self.read_node(event)?),
+            }
+        }
+    }
+
+    /// Counts the node that begins with `event` at `line`. Fails if the text is untrusted, and the
+    /// node is an alias or exceeds `nodes_left`.
+    fn count_node(&mut self, event: &Event, line: usize) -> Result<(), YamlError> {
+        let Some(nodes_left) = self.nodes_left else { return Ok(()) };
+
+        // An undefined alias, such as the glob `*a`, is merely invalid YAML.
+        let copies = matches!(event, Event::Alias { anchor } if self.anchors.contains_key(anchor));
+        if copies || nodes_left == 0 {
+            self.is_too_complex = true;
+            return Err(error_at(line, TooComplex));
+        }
+        self.nodes_left = Some(nodes_left - 1);
+        Ok(())
+    }
+
     /// Reads the node that begins with `event`, as the child under the map key or list index `key`.
     /// Records `line` for that key, and fails if the data nests too deeply.
     fn read_child(
@@ -159,6 +205,7 @@ impl YamlLoader<'_> {
     ) -> Result<Value, YamlError> {
         self.path.push(key);
         if self.path.len() > DEPTH_MAX {
+            self.is_too_complex = true;
             return Err(YamlError::too_deep(line));
         }
         if self.path.len() <= self.levels {
@@ -172,6 +219,8 @@ impl YamlLoader<'_> {
 
     /// Reads the scalar, list, map or alias that begins with `event`.
     fn read_node(&mut self, (event, line): (Event, usize)) -> Result<Value, YamlError> {
+        self.count_node(&event, line)?;
+
         // Track the expanded size, so that nested aliases cannot exhaust the memory.
         let size_before = self.expanded_bytes;
         self.expanded_bytes +=

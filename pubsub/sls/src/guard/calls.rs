@@ -11,9 +11,10 @@ use crate::data::{
     MARKS_KEY, Value, ValueKind, from_json, get, items, list_of, lookup_path, map_of, pairs,
     python_str, to_json,
 };
+use crate::words::SALT_WORDS;
 use indexmap::IndexMap;
 use saltern_wire::catalog;
-use saltern_wire::function::Invocation;
+use saltern_wire::function::{Invocation, WordRule};
 use saltern_wire::lowstate::KEYWORDS_MARK;
 
 /// The start of a Salt slot, which calls a function when its state runs.
@@ -334,23 +335,28 @@ impl Guard {
         &self,
         call: &mut Call,
     ) -> Result<Vec<(String, Value)>, String> {
+        // By Salt's rule, foreign text could hide `..` in an escape, or turn into null.
+        let is_foreign = call.positional.iter().any(|value| self.source_in(value).is_some());
+        let rule = if is_foreign { WordRule::Saltern } else { SALT_WORDS };
+
         let concealed = call.positional.iter().map(|value| self.conceal_strings(value));
         let concealed = Call { positional: concealed.collect(), ..call.clone() };
         let mut outline = concealed.to_invocation();
-        let written = outline.take_written_keywords().map_err(|error| error.to_string())?;
+        let written = outline.take_written_keywords(rule).map_err(|error| error.to_string())?;
 
         let mut keywords = Vec::new();
         for (name, outline) in written {
-            let start = format!("{name}=");
             let is_written = |value: &Value| {
-                self.conceal_string(value.clone()).as_str().is_some_and(|t| t.starts_with(&start))
+                let concealed = self.conceal_string(value.clone());
+                let keyword = concealed.as_str().and_then(|word| rule.keyword(word));
+                keyword.is_some_and(|(found, _)| found == name)
             };
             let Some(position) = call.positional.iter().rposition(is_written) else { continue };
             let word = python_str(&call.positional.remove(position));
 
             // Parse the real word too, for the types of its values.
             let outline = from_json(&outline, true);
-            let real = Invocation::from_words(&call.function, &["0".into(), word]).ok();
+            let real = Invocation::read(rule, &call.function, &["0".into(), word.into()]).ok();
             let real = real.and_then(|mut real| real.keywords.shift_remove(&name));
             let value = real.and_then(|real| self.transfer(&outline, &from_json(&real, true)));
             keywords.push((name, value.unwrap_or_else(|| self.restore_all(&outline))));
@@ -375,8 +381,10 @@ impl Guard {
             return self.forbid(arg, Harm::Keyword);
         };
 
-        // No remaining item may look like a keyword.
-        if !call.to_invocation().take_written_keywords().is_ok_and(|more| more.is_empty()) {
+        // No remaining item may look like a keyword. Saltern's rule finds every keyword that Salt's
+        // rule finds.
+        let remaining = call.to_invocation().take_written_keywords(WordRule::Saltern);
+        if !remaining.is_ok_and(|more| more.is_empty()) {
             let suspects = call.positional.iter().filter(|item| python_str(item).contains('='));
             self.forbid(&list_of(suspects.cloned()), Harm::Keyword)?;
         }
@@ -520,6 +528,18 @@ impl Guard {
                 let state = map_of([(function, list_of([map_of(call.keywords)]))]);
                 self.check_states(&map_of([("", state)]))?;
             }
+            "state.low" => {
+                let chunk = call.take(0, "data").unwrap_or_default();
+                if chunk.kind() != ValueKind::Map {
+                    return self.forbid(&chunk, Harm::Function).map(|()| true);
+                }
+
+                let parts = ["state", "fun"].map(|key| get(&chunk, key).unwrap_or_default());
+                parts.iter().try_for_each(|part| self.forbid(part, Harm::Function))?;
+                let function = parts.each_ref().map(python_str).join(".");
+                let state = map_of([(function, list_of([chunk]))]);
+                self.check_states(&map_of([("", state)]))?;
+            }
             "salt.parallel_runners" => {
                 let runners = call.take(0, "runners").unwrap_or_default();
                 self.forbid(
@@ -553,6 +573,14 @@ impl Guard {
                 if call.function.starts_with("module.") {
                     let ignored = ["arg", "kwarg", "job_args", "job_kwargs"];
                     let mut real = call.clone();
+
+                    // A function such as `publish.publish` has a parameter `arg` of its own.
+                    if catalog::find(&python_str(&function))
+                        .is_some_and(|entry| entry.has_parameter("arg"))
+                        && let Some(arg) = real.keywords.shift_remove("arg")
+                    {
+                        real.keywords.entry("m_arg".into()).or_insert(arg);
+                    }
                     real.keywords.retain(|name, _| !ignored.contains(&name.as_str()));
                     self.check_inner_call(&function, real)?;
                 }

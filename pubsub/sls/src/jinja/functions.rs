@@ -16,7 +16,7 @@ use crate::data::{
 };
 use crate::error::{Error, ErrorKind};
 use crate::matcher::parse_network;
-use saltern_wire::catalog;
+use saltern_wire::catalog::{self, Parameter};
 use saltern_wire::files::SaltUrl;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::TargetError;
@@ -51,7 +51,7 @@ pub(super) fn without_ignored(function: &str, mut arguments: Arguments) -> Argum
     if matches!(function, "grains.item" | "pillar.data" | "pillar.item" | "pillar.items") {
         let parameters = catalog::parameters_of(function).unwrap_or(catalog::ANYTHING);
         arguments.keywords.retain(|(name, _)| {
-            let is_read = name == "pillar_enc" || catalog::by_name(parameters, name).is_some();
+            let is_read = catalog::by_name(parameters, name).is_some();
             if !is_read {
                 super::warning::warn(format!("{function} has no argument '{name}'. Remove it"));
             }
@@ -61,8 +61,8 @@ pub(super) fn without_ignored(function: &str, mut arguments: Arguments) -> Argum
     arguments
 }
 
-/// Checks that the catalog's row of `function` has a parameter for each of the `arguments`. Fails
-/// otherwise, because the function would discard that argument.
+/// Checks that the catalog's row of `function` has a parameter for each of the `arguments`, and
+/// that none refuses its value. Fails otherwise, because the function would discard that argument.
 pub(super) fn check_arguments(function: &str, arguments: &Arguments) -> Result<()> {
     let parameters = catalog::parameters_of(function).unwrap_or(catalog::ANYTHING);
     let last_position = arguments.positional.len().checked_sub(1);
@@ -73,12 +73,31 @@ pub(super) fn check_arguments(function: &str, arguments: &Arguments) -> Result<(
     let problem = match keywords.find(|name| catalog::by_name(parameters, name).is_none()) {
         Some(name) => format!("unknown argument {name:?}"),
         None if has_surplus => "too many positional arguments".into(),
-        None => return Ok(()),
+        None => match refusing_parameter(parameters, arguments) {
+            Some(parameter) => parameter.refusal(),
+            None => return Ok(()),
+        },
     };
     let usage = catalog::usage(function, parameters);
     Err(template_error(format!(
         "Passed invalid arguments to {function}: {problem}. Usage: {usage}"
     )))
+}
+
+/// Returns the first of `parameters` that refuses its value in `arguments`.
+fn refusing_parameter<'a>(
+    parameters: &'a [Parameter],
+    arguments: &Arguments,
+) -> Option<&'a Parameter> {
+    let positional = arguments.positional.iter().enumerate();
+    let positional = positional.map(|(at, value)| (catalog::by_position(parameters, at), value));
+    let keywords =
+        arguments.keywords.iter().map(|(name, value)| (catalog::by_name(parameters, name), value));
+
+    // The first condition saves converting the arguments of every call to JSON.
+    positional.chain(keywords).find_map(|(parameter, value)| {
+        parameter.filter(|parameter| !parameter.is_obeyed() && parameter.refuses(&to_json(value)))
+    })
 }
 
 /// Returns the code of the execution function `name`, or `None` if this file has none.

@@ -580,7 +580,8 @@ impl Renderer {
     }
 
     /// Does the same as [`Self::render_file`] for a command line or a script that is run. A script
-    /// without a `#!` line is taken to be for a shell.
+    /// without a `#!` line is taken to be for a shell. The keys of the variable `pillar` replace
+    /// those at the top level of the minion's pillar.
     pub fn render_command(
         &self,
         environment: &str,
@@ -588,7 +589,25 @@ impl Renderer {
         source: &str,
         variables: &Value,
     ) -> Result<String, Error> {
-        self.render_output(environment, path, source, variables, Guard::check_command_or_script)
+        let variables = self.with_merged_pillar(variables);
+        self.render_output(environment, path, source, &variables, Guard::check_command_or_script)
+    }
+
+    /// Returns `variables` with their `pillar`, if they have one, merged over the minion's pillar.
+    /// The foreign values of both keep their marks.
+    fn with_merged_pillar(&self, variables: &Value) -> Value {
+        if get(variables, "pillar").is_none() {
+            return variables.clone();
+        }
+
+        // Restore the marks of foreign values. The guard has remembered those of a state's
+        // arguments, while a function call carries them inside its `pillar`.
+        let guard = &self.0.guard;
+        let overrides = get(&guard.recognize(variables), "pillar").unwrap_or_default();
+        let overrides = pairs(&guard.import(&overrides));
+
+        let merged = map_of(pairs(self.pillar()).into_iter().chain(overrides));
+        map_of(pairs(variables).into_iter().chain([(Value::from("pillar"), merged)]))
     }
 
     /// Renders a template whose output is text, and lets `check` judge its foreign parts.

@@ -44,6 +44,15 @@ fn fuzz_yaml() {
 }
 
 #[test]
+fn fuzz_word() {
+    saltern_wire::fuzz!("word", YAML_LIMITS, |bytes: &[u8]| {
+        let words = [String::from_utf8_lossy(bytes).into_owned()];
+        saltern_wire::function::Invocation::read_words(saltern_sls::SALT_WORDS, "test.arg", &words)
+            .is_ok()
+    });
+}
+
+#[test]
 fn fuzz_template() {
     saltern_wire::fuzz!("template", |bytes: &[u8]| check_syntax("a.sls", bytes).is_ok());
 }

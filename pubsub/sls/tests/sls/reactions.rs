@@ -130,6 +130,25 @@ fn only_call(source: &str, text: &Value) -> Value {
     described(calls[0].request.as_ref().expect("the call is valid"))
 }
 
+#[test]
+fn only_the_authors_keywords_are_read_by_salts_rule() {
+    assert_eq!(only_call(&echo("bar=off"), &json!(""))["keywords"], json!({"bar": false}));
+
+    let source = "a:\n  local.file.remove:\n    - tgt: web-1\n    - arg:\n      \
+                  - path={{ data.data.text }}\n";
+    for text in [r#""\x2e\x2e""#, "null"] {
+        let calls = render(source, &json!(text)).unwrap_or_default();
+
+        // The guard may refuse such a path, but it never passes on another one.
+        for request in calls.iter().filter_map(|call| call.request.as_ref().ok()) {
+            assert_eq!(described(request)["keywords"], json!({"path": text}));
+        }
+    }
+
+    let foreign = only_call(&echo("bar={{ data.data.text }}"), &json!("off"));
+    assert_eq!(foreign["keywords"], json!({"bar": "off"}));
+}
+
 /// Returns a reaction file whose one job has the single `argument`.
 fn echo(argument: &str) -> String {
     format!("a:\n  local.test.arg:\n    - tgt: web-1\n    - arg:\n      - {argument}\n")

@@ -35,7 +35,7 @@ impl Args {
     /// any capitalisation requests a dry run from a function that has the parameter `test`.
     ///
     /// Fails if there are too many positional arguments, or if an argument is unknown, given twice,
-    /// or required but missing.
+    /// [refused](Parameter::refuses), or required but missing.
     pub fn bind(
         parameters: &[Parameter],
         positional: &[Value],
@@ -81,6 +81,12 @@ impl Args {
             }
         }
 
+        for parameter in parameters {
+            if args.named.get(parameter.name).is_some_and(|value| parameter.refuses(value)) {
+                return Err(ArgumentError(parameter.refusal()));
+            }
+        }
+
         for Parameter { name, form, .. } in parameters {
             if *form == ParameterKind::Required && !args.named.contains_key(*name) {
                 return Err(ArgumentError(format!("missing required argument {name}")));
@@ -96,18 +102,17 @@ impl Args {
     }
 
     /// Returns the argument `name` as a string, or `None` if it is absent. Numbers and booleans are
-    /// converted to strings.
+    /// converted to strings as in Python, except that `cmd` may be the program `true` or `false`.
     ///
     /// Fails if the argument is a list or a mapping.
     pub fn text(&self, name: &str) -> Result<Option<String>, ArgumentError> {
-        match self.get(name) {
-            None => Ok(None),
-            Some(Value::String(text)) => Ok(Some(text.clone())),
-            Some(value @ (Value::Number(_) | Value::Bool(_))) => Ok(Some(value.to_string())),
-            Some(other @ (Value::Null | Value::Array(_) | Value::Object(_))) => {
-                Err(ArgumentError(format!("argument {name} must be a string, not {other}")))
-            }
+        let Some(value) = self.get(name) else { return Ok(None) };
+        if name == "cmd" && value.is_boolean() {
+            return Ok(Some(value.to_string()));
         }
+        scalar_text(value)
+            .map(Some)
+            .ok_or_else(|| ArgumentError(format!("argument {name} must be a string, not {value}")))
     }
 
     /// Returns the argument `name` as a string.
@@ -159,13 +164,13 @@ impl Args {
     ///
     /// Fails if an item is not a string, number or boolean.
     pub fn texts(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
-        let text = |value: &Value| match value {
-            Value::String(text) => Ok(text.clone()),
-            Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-            Value::Null | Value::Array(_) | Value::Object(_) => Err(ArgumentError(format!(
-                "argument {name} must be a list of strings, but contains {value}; put that item \
-                 in quotes"
-            ))),
+        let text = |value: &Value| {
+            scalar_text(value).ok_or_else(|| {
+                ArgumentError(format!(
+                    "argument {name} must be a list of strings, but contains {value}; put that \
+                     item in quotes"
+                ))
+            })
         };
         self.list(name).iter().map(text).collect()
     }
@@ -181,13 +186,7 @@ impl Args {
     /// Returns the argument `name`, or `None` if it is absent, false or empty. SLS files use such
     /// values to switch an option off. The number 0 does not count as empty.
     pub fn non_empty(&self, name: &str) -> Option<&Value> {
-        self.get(name).filter(|value| match value {
-            Value::Null | Value::Bool(false) => false,
-            Value::Bool(true) | Value::Number(_) => true,
-            Value::String(text) => !text.is_empty(),
-            Value::Array(items) => !items.is_empty(),
-            Value::Object(map) => !map.is_empty(),
-        })
+        self.get(name).filter(|value| !catalog::is_empty(value))
     }
 
     /// Returns the argument `name` as a string, or `None` if it is absent, false or empty.
@@ -343,12 +342,8 @@ impl Args {
 
         let mut pairs = Vec::new();
         for (key, value) in maps.into_iter().flatten() {
-            match value {
-                Value::String(text) => pairs.push((key.clone(), text.clone())),
-                Value::Number(_) | Value::Bool(_) => pairs.push((key.clone(), value.to_string())),
-                Value::Null => pairs.push((key.clone(), String::new())),
-                Value::Array(_) | Value::Object(_) => return Err(invalid(value)),
-            }
+            let text = if value.is_null() { Some(String::new()) } else { scalar_text(value) };
+            pairs.push((key.clone(), text.ok_or_else(|| invalid(value))?));
         }
 
         Ok(pairs)
@@ -363,12 +358,9 @@ impl Args {
     ///
     /// Fails if one of them is not a string, number or boolean.
     pub fn rest_texts(&self) -> Result<Vec<String>, ArgumentError> {
-        let text = |value: &Value| match value {
-            Value::String(text) => Ok(text.clone()),
-            Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-            Value::Null | Value::Array(_) | Value::Object(_) => {
-                Err(ArgumentError(format!("argument {value} must be a string")))
-            }
+        let text = |value: &Value| {
+            scalar_text(value)
+                .ok_or_else(|| ArgumentError(format!("argument {value} must be a string")))
         };
         self.rest.iter().map(text).collect()
     }
@@ -376,6 +368,15 @@ impl Args {
     /// Returns the extra keyword arguments (Python's `**kwargs`).
     pub fn keywords(&self) -> &Map {
         &self.keywords
+    }
+}
+
+/// Returns a string, number or boolean as Python's `str` does, or `None` for any other `value`.
+fn scalar_text(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(_) | Value::Bool(_) => Some(crate::value::repr(value)),
+        Value::Null | Value::Array(_) | Value::Object(_) => None,
     }
 }
 
@@ -442,6 +443,30 @@ mod tests {
             bind_json(json!([5]), json!({})).expect("valid arguments").text("cmd"),
             Ok(Some("5".into()))
         );
+    }
+
+    #[test]
+    fn a_refused_parameter_accepts_only_its_default() {
+        let parameters: &[Parameter] = crate::parameters!("!root=None, ~log=None, !safe=True");
+        let bind = |positional: &[Value], keywords: Value| {
+            Args::bind(parameters, positional, keywords.as_object().expect("a mapping"))
+        };
+
+        assert!(bind(&[Value::Null, json!("x"), json!(true)], json!({})).is_ok());
+        assert!(bind(&[], json!({"root": "", "safe": null})).is_ok());
+
+        let refusal = Err(ArgumentError("argument root is not supported; remove it".into()));
+        assert_eq!(bind(&[json!("/mnt")], json!({})), refusal);
+        assert_eq!(bind(&[], json!({"root": "/mnt"})), refusal);
+        assert!(bind(&[], json!({"safe": false})).is_err());
+    }
+
+    #[test]
+    fn a_boolean_is_spelled_as_in_python_unless_it_is_a_command() {
+        let args = bind_json(json!([true, true]), json!({})).expect("valid arguments");
+
+        assert_eq!(args.text("cmd"), Ok(Some("true".into())));
+        assert_eq!(args.text("cwd"), Ok(Some("True".into())));
     }
 
     #[test]

@@ -21,13 +21,17 @@ mod flag;
 pub mod notation;
 mod parameter;
 mod rows;
+pub mod salt_modules;
 #[cfg(test)]
 mod tests;
 
 pub use accepts::Accepts;
 pub(crate) use accepts::is_harmless_beacon;
 pub use flag::Flag;
-pub use parameter::{ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value};
+pub(crate) use parameter::is_empty;
+pub use parameter::{
+    ANYTHING, Parameter, ParameterKind, Support, by_name, by_position, text, usage, value,
+};
 
 use crate::build_table::BuildTable;
 use crate::stock::MinionKind;

@@ -1,12 +1,15 @@
 //! A compile-time parser for parameter lists that are written like a Python signature.
 
-use super::{Accepts, Parameter, text};
+use super::{Accepts, Parameter, Support, text};
 
 /// Parses a Python-style parameter list into a `&'static [Parameter]` at compile time. An example
 /// is `"path, mode=None, recurse=False, env: any=None, *args, **kwargs"`.
 ///
 /// A parameter takes text, unless it is marked `: any`, is `**kwargs`, or has a boolean or a number
 /// as its default.
+///
+/// A parameter of Salt's that the built-in function does not obey begins with a mark for its
+/// [`Support`]. `!root=None` accepts only its default, and `~use_vt=False` has no effect.
 ///
 /// A parameter may end with what it [`Accepts`] from a limited caller, as in `name @word`. If
 /// Salt's function is safe with less, that follows, as in `path @text stock:path` or
@@ -45,6 +48,11 @@ pub const fn parse<const N: usize>(mut list: &'static str) -> [Parameter; N] {
 
 /// Parses one parameter, such as `path @text`, `env: any=None` or `*args`.
 const fn parse_parameter(source: &'static str) -> Parameter {
+    let (support, source) = match source.as_bytes() {
+        [b'!', ..] => (Support::Refused, source.split_at(1).1),
+        [b'~', ..] => (Support::Ignored, source.split_at(1).1),
+        _ => (Support::Obeyed, source),
+    };
     let (source, declaration) = split_unquoted(source, b'@');
     let (declared, default) = split_unquoted(source, b'=');
     let (name, annotation) = split_unquoted(declared, b':');
@@ -56,7 +64,7 @@ const fn parse_parameter(source: &'static str) -> Parameter {
     let on_stock =
         if stock.is_empty() { on_native } else { parse_accepts(split_unquoted(stock, b':').1) };
 
-    let parameter = Parameter { takes_text, on_native, on_stock, ..text(name) };
+    let parameter = Parameter { takes_text, support, on_native, on_stock, ..text(name) };
     match name.as_bytes() {
         [b'*', b'*', ..] => {
             Parameter { name: name.split_at(2).1, takes_text: false, ..parameter }.keywords()

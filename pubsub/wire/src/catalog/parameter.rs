@@ -4,6 +4,7 @@
 //! arguments.
 
 use super::Accepts;
+use crate::Value;
 use crate::stock::MinionKind;
 use std::fmt;
 
@@ -21,6 +22,8 @@ pub struct Parameter {
     /// Whether an argument that a user typed stays a string. Otherwise it may be parsed as a
     /// number, boolean, list or mapping.
     pub takes_text: bool,
+    /// The effect that an argument has on the built-in function.
+    pub support: Support,
     /// The values that a limited caller may pass on a native minion.
     pub(super) on_native: Accepts,
     /// The values that a limited caller may pass on a stock minion.
@@ -40,12 +43,25 @@ pub enum ParameterKind {
     Keywords,
 }
 
+/// The effect of a parameter on a built-in function. A signature lists all of Salt's parameters,
+/// even those without an effect, so that a positional argument means the same as in Salt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Support {
+    /// The function does what the argument asks for.
+    Obeyed,
+    /// The function accepts any argument, and does not read it.
+    Ignored,
+    /// The function accepts only the default.
+    Refused,
+}
+
 /// Creates a required parameter whose argument stays a string.
 pub const fn text(name: &'static str) -> Parameter {
     Parameter {
         name,
         form: ParameterKind::Required,
         takes_text: true,
+        support: Support::Obeyed,
         on_native: Accepts::Nothing,
         on_stock: Accepts::Nothing,
     }
@@ -60,6 +76,52 @@ impl Parameter {
     /// Makes the parameter optional. The usage text shows `default` as its default value.
     pub const fn or(self, default: &'static str) -> Self {
         Self { form: ParameterKind::Optional(default), ..self }
+    }
+
+    /// Makes the parameter accept only its default.
+    pub const fn refused(self) -> Self {
+        Self { support: Support::Refused, ..self }
+    }
+
+    /// Makes the parameter accept any argument, without an effect.
+    pub const fn ignored(self) -> Self {
+        Self { support: Support::Ignored, ..self }
+    }
+
+    /// Returns whether the function does what the argument asks for.
+    pub fn is_obeyed(&self) -> bool {
+        self.support == Support::Obeyed
+    }
+
+    /// Returns whether passing `value` differs from omitting the argument. `null` never differs. If
+    /// the default is false or empty, no false or empty value differs either.
+    pub fn differs_from_default(&self, value: &Value) -> bool {
+        let default = match self.form {
+            ParameterKind::Optional("None" | "False" | "''" | "[]" | "{}" | "()")
+            | ParameterKind::Required
+            | ParameterKind::Rest
+            | ParameterKind::Keywords => return !is_empty(value),
+            ParameterKind::Optional(default) => default.trim_matches('\''),
+        };
+
+        match value {
+            Value::Null => false,
+            Value::Bool(true) => default != "True",
+            Value::String(text) => text != default,
+            Value::Number(number) => number.to_string() != default,
+            Value::Bool(false) | Value::Array(_) | Value::Object(_) => true,
+        }
+    }
+
+    /// Returns whether a call that passes `value` for this parameter must be refused.
+    pub fn refuses(&self, value: &Value) -> bool {
+        self.support == Support::Refused && self.differs_from_default(value)
+    }
+
+    /// Returns the message for a call that the parameter [refuses](Self::refuses). It omits the
+    /// value, which may be a secret.
+    pub fn refusal(&self) -> String {
+        format!("argument {} is not supported; remove it", self.name)
     }
 
     /// Returns whether the parameter takes exactly one argument, unlike `*args` and `**kwargs`.
@@ -118,4 +180,15 @@ pub fn by_name<'a>(parameters: &'a [Parameter], name: &str) -> Option<&'a Parame
     let single =
         parameters.iter().find(|parameter| parameter.is_single() && parameter.name == name);
     single.or_else(|| parameters.iter().find(|parameter| parameter.form == ParameterKind::Keywords))
+}
+
+/// Returns whether `value` is `null`, false or empty. The number 0 is not empty.
+pub(crate) fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::Bool(true) | Value::Number(_) => false,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(map) => map.is_empty(),
+    }
 }

@@ -57,10 +57,11 @@ fn only_these_functions_run_without_a_journal_entry() {
         network.interface_ip network.interfaces network.ip_addrs network.ip_addrs6 network.ipaddrs
         network.ipaddrs6 network.subnets network.subnets6 saltutil.find_job saltutil.is_running
         saltutil.running status.diskusage status.loadavg status.meminfo status.procs status.refusals
-        status.uptime sys.reload_modules test.arg test.arg_clean test.collatz
+        status.uptime sys.reload_modules test.arg test.arg_clean test.arg_type test.collatz
         test.deprecation_warning test.echo test.exception test.fail test.false test.fib test.kwarg
         test.outputter test.ping test.raise_exception test.retcode test.true test.version
         test.versions_report
+        saltutil.clear_job_cache saltutil.refresh_matchers saltutil.refresh_modules
         beacons.list beacons.status schedule.build_schedule_item schedule.is_enabled
         schedule.job_status schedule.list schedule.show_next_fire_time statistics.sample
     ";
@@ -154,6 +155,12 @@ fn shadow_mode_allows_only_these_functions_besides_the_strictly_read_only_ones()
         slsutil.deserialize slsutil.dir_exists slsutil.file_exists slsutil.findup slsutil.merge
         slsutil.merge_all slsutil.path_exists slsutil.serialize slsutil.update state.list_disabled
         state.list_owed saltutil.sync_beacons
+        key.finger key.finger_master saltutil.pillar_refresh saltutil.sync_clouds
+        saltutil.sync_engines saltutil.sync_executors saltutil.sync_log_handlers
+        saltutil.sync_matchers saltutil.sync_output saltutil.sync_outputters saltutil.sync_pillar
+        saltutil.sync_proxymodules saltutil.sync_resources saltutil.sync_returners
+        saltutil.sync_thorium saltutil.sync_tops saltutil.sync_wrapper state.id_exists
+        state.sls_exists
         state.plan state.running state.shadow state.show_highstate state.show_low_sls
         state.show_lowstate state.show_sls state.show_states state.show_top state.test
     ";
@@ -178,6 +185,7 @@ fn these_functions_declare_nothing_for_limited_callers() {
         publish.full_data publish.publish publish.runner schedule.copy schedule.move
         slsutil.renderer ssh.host_keys ssh.user_keys state.high state.single state.template
         state.template_str test.cross_test test.get_opts virt.define_xml_str
+        event.fire state.low
     ";
     let closed = all().filter(|entry| !entry.is_open(MinionKind::Native));
     assert_eq!(closed.map(|entry| entry.name).collect::<BTreeSet<_>>(), names(expected));
@@ -222,6 +230,8 @@ fn jobs_that_may_read_files_or_pillar_name_their_revisions() {
     let prefixes = ["state.", "cp.", "pillar.", "config.", "saltutil.sync_"];
     for entry in all() {
         let loads_pillar = entry.runner == Runner::Engine
+            && !entry.name.starts_with("key.")
+            && entry.name != "saltutil.pillar_refresh"
             && !matches!(entry.name, "saltutil.clear_cache" | "saltutil.refresh_pillar");
         let describes = entry.name.starts_with("sys.") && !entry.has(Flag::Pure);
         let takes_source = entry.name.starts_with("file.") && entry.has_parameter("saltenv");

@@ -6,7 +6,7 @@
 use super::{Client, Form, KeyChange, RunnerCall};
 use crate::build_table::BuildTable;
 use crate::catalog::{ANYTHING, Parameter, ParameterKind, text, usage, value};
-use crate::function::{ArgumentParseError, Invocation};
+use crate::function::{ArgumentParseError, Invocation, WordRule, items_of};
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
 use crate::{Map, Value, sensitive};
 
@@ -17,7 +17,7 @@ pub struct Runner {
     pub name: &'static str,
     /// The function's work, which also decides the permission that it needs.
     pub work: Work,
-    /// The parameters, with Salt's names.
+    /// Salt's parameters in Salt's order, followed by those that only Saltern has.
     pub parameters: &'static [Parameter],
     /// The number of leading parameters that may also be passed by position.
     pub positional: usize,
@@ -32,12 +32,22 @@ pub enum Work {
     Read(Read),
     /// Reads the file tree.
     ListFiles(FileList),
+    /// Lists the custom modules in the file tree.
+    ListModules,
+    /// Generates a key pair. The result is never stored.
+    GenerateKey,
+    /// Reads the pillar tree. The result is never stored.
+    ReadPillarFiles(PillarFiles),
+    /// Renders the pillar's top files for a minion.
+    ShowTop,
     /// Renders a minion's pillar.
     ShowPillar,
     /// Renders the pillar of each targeted minion.
     ShowPillars,
     /// Changes minion keys, in one log entry.
     Keys(KeyChange),
+    /// Deletes values of the mine, in one log entry.
+    ClearMine,
     /// Sends an event, in one log entry.
     SendEvent,
     /// Reads the sources of files again. Repeating this is harmless.
@@ -87,18 +97,51 @@ pub enum Read {
     Job,
     JobByJid,
     Jobs,
+    NewestJobs,
     Returns,
     Keys,
     KeysByState,
     Fingerprints,
+    MasterFingerprint,
+    MasterKey,
     Up,
     Down,
     Status,
     Versions,
     Rules,
-    SyncAll,
-    Sync,
+    Clear(Cache),
     Arguments,
+    Error,
+    Metasyntactic,
+    Print,
+}
+
+/// A cache or a kind of lock of Salt's master. The masters have none of them, so a function that
+/// clears one only returns what Salt returns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cache {
+    /// The grains or the pillar of the targeted minions.
+    MinionData,
+    /// The rendered pillars.
+    Pillars,
+    /// The files of the file server's backends.
+    Files,
+    /// The lists of files.
+    FileLists,
+    /// The locks of the file server's backends.
+    Locks,
+    /// The locks of Git remotes.
+    GitLocks,
+}
+
+/// A function of the module `pillar_roots`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the rows of `RUNNERS` describe the variants")]
+pub enum PillarFiles {
+    Find,
+    Read,
+    ListEnvironment,
+    ListRoots,
 }
 
 /// The entries of the file tree that a function lists.
@@ -118,7 +161,7 @@ pub enum FileList {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Callee {
     /// A built-in function, with the call's arguments by parameter name. Arguments that are `None`
-    /// are left out.
+    /// or have no effect are left out.
     Builtin(&'static Runner, Map),
     /// A function that only Python can have: one of Salt's, or one from the tree's `_runners`.
     Python,
@@ -139,21 +182,64 @@ pub enum CallError {
     /// The function has no parameters for the listed arguments.
     #[error("{0} does not accept {1}; run `salt-run --doc {0}` to see its arguments")]
     Unexpected(&'static str, String),
+    /// The function accepts only the default of the named argument. The third field gives the
+    /// alternative.
+    #[error("{0} does not support the argument {1}; {2}")]
+    Unsupported(&'static str, &'static str, &'static str),
     /// The named argument was passed both by position and by name.
     #[error("{0} got the argument {1} twice; pass it either by position or by name")]
     Twice(&'static str, &'static str),
 }
 
-const TARGET: &[Parameter] = &[text("tgt").or("*"), text("tgt_type").or("glob")];
-const MANAGE: &[Parameter] = &[
-    text("tgt").or("*"),
-    text("tgt_type").or("glob"),
-    value("timeout").or("None"),
-    value("gather_job_timeout").or("None"),
+const TGT: Parameter = text("tgt").or("*");
+const TGT_TYPE: Parameter = text("tgt_type").or("glob");
+const KWARGS: Parameter = ANYTHING[1];
+const MINION: Parameter = text("minion").or("*");
+const TIMEOUT: Parameter = value("timeout").or("None");
+const GATHER_JOB_TIMEOUT: Parameter = value("gather_job_timeout").or("None");
+const OUTPUT: Parameter = value("output").or("True").ignored();
+const SALTENV: Parameter = text("saltenv").or("base");
+const BACKEND: Parameter = value("backend").or("None");
+const EXT_SOURCE: Parameter = text("ext_source").or("None").refused();
+const OUTPUTTER: Parameter = text("outputter").or("None");
+const DISPLAY_PROGRESS: Parameter = value("display_progress").or("False").ignored();
+const AFTER: Parameter = value("after").or("None");
+const REMOTE: Parameter = text("remote").or("None").ignored();
+const QUEUE: Parameter = value("queue").or("False").refused();
+const PILLAR_ENC: Parameter = text("pillar_enc").or("None").refused();
+const ORCHESTRATION_JID: Parameter = text("orchestration_jid").or("None").refused();
+const OPTS: Parameter = value("opts").or("None").refused();
+
+const TARGET: &[Parameter] = &[TGT, TGT_TYPE];
+const CLEARED_TARGET: &[Parameter] = &[text("tgt").or("None"), TGT_TYPE];
+const MANAGE_UP: &[Parameter] = &[TGT, TGT_TYPE, TIMEOUT, GATHER_JOB_TIMEOUT];
+const MANAGE_DOWN: &[Parameter] =
+    &[value("removekeys").or("False").refused(), TGT, TGT_TYPE, TIMEOUT, GATHER_JOB_TIMEOUT];
+const MANAGE_STATUS: &[Parameter] = &[OUTPUT, TGT, TGT_TYPE, TIMEOUT, GATHER_JOB_TIMEOUT];
+const PRESENT: &[Parameter] =
+    &[value("subset").or("None"), value("show_ip").or("False"), TGT, TGT_TYPE];
+const NOT_PRESENT: &[Parameter] =
+    &[value("subset").or("None"), value("show_ip").or("False").ignored(), TGT, TGT_TYPE];
+const FILE_LIST: &[Parameter] = &[SALTENV, BACKEND];
+const PILLAR_FILE: &[Parameter] = &[text("path"), SALTENV];
+const SYNC: &[Parameter] =
+    &[SALTENV, value("extmod_whitelist").or("None"), value("extmod_blacklist").or("None")];
+const LOOKUP_JID: &[Parameter] = &[
+    text("jid"),
+    EXT_SOURCE,
+    value("returned").or("True"),
+    value("missing").or("False"),
+    DISPLAY_PROGRESS,
+    AFTER,
 ];
-const SALTENV: &[Parameter] = &[text("saltenv").or("base")];
-const JID: &[Parameter] = &[text("jid")];
-const PAGED_JID: &[Parameter] = &[text("jid"), value("after").or("None")];
+const LAST_RUN: &[Parameter] = &[
+    EXT_SOURCE,
+    OUTPUTTER.ignored(),
+    value("metadata").or("None").refused(),
+    text("function").or("None"),
+    text("target").or("None"),
+    DISPLAY_PROGRESS,
+];
 const MATCH: &[Parameter] = &[value("match")];
 const ACCEPT: &[Parameter] =
     &[value("match"), value("include_rejected").or("False"), value("include_denied").or("False")];
@@ -161,14 +247,19 @@ const REJECT: &[Parameter] =
     &[value("match"), value("include_accepted").or("False"), value("include_denied").or("False")];
 const FINGER: &[Parameter] = &[value("match"), text("hash_type").or("sha256")];
 const JOB_SEARCH: &[Parameter] = &[
+    EXT_SOURCE,
+    OUTPUTTER,
+    value("search_metadata").or("None").refused(),
     text("search_function").or("None"),
     text("search_target").or("None"),
     text("start_time").or("None"),
     text("end_time").or("None"),
+    DISPLAY_PROGRESS,
     value("count").or("10000"),
 ];
 const HTTP: &[Parameter] = &[
     text("url"),
+    OUTPUT,
     text("method").or("GET"),
     value("params").or("None"),
     text("data").or("None"),
@@ -192,36 +283,41 @@ const ORCHESTRATE: &[Parameter] = &[
     value("exclude").or("None"),
     value("pillar").or("None"),
     text("pillarenv").or("None"),
-    text("pillar_enc").or("None"),
-    text("orchestration_jid").or("None"),
+    PILLAR_ENC,
+    ORCHESTRATION_JID,
 ];
-const ORCHESTRATE_HIGH: &[Parameter] = &[
-    value("data"),
-    value("test").or("False"),
-    value("queue").or("False"),
-    value("pillar").or("None"),
-];
+const ORCHESTRATE_HIGH: &[Parameter] =
+    &[value("data"), value("test").or("False"), QUEUE, value("pillar").or("None")];
 const ORCHESTRATE_SINGLE: &[Parameter] = &[
     text("fun"),
     text("name"),
     value("test").or("False"),
-    value("queue").or("False"),
+    QUEUE,
     value("pillar").or("None"),
-    ANYTHING[1],
+    PILLAR_ENC,
+    ORCHESTRATION_JID,
+    KWARGS,
 ];
 const SHOW_SLS: &[Parameter] = &[
     text("mods"),
     text("saltenv").or("base"),
     value("test").or("False"),
-    value("queue").or("False"),
+    QUEUE,
     value("pillar").or("None"),
     text("pillarenv").or("None"),
-    text("pillar_enc").or("None"),
+    PILLAR_ENC,
 ];
-const CLOUD_ACTION: &[Parameter] =
-    &[text("func"), value("instances").or("None"), text("instance").or("None")];
+const CLOUD_ACTION: &[Parameter] = &[
+    text("func"),
+    text("cloudmap").or("None").refused(),
+    value("instances").or("None"),
+    text("provider").or("None").refused(),
+    text("instance").or("None"),
+    OPTS,
+];
 const CLOUD_MAP_RUN: &[Parameter] = &[
     text("path").or("None"),
+    OPTS,
     value("map_data").or("None"),
     text("saltenv").or("base"),
     value("pillar").or("None"),
@@ -234,6 +330,7 @@ const CLOUD_MAP_RUN: &[Parameter] = &[
 const CLOUD_PROFILE: &[Parameter] = &[
     text("prof").or("None"),
     value("instances").or("None"),
+    OPTS,
     text("profile").or("None"),
     value("names").or("None"),
     value("vm_overrides").or("None"),
@@ -247,23 +344,45 @@ const CLOUD_PROFILE: &[Parameter] = &[
 const AS_ORCHESTRATE: &str = "do the same as state.orchestrate";
 const UP: &str = "list the connected minions";
 const DOWN: &str = "list the disconnected minions";
-const SYNC: &str = "do nothing, because each Python runner loads the tree's current modules";
+const NO_CACHE: &str = "do nothing, because the masters keep their caches current";
+const NO_LOCKS: &str = "do nothing, because the masters leave no locks behind";
 
-/// Every built-in function, sorted by name. Those of the modules `config`, `key` and `minions` are
-/// also wheel functions.
+/// Every built-in function, sorted by name. Those of the modules `config`, `error`, `key`,
+/// `minions` and `pillar_roots` are also wheel functions.
 pub const RUNNERS: BuildTable<Runner> = BuildTable::new("the table of runners", ROWS);
 
 /// The rows of [`RUNNERS`].
 const ROWS: &[Runner] = &[
+    row("cache.clear_all", Work::ClearMine, CLEARED_TARGET, "do the same as cache.clear_mine"),
+    clear(
+        "cache.clear_git_lock",
+        Cache::GitLocks,
+        &[text("role"), REMOTE, value("type").or("None").ignored()],
+        NO_LOCKS,
+    )
+    .with_positional(2),
+    clear("cache.clear_grains", Cache::MinionData, CLEARED_TARGET, NO_CACHE),
+    row(
+        "cache.clear_mine",
+        Work::ClearMine,
+        CLEARED_TARGET,
+        "delete minions' mine values, until they publish them again",
+    ),
+    row(
+        "cache.clear_mine_func",
+        Work::ClearMine,
+        &[text("tgt").or("None"), TGT_TYPE, text("clear_mine_func_flag").or("None")],
+        "delete minions' mine values of one function, until they publish them again",
+    ),
+    clear("cache.clear_pillar", Cache::MinionData, CLEARED_TARGET, NO_CACHE),
     read("cache.grains", Read::Grains, TARGET, "show the grains that minions last reported"),
     read("cache.mine", Read::AllMine, TARGET, "show everything that minions published to the mine"),
     row("cache.pillar", Work::ShowPillars, TARGET, "show minions' pillar, with secrets masked"),
-    row("cloud.action", Work::Cloud(Cloud::Action), CLOUD_ACTION, "start or stop machines")
-        .with_positional(1),
+    row("cloud.action", Work::Cloud(Cloud::Action), CLOUD_ACTION, "start or stop machines"),
     row(
         "cloud.destroy",
         Work::Cloud(Cloud::Destroy),
-        &[value("instances")],
+        &[value("instances"), OPTS],
         "destroy machines, and delete their keys",
     ),
     row(
@@ -272,14 +391,14 @@ const ROWS: &[Runner] = &[
         CLOUD_MAP_RUN,
         "create the missing machines of a map",
     )
-    .with_positional(1),
+    .with_positional(2),
     row(
         "cloud.profile",
         Work::Cloud(Cloud::Profile),
         CLOUD_PROFILE,
         "create machines from a profile",
     )
-    .with_positional(2),
+    .with_positional(3),
     row(
         "cloud.query",
         Work::Cloud(Cloud::Query),
@@ -296,14 +415,33 @@ const ROWS: &[Runner] = &[
     ),
     read("doc.runner", Read::RunnerDocumentation, &[], "describe the built-in runners"),
     read("doc.wheel", Read::WheelDocumentation, &[], "describe the wheel functions"),
+    read(
+        "error.error",
+        Read::Error,
+        &[text("name").or("None"), text("message").or("''")],
+        "fail with a message, in order to test a client",
+    ),
     row("event.send", Work::SendEvent, &[text("tag"), value("data").or("{}")], "send an event"),
+    clear("fileserver.clear_cache", Cache::Files, &[BACKEND.ignored()], NO_CACHE),
+    clear(
+        "fileserver.clear_file_list_cache",
+        Cache::FileLists,
+        &[value("saltenv").or("None"), BACKEND],
+        "list the environments of each backend, whose lists of files are always current",
+    ),
+    clear("fileserver.clear_lock", Cache::Locks, &[BACKEND.ignored(), REMOTE], NO_LOCKS),
     files("fileserver.dir_list", FileList::Directories, "list the directories of an environment"),
     files(
         "fileserver.empty_dir_list",
         FileList::EmptyDirectories,
         "list the empty directories of an environment",
     ),
-    read("fileserver.envs", Read::Environments, &[], "list the environments"),
+    read(
+        "fileserver.envs",
+        Read::Environments,
+        &[BACKEND, value("sources").or("False")],
+        "list the environments",
+    ),
     files("fileserver.file_list", FileList::Files, "list the files of an environment"),
     files(
         "fileserver.symlink_list",
@@ -313,39 +451,82 @@ const ROWS: &[Runner] = &[
     row(
         "fileserver.update",
         Work::UpdateFiles,
-        &[text("backend").or("None")],
+        &[BACKEND.ignored(), value("remotes").or("None").ignored()],
         "fetch the Git remotes and reread the watched directories now, for all backends",
+    )
+    .with_positional(1),
+    row(
+        "git_pillar.update",
+        Work::UpdateFiles,
+        &[text("branch").or("None").ignored(), text("repo").or("None").ignored()],
+        "do the same as fileserver.update",
     ),
-    row("git_pillar.update", Work::UpdateFiles, &[], "do the same as fileserver.update"),
     row("http.query", Work::Http, HTTP, "send an HTTP request from the leader, at most once")
-        .with_positional(1),
+        .with_positional(2),
     read(
         "jobs.active",
         Read::ActiveJobs,
-        &[],
+        &[DISPLAY_PROGRESS],
         "list the jobs that are still waiting for minions to return",
     ),
-    read("jobs.exit_success", Read::JobSuccess, JID, "show whether a job succeeded on each minion"),
     read(
-        "jobs.last_run",
-        Read::LastJob,
-        &[text("function").or("*")],
-        "show the newest job with its returns",
+        "jobs.exit_success",
+        Read::JobSuccess,
+        &[text("jid"), EXT_SOURCE],
+        "show whether a job succeeded on each minion",
     ),
-    read("jobs.list_job", Read::Job, PAGED_JID, "show a job with its returns").with_positional(1),
-    read("jobs.list_jobs", Read::Jobs, JOB_SEARCH, "list jobs, oldest first").with_positional(0),
+    read("jobs.last_run", Read::LastJob, LAST_RUN, "show the newest job with its returns"),
+    read(
+        "jobs.list_job",
+        Read::Job,
+        &[text("jid"), EXT_SOURCE, DISPLAY_PROGRESS, AFTER],
+        "show a job with its returns",
+    )
+    .with_positional(3),
+    read("jobs.list_jobs", Read::Jobs, JOB_SEARCH, "list jobs, oldest first").with_positional(8),
+    read(
+        "jobs.list_jobs_filter",
+        Read::NewestJobs,
+        &[
+            value("count"),
+            value("filter_find_job").or("True"),
+            EXT_SOURCE,
+            OUTPUTTER,
+            DISPLAY_PROGRESS,
+        ],
+        "return a list of the newest jobs, oldest first",
+    ),
     read(
         "jobs.lookup_jid",
         Read::Returns,
-        PAGED_JID,
+        LOOKUP_JID,
         "show the returns of a job, or the result of a runner call",
     )
-    .with_positional(1),
-    read("jobs.print_job", Read::JobByJid, PAGED_JID, "show a job with its returns, by job id")
-        .with_positional(1),
+    .with_positional(5),
+    read(
+        "jobs.print_job",
+        Read::JobByJid,
+        &[text("jid"), EXT_SOURCE, AFTER],
+        "show a job with its returns, by job id",
+    )
+    .with_positional(2),
     row("key.accept", Work::Keys(KeyChange::Accept), ACCEPT, "accept the matching pending keys"),
+    row("key.accept_dict", Work::Keys(KeyChange::Accept), ACCEPT, "accept keys listed by state"),
     row("key.delete", Work::Keys(KeyChange::Delete), MATCH, "delete the matching keys"),
+    row("key.delete_dict", Work::Keys(KeyChange::Delete), MATCH, "delete keys listed by state"),
     read("key.finger", Read::Fingerprints, FINGER, "show the fingerprints of the matching keys"),
+    read(
+        "key.finger_master",
+        Read::MasterFingerprint,
+        &[text("hash_type").or("sha256")],
+        "show the fingerprint of the gateway's key, or else that of the cluster's CA",
+    ),
+    row(
+        "key.gen",
+        Work::GenerateKey,
+        &[text("id_").or("None").ignored(), value("keysize").or("2048")],
+        "generate an RSA key pair for a stock minion, without storing it",
+    ),
     read("key.glob_match", Read::Keys, MATCH, "list the matching keys by state"),
     read(
         "key.list",
@@ -354,20 +535,32 @@ const ROWS: &[Runner] = &[
         "list the keys in one state: accepted, unaccepted, rejected, denied or all",
     ),
     read("key.list_all", Read::KeysByState, &[], "list all keys by state"),
+    read("key.master_key_str", Read::MasterKey, &[], "show the gateway's public key"),
     read("key.name_match", Read::Keys, MATCH, "do the same as key.glob_match"),
     row("key.reject", Work::Keys(KeyChange::Reject), REJECT, "reject the matching pending keys"),
-    read("manage.alived", Read::Up, MANAGE, UP),
-    read("manage.down", Read::Down, MANAGE, DOWN),
-    read("manage.joined", Read::Up, MANAGE, UP),
-    read("manage.list_not_state", Read::Down, MANAGE, DOWN),
-    read("manage.list_state", Read::Up, MANAGE, UP),
-    read("manage.not_alived", Read::Down, MANAGE, DOWN),
-    read("manage.not_joined", Read::Down, MANAGE, DOWN),
-    read("manage.not_present", Read::Down, MANAGE, DOWN),
-    read("manage.present", Read::Up, MANAGE, UP),
-    read("manage.status", Read::Status, MANAGE, "list the connected and the disconnected minions"),
-    read("manage.up", Read::Up, MANAGE, UP),
-    read("manage.versions", Read::Versions, MANAGE, "show the version of each minion"),
+    row("key.reject_dict", Work::Keys(KeyChange::Reject), REJECT, "reject keys listed by state"),
+    present("manage.alived"),
+    present("manage.allowed"),
+    read("manage.down", Read::Down, MANAGE_DOWN, DOWN),
+    present("manage.joined"),
+    not_present("manage.list_not_state"),
+    present("manage.list_state"),
+    not_present("manage.not_alived"),
+    not_present("manage.not_allowed"),
+    not_present("manage.not_joined"),
+    not_present("manage.not_present"),
+    not_present("manage.not_reaped"),
+    present("manage.present"),
+    present("manage.reaped"),
+    read(
+        "manage.status",
+        Read::Status,
+        MANAGE_STATUS,
+        "list the connected and the disconnected minions",
+    ),
+    read("manage.up", Read::Up, MANAGE_UP, UP),
+    read("manage.versions", Read::Versions, TARGET, "show the version of each minion")
+        .with_positional(0),
     read(
         "match.compound_matches",
         Read::CompoundMatches,
@@ -381,19 +574,76 @@ const ROWS: &[Runner] = &[
         "show the values that minions published to the mine",
     ),
     read("minions.connected", Read::Up, &[], UP),
+    clear("pillar.clear_pillar_cache", Cache::Pillars, &[MINION.ignored(), KWARGS], NO_CACHE)
+        .with_positional(1),
     row(
         "pillar.show_pillar",
         Work::ShowPillar,
-        &[text("minion"), text("pillarenv").or("None")],
-        "show a minion's pillar, with secrets masked",
+        &[MINION, text("saltenv").or("None"), text("pillarenv").or("None"), KWARGS],
+        "show a minion's pillar, with secrets masked and with other keywords as grains",
     )
     .with_positional(1),
-    read("reactor.list", Read::Rules, &[], "list the reactor's tags with their files"),
-    read("saltutil.sync_all", Read::SyncAll, SALTENV, SYNC),
-    read("saltutil.sync_modules", Read::Sync, SALTENV, SYNC),
-    read("saltutil.sync_returners", Read::Sync, SALTENV, SYNC),
-    read("saltutil.sync_runners", Read::Sync, SALTENV, SYNC),
-    read("saltutil.sync_utils", Read::Sync, SALTENV, SYNC),
+    row(
+        "pillar.show_top",
+        Work::ShowTop,
+        &[text("minion").or("None"), SALTENV],
+        "show the pillar's top file as it renders for a minion",
+    ),
+    row(
+        "pillar_roots.find",
+        Work::ReadPillarFiles(PillarFiles::Find),
+        PILLAR_FILE,
+        "show whether a pillar file exists, and whether it is text",
+    ),
+    row(
+        "pillar_roots.list_env",
+        Work::ReadPillarFiles(PillarFiles::ListEnvironment),
+        &[SALTENV],
+        "list the pillar files of an environment",
+    ),
+    row(
+        "pillar_roots.list_roots",
+        Work::ReadPillarFiles(PillarFiles::ListRoots),
+        &[],
+        "list the pillar files of all environments",
+    ),
+    row(
+        "pillar_roots.read",
+        Work::ReadPillarFiles(PillarFiles::Read),
+        PILLAR_FILE,
+        "show the text of a pillar file",
+    ),
+    read(
+        "reactor.list",
+        Read::Rules,
+        &[SALTENV.ignored(), value("test").or("None").ignored()],
+        "list the reactor's tags with their files",
+    ),
+    row("saltutil.sync_all", Work::ListModules, SYNC, "list the tree's modules of all kinds"),
+    sync("saltutil.sync_cache"),
+    sync("saltutil.sync_clouds"),
+    sync("saltutil.sync_eauth_tokens"),
+    sync("saltutil.sync_engines"),
+    sync("saltutil.sync_executors"),
+    sync("saltutil.sync_fileserver"),
+    sync("saltutil.sync_grains"),
+    sync("saltutil.sync_modules"),
+    sync("saltutil.sync_output"),
+    sync("saltutil.sync_pillar"),
+    sync("saltutil.sync_proxymodules"),
+    sync("saltutil.sync_queues"),
+    sync("saltutil.sync_renderers"),
+    sync("saltutil.sync_returners"),
+    sync("saltutil.sync_roster"),
+    sync("saltutil.sync_runners"),
+    sync("saltutil.sync_sdb"),
+    sync("saltutil.sync_serializers"),
+    sync("saltutil.sync_states"),
+    sync("saltutil.sync_thorium"),
+    sync("saltutil.sync_tops"),
+    sync("saltutil.sync_utils"),
+    sync("saltutil.sync_wheel"),
+    sync("saltutil.sync_wrapper"),
     row(
         "state.event",
         Work::Stream,
@@ -401,7 +651,9 @@ const ROWS: &[Runner] = &[
             text("tagmatch").or("*"),
             value("count").or("-1"),
             value("quiet").or("False"),
+            text("sock_dir").or("None").refused(),
             value("pretty").or("False"),
+            text("node").or("master").refused(),
         ],
         "print events as they happen",
     ),
@@ -416,7 +668,7 @@ const ROWS: &[Runner] = &[
         "state.orchestrate",
         Work::Orchestrate(Form::Sls),
         ORCHESTRATE,
-        "run the orchestration in SLS files (pillar_enc and orchestration_jid are refused)",
+        "run the orchestration in SLS files",
     ),
     row(
         "state.orchestrate_high",
@@ -439,8 +691,15 @@ const ROWS: &[Runner] = &[
     .with_positional(5),
     row("state.sls", Work::Orchestrate(Form::Sls), ORCHESTRATE, AS_ORCHESTRATE),
     read("test.arg", Read::Arguments, ANYTHING, "return the arguments"),
+    read(
+        "test.metasyntactic",
+        Read::Metasyntactic,
+        &[text("locality").or("us")],
+        "list the placeholder names of the locality us or uk",
+    ),
     read("test.raw_arg", Read::Arguments, ANYTHING, "return the arguments"),
     row("test.sleep", Work::Sleep, &[value("s_time").or("10")], "wait on the leader, in seconds"),
+    read("test.stdout_print", Read::Print, &[], "return bar, before which salt-run prints foo"),
 ];
 
 /// Salt's functions that cannot work here, each with the alternative. An entry that ends with a dot
@@ -459,16 +718,19 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("survey.", "run the function with `salt`, and compare the returns"),
     ("batch.", "use `saltern job show`, `saltern job pause` and `saltern job kill`"),
     ("reactor.", "change the rules with `saltern automation push`"),
-    ("cache.", "the masters keep their caches current; remove the call"),
-    ("fileserver.", "the masters have no locks or caches to clear; use fileserver.update"),
+    ("cache.cloud", "use cloud.query"),
+    ("cache.", "the masters have no cache banks; keep the data in the mine or in pillar"),
+    ("fileserver.", "to hold back new files, use `saltern files protect`"),
     (
         "saltutil.",
         "masters load _runners, _returners, _modules and _utils by themselves; remove the call",
     ),
     ("jobs.", "use `saltern job list` and `saltern job show`"),
     ("manage.", "use `saltern minion list` and `saltern key`"),
+    ("key.key_str", "compare fingerprints with key.finger"),
     ("key.", "minions generate their own keys; use `saltern key` or `saltern enrolment`"),
-    ("pillar.", "use `saltern pillar explain`"),
+    ("pillar.", "use pillar.show_pillar or `saltern pillar explain`"),
+    ("pillar_roots.", "publish the file with `saltern files push --pillar`, or with Git"),
     ("cloud.create", "define a profile, and call cloud.profile with vm_overrides"),
     ("cloud.", "use cloud.query for the cluster's machines, and the provider's tools for the rest"),
     ("cluster.", "use `saltern cluster`"),
@@ -503,13 +765,71 @@ const fn read(
 }
 
 const fn files(name: &'static str, list: FileList, summary: &'static str) -> Runner {
-    row(name, Work::ListFiles(list), SALTENV, summary)
+    row(name, Work::ListFiles(list), FILE_LIST, summary)
+}
+
+const fn clear(
+    name: &'static str,
+    cache: Cache,
+    parameters: &'static [Parameter],
+    summary: &'static str,
+) -> Runner {
+    read(name, Read::Clear(cache), parameters, summary)
+}
+
+const fn present(name: &'static str) -> Runner {
+    read(name, Read::Up, PRESENT, UP).with_positional(2)
+}
+
+const fn not_present(name: &'static str) -> Runner {
+    read(name, Read::Down, NOT_PRESENT, DOWN).with_positional(2)
+}
+
+const fn sync(name: &'static str) -> Runner {
+    row(name, Work::ListModules, SYNC, "list the tree's modules of this kind, which need no sync")
+}
+
+/// Returns what to do instead of passing the refused `parameter`.
+fn alternative_to(parameter: &str) -> &'static str {
+    match parameter {
+        "removekeys" => "check the list, and pass the ids to `saltern key delete`",
+        "ext_source" => "remove it to read the cluster's own jobs",
+        "metadata" | "search_metadata" => "search by function, target or time instead",
+        "pillar_enc" => "pass the pillar in plain text, and keep secrets in `saltern secret`",
+        "orchestration_jid" => "remove it, because the cluster assigns the id",
+        "queue" => "remove it, because orchestrations never wait for each other",
+        "cloudmap" | "provider" => "name the machines with instances=NAME,NAME",
+        "sock_dir" | "node" => "remove it to see the cluster's events",
+        _ => "remove it",
+    }
 }
 
 impl Work {
-    /// Returns whether the function only reads, so that a template may call it.
+    /// Returns whether the function only reads, so that it needs no log entry.
     pub fn only_reads(self) -> bool {
-        matches!(self, Self::Read(_) | Self::ListFiles(_) | Self::ShowPillar | Self::ShowPillars)
+        self.shows_pillar()
+            || matches!(self, Self::Read(_) | Self::ListFiles(_) | Self::ListModules)
+            || self == Self::GenerateKey
+    }
+
+    /// Returns whether the function's result may have pillar data or a private key, so that an
+    /// operator's call of it is never recorded.
+    pub fn returns_secrets(self) -> bool {
+        self.shows_pillar() || matches!(self, Self::ShowOrchestration | Self::GenerateKey)
+    }
+
+    /// Returns whether a template or a Python runner may call the function. The function must only
+    /// read, and its result must be safe to store, because the caller's output may include it.
+    pub fn is_for_templates(self) -> bool {
+        self.only_reads() && !matches!(self, Self::GenerateKey | Self::ReadPillarFiles(_))
+    }
+
+    /// Returns whether the function's result has pillar data, or the text of pillar files.
+    pub fn shows_pillar(self) -> bool {
+        matches!(
+            self,
+            Self::ShowPillar | Self::ShowPillars | Self::ShowTop | Self::ReadPillarFiles(_)
+        )
     }
 }
 
@@ -521,7 +841,8 @@ impl Runner {
 
     /// Returns whether the function is also a wheel function.
     pub fn is_wheel(&self) -> bool {
-        ["config.", "key.", "minions."].iter().any(|module| self.name.starts_with(module))
+        let modules = ["config.", "key.", "minions.", "pillar_roots."];
+        modules.iter().any(|module| self.name.starts_with(module))
     }
 
     /// Returns the function's summary and signature, indented like a Python docstring.
@@ -535,9 +856,13 @@ impl Runner {
 
     /// Returns the arguments of `call` by parameter name.
     fn bind(&self, call: &RunnerCall) -> Result<Map, CallError> {
+        // Salt's clients add these keywords to describe the call. They are not arguments.
+        let mut bound = call.keywords.clone();
+        bound.retain(|name, _| !name.starts_with("__pub_") && name != "__kwarg__");
+
         if self.parameters == ANYTHING {
             let arguments = ("args".to_owned(), Value::from(call.arguments.clone()));
-            let keywords = ("kwargs".to_owned(), Value::from(call.keywords.clone()));
+            let keywords = ("kwargs".to_owned(), Value::from(bound));
             return Ok(Map::from_iter([arguments, keywords]));
         }
 
@@ -547,19 +872,25 @@ impl Runner {
         let extra = call.arguments.iter().skip(self.positional);
         let unexpected: Vec<String> = extra
             .map(|extra| extra.as_str().map_or_else(|| extra.to_string(), str::to_owned))
-            .chain(call.keywords.keys().filter(|name| !is_known(name)).cloned())
+            .chain(bound.keys().filter(|name| !is_known(name)).cloned())
             .collect();
         if !unexpected.is_empty() {
             return Err(CallError::Unexpected(self.name, excerpt(&unexpected.join(", "))));
         }
 
-        let mut bound = call.keywords.clone();
         for (parameter, argument) in self.parameters.iter().zip(&call.arguments) {
             if bound.insert(parameter.name.into(), argument.clone()).is_some() {
                 return Err(CallError::Twice(self.name, parameter.name));
             }
         }
         bound.retain(|_, argument| !argument.is_null());
+
+        for parameter in self.parameters.iter().filter(|parameter| !parameter.is_obeyed()) {
+            let name = parameter.name;
+            if bound.shift_remove(name).is_some_and(|argument| parameter.refuses(&argument)) {
+                return Err(CallError::Unsupported(self.name, name, alternative_to(name)));
+            }
+        }
 
         let is_missing = |parameter: &&Parameter| {
             parameter.form == ParameterKind::Required && !bound.contains_key(parameter.name)
@@ -577,7 +908,10 @@ impl Runner {
 pub fn classify(call: &RunnerCall) -> Result<Callee, CallError> {
     let name = call.function.as_str();
     let is_wheel = call.client == Client::Wheel;
-    if let Some(runner) = Runner::find(name).filter(|runner| !is_wheel || runner.is_wheel()) {
+    // Salt has `error.error` both as a runner and as a wheel function.
+    let is_of_client =
+        |runner: &&Runner| !is_wheel || runner.is_wheel() || runner.work == Work::Read(Read::Error);
+    if let Some(runner) = Runner::find(name).filter(is_of_client) {
         return Ok(Callee::Builtin(runner, runner.bind(call)?));
     }
 
@@ -587,7 +921,8 @@ pub fn classify(call: &RunnerCall) -> Result<Callee, CallError> {
     };
     let is_well_formed = name.len() <= FUNCTION_NAME_BYTES_MAX
         && name.split_once('.').is_some_and(|(module, rest)| is_word(module) && is_word(rest));
-    if !is_well_formed || (is_wheel && !name.starts_with("key.")) {
+    let is_refused_wheel = name.starts_with("key.") || name.starts_with("pillar_roots.");
+    if !is_well_formed || (is_wheel && !is_refused_wheel) {
         return Err(CallError::Unknown(excerpt(name)));
     }
 
@@ -599,10 +934,16 @@ pub fn classify(call: &RunnerCall) -> Result<Callee, CallError> {
 }
 
 impl RunnerCall {
-    /// Parses the words of a command line. A `name` that begins with `wheel.` selects that client.
+    /// Parses the words of a command line like [`RunnerCall::read`], by Saltern's own rule.
     ///
     /// Fails if a keyword argument is repeated or a value cannot be parsed.
     pub fn from_words(name: &str, words: &[String]) -> Result<Self, ArgumentParseError> {
+        Self::read(WordRule::Saltern, name, &items_of(words))
+    }
+
+    /// Parses `items` like [`Invocation::read`], and fails in the same cases. A `name` that begins
+    /// with `wheel.` selects that client.
+    pub fn read(rule: WordRule, name: &str, items: &[Value]) -> Result<Self, ArgumentParseError> {
         let (client, function) = match name.strip_prefix("wheel.") {
             Some(function) => (Client::Wheel, function),
             None => (Client::Runner, name),
@@ -612,7 +953,7 @@ impl RunnerCall {
         let known = Runner::find(function).map_or(ANYTHING, |runner| runner.parameters);
         let parameters = [known, &ANYTHING[1..]].concat();
         let Invocation { function, arguments, keywords } =
-            Invocation::from_words_with_parameters(function, &parameters, words)?;
+            Invocation::read_with_parameters(rule, function, &parameters, items)?;
         Ok(Self { client, function, arguments, keywords })
     }
 
@@ -666,6 +1007,40 @@ mod tests {
     }
 
     #[test]
+    fn positional_arguments_mean_what_they_mean_in_salt() {
+        for (line, expected) in [
+            ("manage.status False", json!({})),
+            ("manage.status False web-*", json!({"tgt": "web-*"})),
+            ("manage.down False web-*", json!({"tgt": "web-*"})),
+            ("manage.present web-1 True", json!({"subset": "web-1", "show_ip": true})),
+            ("state.event a/* 1 node=master", json!({"tagmatch": "a/*", "count": 1})),
+            ("wheel.error.error ValueError", json!({"name": "ValueError"})),
+        ] {
+            let callee = classify(&call(line));
+
+            let Ok(Callee::Builtin(_, arguments)) = callee else { panic!("{line}: {callee:?}") };
+            assert_eq!(Value::from(arguments), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_keywords_that_salts_clients_add_are_dropped() {
+        let mut call = call("manage.up");
+        call.keywords.insert("__pub_user".into(), "ann".into());
+        call.keywords.insert("__kwarg__".into(), true.into());
+
+        assert!(matches!(classify(&call), Ok(Callee::Builtin(_, bound)) if bound.is_empty()));
+    }
+
+    #[test]
+    fn templates_get_neither_private_keys_nor_pillar_files() {
+        let is_allowed = |name: &str| Runner::find(name).unwrap().work.is_for_templates();
+
+        assert!(is_allowed("key.list_all"));
+        assert!(!is_allowed("key.gen") && !is_allowed("pillar_roots.read"));
+    }
+
+    #[test]
     fn other_runners_are_left_to_python() {
         assert_eq!(classify(&call("salt.cmd test.ping")), Ok(Callee::Python));
     }
@@ -679,8 +1054,12 @@ mod tests {
             ("state.apply", "it is a function of minions, so give it a target"),
             ("wheel.key.gen_accept a", "minions generate their own keys"),
             ("mine.get *", "mine.get is missing the argument fun"),
-            ("manage.down removekeys=True", "manage.down does not accept removekeys"),
-            ("jobs.list_jobs 1 2", "does not accept 1, 2"),
+            ("wheel.pillar_roots.write a b", "publish the file with `saltern files push"),
+            ("manage.down removekeys=True", "does not support the argument removekeys; check the"),
+            ("manage.down True", "does not support the argument removekeys"),
+            ("jobs.list_jobs mysql", "does not support the argument ext_source"),
+            ("state.orchestrate_single a.b c pillar_enc=gpg", "pass the pillar in plain text"),
+            ("manage.versions 1 2", "does not accept 1, 2"),
             ("http.query http://a/ url=http://b/", "got the argument url twice; pass it either"),
         ] {
             let error = classify(&call(line)).expect_err(line).to_string();

@@ -21,7 +21,7 @@ use saltern_wire::authoriser::{Excess, Permit, Verdict, authorise};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, DEPLOY, PLAN};
-use saltern_wire::runner::catalog::{RUNNERS, Work};
+use saltern_wire::runner::catalog::RUNNERS;
 use saltern_wire::target::{Budget, Matcher, OverBudget, Target, TargetKind, compile_anchored};
 use saltern_wire::{Map, MinionId, Value};
 use schemars::JsonSchema;
@@ -371,12 +371,10 @@ impl Callees {
 }
 
 /// Returns whether a minion may be allowed to call the runner `function`. It must be built in and
-/// only read, and it must not show another minion's pillar.
+/// only read, and it must neither generate a key nor show another minion's pillar.
 pub fn is_runner_for_peers(function: &str) -> bool {
     let runner = RUNNERS.iter().find(|runner| runner.name == function);
-    runner.is_some_and(|runner| {
-        runner.work.only_reads() && !matches!(runner.work, Work::ShowPillar | Work::ShowPillars)
-    })
+    runner.is_some_and(|runner| runner.work.is_for_templates() && !runner.work.shows_pillar())
 }
 
 /// Parses the keys `peer` and `peer_run` among the top-level `keys` of a definitions file. Returns

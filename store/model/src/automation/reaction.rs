@@ -1,6 +1,7 @@
 //! The records of reactions: what came of the calls that a reaction file asked for.
 
 use super::AutomationId;
+use super::runner::ReadStatus;
 use super::schedule::Occurrences;
 use crate::message::Message;
 use saltern_wire::event::{Cause, Cursor};
@@ -184,9 +185,23 @@ pub enum ActionOutcome {
         jid: JobId,
         /// The function's return value.
         value: Opaque,
+        /// The exit code and the messages of a read, if it has any. Only the call's own result
+        /// keeps them, and the record of a rule does not.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(skip)]
+        status: Option<Box<ReadStatus>>,
     },
     /// An event was sent.
     Sent,
     /// The action failed, with this error message.
     Failed(Message),
+}
+
+impl ActionOutcome {
+    /// Returns the message of a read that has returned a value but counts as failed, or `None` for
+    /// any other outcome.
+    pub fn read_failure(&self) -> Option<&str> {
+        let Self::Returned { status, .. } = self else { return None };
+        status.as_ref()?.failure.as_deref()
+    }
 }

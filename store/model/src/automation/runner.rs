@@ -7,7 +7,7 @@ use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::Cause;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::runner::{KeyChange, RunnerCall};
-use saltern_wire::{JobId, MinionId};
+use saltern_wire::{JobId, MinionId, Ordinal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -41,8 +41,7 @@ pub enum RunnerWork {
     },
     /// Starts an automation that runs the function, so that the caller does not wait for it.
     Start,
-    /// Like [`Self::Start`], for a function that only reads. An orchestration may call it without a
-    /// permission.
+    /// Like [`Self::Start`], for a function that only reads. It needs no permission of its own.
     Read,
     /// Like [`Self::Start`], for a function that reads the sources of files again. An orchestration
     /// that has called it continues with the new revisions.
@@ -51,6 +50,14 @@ pub enum RunnerWork {
     Orchestrate(Box<OrchestrationStart>),
     /// Starts an operation that creates, changes or lists machines.
     Machines(Box<MachineRequest>),
+    /// Deletes values of the mine.
+    ClearMine {
+        /// The minions whose values are deleted, or `None` if the call does not say what to delete.
+        /// Salt then deletes nothing, and returns `false`.
+        minions: Option<Vec<Ordinal>>,
+        /// The only function whose values are deleted, or `None` for all functions.
+        function: Option<String>,
+    },
 }
 
 impl RunnerWork {
@@ -78,6 +85,20 @@ pub struct StartedRunner {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schemars(skip)]
     pub updates_files: bool,
+}
+
+/// The exit code and the messages of a recorded call of a function that only reads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadStatus {
+    /// The exit code of `salt-run`.
+    pub retcode: u8,
+    /// The reasons why the value may be incomplete.
+    pub warnings: Vec<String>,
+    /// The errors that the function has reported together with its value.
+    pub errors: Vec<String>,
+    /// The message for the rule or the orchestration that has made the call, or `None` if the call
+    /// counts as a success.
+    pub failure: Option<String>,
 }
 
 impl StartedRunner {

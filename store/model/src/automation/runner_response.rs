@@ -1,6 +1,7 @@
 //! The response to a call of a runner or wheel function.
 
 use crate::automation::reaction::ActionOutcome;
+use crate::automation::runner::ReadStatus;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::{JobId, Value};
 use schemars::JsonSchema;
@@ -15,7 +16,7 @@ pub struct RunnerResponse {
     /// the target lists a minion that is not accepted.
     #[serde(default)]
     pub retcode: u8,
-    /// The id of the call. A function that only reads has none.
+    /// The id of the call. A function that only reads has none, unless the call is recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jid: Option<JobId>,
     /// Whether the function is still running. To wait for its result, repeat the request with the
@@ -44,8 +45,11 @@ impl RunnerResponse {
     /// Creates the response of a call that went through the log.
     pub fn from_outcome(outcome: ActionOutcome) -> Self {
         match outcome {
-            ActionOutcome::Returned { jid, value } => {
-                Self { jid: Some(jid), ..value.decode_opaque_or_note().into() }
+            ActionOutcome::Returned { jid, value, status } => {
+                let response = Self { jid: Some(jid), ..value.decode_opaque_or_note().into() };
+                let Some(status) = status else { return response };
+                let ReadStatus { retcode, warnings, errors, .. } = *status;
+                Self { retcode, warnings, errors, ..response }
             }
             ActionOutcome::Started(jid) | ActionOutcome::Opened(jid) => {
                 Self { jid: Some(jid), running: true, ..Self::default() }

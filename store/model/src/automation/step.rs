@@ -4,7 +4,7 @@ use super::AutomationId;
 use super::schedule::Occurrences;
 use super::workflow::WorkflowChange;
 use crate::automation::reaction::{ActionSource, SkipReason};
-use crate::automation::runner::RunnerAction;
+use crate::automation::runner::{ReadStatus, RunnerAction};
 use crate::batch::BatchPolicy;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::{Cause, Cursor};
@@ -79,4 +79,11 @@ pub enum Action {
     },
     /// Records that a file or an action failed before it could be proposed, with the error message.
     Fail(String),
+    /// Like [`Self::FinishRunner`], for a read that has an exit code or messages.
+    FinishRead {
+        /// The function's return value.
+        value: Opaque,
+        /// The exit code and the messages.
+        status: Box<ReadStatus>,
+    },
 }

@@ -61,7 +61,7 @@ pub enum KeyRefusal {
     #[error("the machine {minion} has just been destroyed; try again shortly")]
     MachineDestroyed { minion: MinionId },
     #[error(
-        "cannot accept minion {minion}, because that id receives the pillar of orchestrations; \
+        "cannot accept minion {minion}, because the masters use that id for orchestrations; \
          give the minion another id, and delete this key"
     )]
     ReservedId { minion: MinionId },

@@ -119,6 +119,7 @@ fields! {
     state_top_saltenv top_file_merging_strategy default_top env_order renderer jinja_env
     jinja_sls_env jinja_trim_blocks jinja_lstrip_blocks state_auto_order failhard state_aggregate
     state_events salt_compatibility strict cli_defaults minion_event_tags orchestration_minion
+    salt_master_id
     cloud_minions pillarenv pillarenv_from_saltenv pillar_source_merging_strategy pillar_merge_lists
     pillar_includes_override_sls allow_undefined minion_quota_bytes token_quota_bytes
     webhook_quota_bytes

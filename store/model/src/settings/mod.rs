@@ -418,6 +418,13 @@ pub struct Settings {
     /// A change applies to the states that begin afterwards.
     pub orchestration_minion: String,
 
+    /// The id under which the results and events of orchestrations name the master. Set it to the
+    /// id that Salt's results had, such as `salt1_master`, if scripts or rules look for that. No
+    /// minion can have this id. Pillar, permissions and templates always use `saltern_master`.
+    ///
+    /// A change applies to the orchestrations that start afterwards.
+    pub salt_master_id: String,
+
     /// The ids of the minions that create and destroy machines, at most 64. Each reads providers,
     /// profiles and their credentials from its own pillar and configuration. They also make the
     /// secrets with which new machines enrol, so list only minions that you trust.
@@ -522,6 +529,7 @@ impl Default for Settings {
             cli_defaults: Map::new(),
             minion_event_tags: Vec::new(),
             orchestration_minion: String::new(),
+            salt_master_id: saltern_wire::id::MASTER_ID.into(),
             cloud_minions: Vec::new(),
             pillarenv: String::new(),
             pillarenv_from_saltenv: false,
@@ -628,8 +636,9 @@ impl Settings {
             return Err(SettingError::Value { name: name.into(), value: value.to_string(), cause });
         }
 
-        if name == "orchestration_minion"
-            && let Some(id) = value.as_str().filter(|id| !id.is_empty())
+        let may_be_empty = name == "orchestration_minion";
+        if matches!(name, "orchestration_minion" | "salt_master_id")
+            && let Some(id) = value.as_str().filter(|id| !(may_be_empty && id.is_empty()))
             && let Err(error) = saltern_wire::MinionId::new(id)
         {
             let cause = error.to_string();
@@ -720,6 +729,13 @@ mod tests {
         let pushed = crate::automation::parse(&json!({"orchestration_minion": "admin-1"}));
         let refusal = pushed.unwrap_err().to_string();
         assert!(refusal.contains("this key is a cluster setting; use `saltern config set"));
+    }
+
+    #[test]
+    fn salt_master_id_is_an_id() {
+        let check = |id: &str| Settings::check_range("salt_master_id", &json!(id));
+        assert_eq!(check("salt1_master"), Ok(()));
+        assert!(check("").is_err() && check("a/b").is_err());
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod engines;
 mod fuzz;
 mod links;
 mod packs;
+mod remotes;
 mod roots;
 mod suite;
 

@@ -97,14 +97,20 @@ pub(in crate::machine) fn expire(
     Ok(())
 }
 
-/// Returns `outcome` as a record stores it, with a long message or return value cut short.
+/// Returns `outcome` as a record stores it, with a long message or return value cut short. A
+/// read that counts as failed becomes a failure.
 pub(super) fn shorten(outcome: ActionOutcome) -> ActionOutcome {
+    if let Some(failure) = outcome.read_failure() {
+        return shorten(ActionOutcome::Failed(failure.to_owned().into()));
+    }
+
     match outcome {
         ActionOutcome::Failed(message) => {
             ActionOutcome::Failed(message.shortened(MESSAGE_CHARS_MAX))
         }
-        ActionOutcome::Returned { jid, value } => {
-            ActionOutcome::Returned { jid, value: omit_if_larger(value, RECORDED_VALUE_BYTES_MAX) }
+        ActionOutcome::Returned { jid, value, .. } => {
+            let value = omit_if_larger(value, RECORDED_VALUE_BYTES_MAX);
+            ActionOutcome::Returned { jid, value, status: None }
         }
         ActionOutcome::Opened(_) | ActionOutcome::Started(_) | ActionOutcome::Sent => outcome,
     }

@@ -64,6 +64,7 @@ pub(super) fn start(
     }
     files::require_usable(tx.index, &start.revisions)?;
 
+    let master_id = tx.index.settings.salt_master_id.clone();
     let summary = OrchestrationSummary {
         jid,
         function: started.call.function.clone(),
@@ -84,6 +85,7 @@ pub(super) fn start(
         finished_steps: 0,
         failed_steps: 0,
         current_steps: Vec::new(),
+        master_id: (master_id != saltern_wire::id::MASTER_ID).then_some(master_id),
     };
     let opened = Workflow {
         jid,
@@ -495,7 +497,7 @@ fn end(
         table::return_value(&tx.overlay, &record)?
     };
     let outcome = match reason.map(Box::new) {
-        None => ActionOutcome::Returned { jid, value: returned.clone() },
+        None => ActionOutcome::Returned { jid, value: returned.clone(), status: None },
         Some(reason) => ActionOutcome::Failed(Reason::OrchestrationFailed { jid, reason }.into()),
     };
 

@@ -1,20 +1,20 @@
-//! Runner and wheel calls that do more than read.
+//! Runner and wheel calls that go through the log.
 //!
-//! A call that changes keys or sends an event is complete within its log entry. Any other call
-//! becomes an automation of its own, which the leader finishes with a later step. Each call sends
-//! the event `salt/run/JID/new` and, exactly once, `salt/run/JID/ret`. The tags of wheel calls
-//! begin with `salt/wheel`.
+//! A call that changes keys, clears the mine or sends an event is complete within its log entry.
+//! Any other call becomes an automation of its own, which the leader finishes with a later step.
+//! Each call sends the event `salt/run/JID/new` and, exactly once, `salt/run/JID/ret`. The tags of
+//! wheel calls begin with `salt/wheel`.
 
 use super::{cloud, history, orchestration, shares, workflow};
 use crate::command::{CommandError, Effect, KeyCommand, Reply};
 use crate::error::StoreError;
-use crate::machine::{ApplyError, Transaction, access, audit, event, key};
-use crate::table::automation;
+use crate::machine::{ApplyError, Transaction, access, audit, event, key, mine};
+use crate::table::{automation, job};
 use saltern_model::access::{Actor, Denied, Grant, Role};
 use saltern_model::audit::AuditTarget;
 use saltern_model::automation::orchestration::ORCHESTRATE;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
-use saltern_model::automation::runner::{RunnerAction, RunnerWork, StartedRunner};
+use saltern_model::automation::runner::{ReadStatus, RunnerAction, RunnerWork, StartedRunner};
 use saltern_model::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_model::event::SentEvent;
 use saltern_model::reason::{Message, Reason};
@@ -64,7 +64,9 @@ pub(super) fn authorize(
         RunnerWork::Orchestrate(start) => {
             may_orchestrate(granted, caller, start.form, &action.call.function)
         }
-        RunnerWork::Start | RunnerWork::Read | RunnerWork::UpdateFiles => {
+        // The function runs with the permissions in `granted`, which limit what it reads.
+        RunnerWork::Read => Ok(()),
+        RunnerWork::Start | RunnerWork::UpdateFiles | RunnerWork::ClearMine { .. } => {
             granted.may_start_runner(caller, &action.call.function)
         }
     }
@@ -95,7 +97,10 @@ pub(super) fn describe(action: &RunnerAction) -> (&'static str, AuditTarget) {
             (name, audit::describe_keys(keys))
         }
         RunnerWork::SendEvent { tag, .. } => ("event.send", AuditTarget::name(tag)),
-        RunnerWork::Start | RunnerWork::Read | RunnerWork::UpdateFiles => {
+        RunnerWork::Start
+        | RunnerWork::Read
+        | RunnerWork::UpdateFiles
+        | RunnerWork::ClearMine { .. } => {
             ("runner.start", AuditTarget::Name(format!("{}, {}", action.call.function, action.jid)))
         }
         RunnerWork::Orchestrate(start) => {
@@ -117,7 +122,11 @@ pub(super) fn run_for(
     actor: Actor,
     action: &RunnerAction,
 ) -> Result<ActionOutcome, ApplyError> {
-    if is_taken(tx, action.jid)? {
+    // If an orchestration shared its jid with a job, it would receive the requests to pause or kill
+    // that job.
+    let hides_job = matches!(action.work, RunnerWork::Orchestrate(_))
+        && job::get(&tx.overlay, action.jid)?.is_some();
+    if hides_job || is_taken(tx, action.jid)? {
         return Err(jid_taken(action.jid).into());
     }
     if action.work.needs_slot() && !shares::has_runner_slot_for_operator(tx.index, &actor.name) {
@@ -156,7 +165,10 @@ pub(super) fn run(
         }
         RunnerWork::Orchestrate(start) => orchestration::start(tx, &started, start)?,
         RunnerWork::Machines(request) => cloud::start(tx, &started, grant, request)?,
-        RunnerWork::Start | RunnerWork::Read | RunnerWork::UpdateFiles => {}
+        RunnerWork::Start
+        | RunnerWork::Read
+        | RunnerWork::UpdateFiles
+        | RunnerWork::ClearMine { .. } => {}
     }
 
     send(tx, &started, tag_of(&started, "new"), Opaque::mapping(event_fields(&started)));
@@ -175,6 +187,13 @@ pub(super) fn run(
             send(tx, &started, tag.clone(), data.clone());
             Opaque::of(&true)
         }
+        RunnerWork::ClearMine { minions, function } => {
+            let scope = grant.read_scope();
+            for minion in minions.iter().flatten() {
+                mine::clear(tx, *minion, function.as_deref(), &scope)?;
+            }
+            Opaque::of(&minions.is_some())
+        }
         RunnerWork::Start
         | RunnerWork::Read
         | RunnerWork::UpdateFiles
@@ -191,7 +210,7 @@ pub(super) fn run(
         RunnerWork::Orchestrate(_) => return Ok(ActionOutcome::Started(action.jid)),
     };
 
-    let outcome = ActionOutcome::Returned { jid: started.jid, value: value.clone() };
+    let outcome = ActionOutcome::Returned { jid: started.jid, value: value.clone(), status: None };
     report(tx, &started, Ok(value), &outcome)?;
     Ok(outcome)
 }
@@ -213,10 +232,24 @@ pub(super) fn finish(
 
     let returned = result.clone();
     let outcome = match result {
-        Ok(value) => ActionOutcome::Returned { jid: started.jid, value },
+        Ok(value) => ActionOutcome::Returned { jid: started.jid, value, status: None },
         Err(message) => ActionOutcome::Failed(message),
     };
     conclude(tx, started, returned, outcome)
+}
+
+/// Ends a read in progress that has returned `value` with `status`, and deletes its automation.
+pub(super) fn finish_read(
+    tx: &mut Transaction<'_>,
+    started: &StartedRunner,
+    value: &Opaque,
+    status: &ReadStatus,
+) -> Result<(), StoreError> {
+    super::delete(tx, &AutomationId::of_runner(started.jid))?;
+
+    let status = Some(Box::new(status.clone()));
+    let outcome = ActionOutcome::Returned { jid: started.jid, value: value.clone(), status };
+    conclude(tx, started, Ok(value.clone()), outcome)
 }
 
 /// Reports the `outcome` of a call that was in progress, with `returned` as the value in its event.
@@ -402,7 +435,7 @@ fn report(
         },
     };
 
-    let success = !matches!(outcome, ActionOutcome::Failed(_));
+    let success = !matches!(outcome, ActionOutcome::Failed(_)) && outcome.read_failure().is_none();
     let mut fields = event_fields(started);
     fields.push(("return".into(), history::omit_if_larger(returned, EVENT_VALUE_BYTES_MAX)));
     fields.push(("success".into(), Opaque::of(&success)));

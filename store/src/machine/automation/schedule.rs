@@ -96,7 +96,10 @@ fn exceeds_max_running(index: &Index, id: &AutomationId, action: &Action) -> boo
                 || job.decode_unverified().is_ok_and(|job| !job.targets.is_disjoint(&busy))
         }
         Action::Runner(_) => runner_calls_of(index, id) >= u64::from(runs_max),
-        Action::FinishRunner(_) | Action::SendEvent { .. } | Action::Fail(_) => false,
+        Action::FinishRunner(_)
+        | Action::FinishRead { .. }
+        | Action::SendEvent { .. }
+        | Action::Fail(_) => false,
     }
 }
 

@@ -84,6 +84,12 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyEr
         }
         return Ok(runner::finish(tx, started, result.clone().map_err(Message::from))?);
     }
+    if let DefinitionKind::Runner(started) = &row.automation.definition.kind
+        && let Some(decision) = step.decisions.last()
+        && let [(_, Action::FinishRead { value, status })] = decision.actions.as_slice()
+    {
+        return Ok(runner::finish_read(tx, started, value, status)?);
+    }
 
     let reactions: Vec<&Actions> =
         step.decisions.iter().map(|decision| decision.actions.as_slice()).collect();
@@ -282,6 +288,7 @@ fn check_jobs_and_ids(
                 }
                 Action::OpenJob { .. }
                 | Action::FinishRunner(_)
+                | Action::FinishRead { .. }
                 | Action::SendEvent { .. }
                 | Action::Fail(_) => continue,
             };
@@ -454,7 +461,7 @@ pub(super) fn perform(
             Ok(ActionOutcome::Sent)
         }
         Action::Fail(message) => Ok(ActionOutcome::Failed(message.clone().into())),
-        Action::FinishRunner(_) => Err(malformed(definition)),
+        Action::FinishRunner(_) | Action::FinishRead { .. } => Err(malformed(definition)),
     }
 }
 
@@ -478,7 +485,10 @@ pub(crate) fn refusal(
         // A step of an orchestration may read what its starter could read with `salt-run`.
         Action::Runner(call) if starter.is_some() && call.work == RunnerWork::Read => Ok(()),
         Action::Runner(call) => runner::authorize(&definition.grant, &caller, call),
-        Action::FinishRunner(_) | Action::SendEvent { .. } | Action::Fail(_) => Ok(()),
+        Action::FinishRunner(_)
+        | Action::FinishRead { .. }
+        | Action::SendEvent { .. }
+        | Action::Fail(_) => Ok(()),
     };
     Ok(allowed.err().map(|error| denied(definition, error)))
 }

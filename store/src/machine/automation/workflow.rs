@@ -344,7 +344,13 @@ fn audit_action(
             ("job.start", audit::describe_job(job))
         }
         (Action::OpenJob { .. }, Starter::Automation(_))
-        | (Action::FinishRunner(_) | Action::SendEvent { .. } | Action::Fail(_), _) => {
+        | (
+            Action::FinishRunner(_)
+            | Action::FinishRead { .. }
+            | Action::SendEvent { .. }
+            | Action::Fail(_),
+            _,
+        ) => {
             return Ok(());
         }
     };

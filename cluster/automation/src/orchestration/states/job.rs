@@ -4,6 +4,7 @@ use super::results::{Absence, JobResults, MinionResult};
 use super::size::{CHANGES_BYTES_MAX, list};
 use super::{Task, would};
 use saltern_api_types::SubmitJobRequest;
+use saltern_sls::SALT_WORDS;
 use saltern_sls::compile::State;
 use saltern_sls::run::StateCall;
 use saltern_wire::args::{Args, ArgumentError};
@@ -157,7 +158,8 @@ pub(super) fn with_keywords(
     let (marked, arguments): (Vec<Value>, Vec<Value>) =
         items.into_iter().partition(|item| item.get(KEYWORDS_MARK).is_some());
     let mut call = Invocation { function, arguments, keywords: Map::new() };
-    let written = call.take_written_keywords().map_err(|error| ArgumentError(error.to_string()))?;
+    let written =
+        call.take_written_keywords(SALT_WORDS).map_err(|error| ArgumentError(error.to_string()))?;
 
     let marked = marked.iter().filter_map(Value::as_object).flat_map(Map::clone);
     for (name, value) in marked.chain(written).filter(|(name, _)| name != KEYWORDS_MARK) {

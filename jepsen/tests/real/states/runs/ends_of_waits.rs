@@ -77,7 +77,7 @@ async fn the_timeout_of_a_batch_bounds_the_wait_for_an_offline_minion() -> anyho
     // The slot lasts for the timeout and 10 seconds more. Without `-t`, it lasts for 70 seconds.
     let waits = format!("{offline}: not connected; the batch keeps its slot for up to 13 s");
     let printed = [waits.as_str(), "Minion did not return. [Not connected]", "Why: expired"];
-    lab.shell.check_output("timeout 60 salt -b 50% -t 3 '*' test.ping", 3, &printed)?;
+    lab.shell.check_output("timeout 60 salt -b 50% -t 3 '*' test.ping", 1, &printed)?;
 
     // On a busy machine, the other minion's return can take longer than the command waits.
     let jid = lab.shell.run(&format!("saltern job list --function test.ping | {FIRST_JID}"))?;

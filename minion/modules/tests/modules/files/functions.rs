@@ -62,7 +62,8 @@ fn file_functions_change_and_inspect_files() {
 fn functions_reject_invalid_or_dangerous_arguments() {
     let host = Sandbox::new("touch f srv/f");
     for (line, expected_error) in [
-        ("file.find / delete=f", "unknown argument"),
+        ("file.find / delete=f", "delete"),
+        ("file.find /missing delete", "the argument 'delete' of file.find"),
         ("file.find / size=big", "invalid size or age"),
         ("file.find / print=all", "invalid print column"),
         ("file.grep /f x /etc/shadow", "use cmd.run for other options"),

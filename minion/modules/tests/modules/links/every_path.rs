@@ -284,9 +284,8 @@ fn every_path_parameter_has_a_row() {
 
     let mut missing = Vec::new();
     for (is_state, function, parameters) in functions.chain(states) {
-        for name in
-            parameters.iter().map(|parameter| parameter.name).filter(|name| is_path(function, name))
-        {
+        let obeyed = parameters.iter().filter(|parameter| parameter.is_obeyed());
+        for name in obeyed.map(|parameter| parameter.name).filter(|name| is_path(function, name)) {
             let is_exempt = exemptions.iter().any(|exemption| {
                 exemption.parameters.iter().any(|exempt| exempt == name)
                     && exemption.functions.iter().any(|glob| glob.matches(function))

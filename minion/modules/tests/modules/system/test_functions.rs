@@ -10,6 +10,10 @@ fn the_test_functions_return_what_salt_returns() {
     assert_calls_return(
         &host,
         json!({
+            "test.arg_type 1 1.5 a b=[]": {
+                "args": ["<class 'int'>", "<class 'float'>", "<class 'str'>"],
+                "kwargs": {"b": "<class 'list'>"},
+            },
             "test.arg_clean 1 a=b": {"args": [1], "kwargs": {"a": "b"}},
             "test.kwarg a=1": {"a": 1},
             "test.collatz 5": [[5, 16, 8.0, 4.0, 2.0], 0.0],

@@ -152,6 +152,10 @@ impl Caller {
 }
 
 impl Masters for Caller {
+    fn is_ssh_caller(&self) -> bool {
+        true
+    }
+
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let response = match request {
             Request::Master(call) | Request::Interactive(call) => {

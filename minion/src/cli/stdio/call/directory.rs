@@ -6,23 +6,35 @@
 use crate::config::DATA_DIR_DEFAULT;
 use crate::config::source::Configured;
 use crate::dir::{MinionDataDir, RUN_LOCK_FILE};
+use saltern_states::StateSettings;
 use saltern_system::disk::SystemDisk;
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The name of the data directory of calls, beside the program.
-const DATA_DIR: &str = "call";
+/// The name of the data directory of calls, which is next to the program. The name begins with
+/// `saltern-`, because `thin_dir` may also hold unrelated files.
+const DATA_DIR: &str = "saltern-call";
 
-/// The beginnings of the names of the programs and of unfinished uploads.
-const PROGRAM_PREFIXES: [&str; 2] = ["saltern-minion-", "upload."];
+/// The minimum number of hexadecimal digits at the end of the name of an uploaded program.
+const PROGRAM_ID_DIGITS_MIN: usize = 16;
+
+/// The marker file that exists if an SSH login created the directory. Each such login appends a
+/// line with the number of parent directories that it also created.
+const CREATED_FILE: &str = "saltern-created";
+
+/// The file to which standard error is redirected if the SSH login has a terminal.
+const ERRORS_FILE: &str = "saltern-errors";
 
 /// The private directory into which the caller has copied this program.
 pub(super) struct CallDirectory {
     parent: PathBuf,
     data: MinionDataDir,
+    /// The open directory, on which each running call holds a shared lock. `None` if the directory
+    /// cannot be opened or locked.
+    usage: Option<File>,
 }
 
 impl CallDirectory {
@@ -41,29 +53,56 @@ impl CallDirectory {
         &self.data
     }
 
-    /// Removes the programs and the data of calls, and their directory unless it holds more.
+    /// Moves the cache into the data directory, so that a wipe removes it, and sets `thin_dir`.
+    pub(super) fn configure(&self, settings: &mut StateSettings) {
+        settings.cache_dir = Some(self.data.root().join("cache"));
+        settings.options.insert("thin_dir".into(), self.parent.to_string_lossy().into());
+    }
+
+    /// Removes the uploaded programs and the data of calls. Also removes the directories that were
+    /// created for them, unless those contain other files. Returns `false`, and removes nothing, if
+    /// another call is running.
     ///
     /// Fails with a message for the operator if a file cannot be removed.
-    pub(super) fn wipe(&self) -> Result<(), String> {
-        let remove = || -> io::Result<()> {
-            if self.data.root().try_exists()? {
-                fs::remove_dir_all(self.data.root())?;
+    pub(super) fn wipe(self) -> Result<bool, String> {
+        // Each call gives up its shared lock first, so the last of several wipes succeeds.
+        if let Some(usage) = &self.usage {
+            let _ = usage.unlock();
+            if matches!(usage.try_lock(), Err(TryLockError::WouldBlock)) {
+                return Ok(false);
             }
+        }
+
+        let note = fs::read_to_string(self.parent.join(CREATED_FILE)).unwrap_or_default();
+        let created_parents = note.lines().filter_map(|line| line.parse::<usize>().ok()).max();
+        let created = created_parents.map_or(0, |parents| parents.saturating_add(1));
+
+        // On a file system without locks, another call may be wiping at the same time.
+        let unless_missing = |result: io::Result<()>| match result {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            other => other,
+        };
+        let remove = || -> io::Result<()> {
+            unless_missing(fs::remove_dir_all(self.data.root()))?;
             for entry in fs::read_dir(&self.parent)? {
                 let entry = entry?;
                 let name = entry.file_name().to_string_lossy().into_owned();
-                if PROGRAM_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-                    fs::remove_file(entry.path())?;
+                if is_uploaded_program(&name) || name == CREATED_FILE || name == ERRORS_FILE {
+                    unless_missing(fs::remove_file(entry.path()))?;
                 }
             }
             Ok(())
         };
-
-        remove().map_err(|error| {
+        unless_missing(remove()).map_err(|error| {
             format!("cannot wipe {}: {error}; remove it by hand", self.parent.display())
         })?;
-        let _ = fs::remove_dir(&self.parent);
-        Ok(())
+
+        for directory in self.parent.ancestors().take(created) {
+            if fs::remove_dir(directory).is_err() {
+                break;
+            }
+        }
+        Ok(true)
     }
 
     /// Creates the data directory if it is missing. `agent_dir` is where an agent would keep its
@@ -83,7 +122,10 @@ impl CallDirectory {
 
     fn at(parent: &Path) -> Self {
         let data = MinionDataDir::at(Arc::new(SystemDisk), parent.join(DATA_DIR));
-        Self { parent: parent.into(), data }
+
+        // Taking the shared lock waits for a wipe that is in progress.
+        let usage = File::open(parent).ok().filter(|file| file.lock_shared().is_ok());
+        Self { parent: parent.into(), data, usage }
     }
 }
 
@@ -91,6 +133,15 @@ impl CallDirectory {
 pub(super) fn agent_data_dir() -> PathBuf {
     let configured = Configured::read(None, None).keys.data_dir;
     configured.as_deref().unwrap_or(DATA_DIR_DEFAULT).into()
+}
+
+/// Returns whether `name` has the form `saltern-minion-ARCHITECTURE-ID` of an uploaded program. A
+/// package or program that an operator downloaded does not match, nor does an upload in progress.
+fn is_uploaded_program(name: &str) -> bool {
+    let parts = name.strip_prefix("saltern-minion-").and_then(|rest| rest.split_once('-'));
+    parts.is_some_and(|(_, id)| {
+        id.len() >= PROGRAM_ID_DIGITS_MIN && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
 }
 
 /// Makes the run lock in `root` a link to that in `agent_dir`, if this user owns such a directory.
@@ -135,16 +186,48 @@ mod tests {
     #[test]
     fn a_wipe_keeps_the_files_of_others() {
         let parent = tempfile::tempdir().unwrap();
-        for name in ["saltern-minion-x86_64-1", "notes"] {
+        let others = [
+            "call/notes",
+            "saltern-minion-0.1.0-1.x86_64.rpm",
+            "saltern-minion-x86_64",
+            "saltern-upload.a1B2c3",
+        ];
+        fs::create_dir(parent.path().join("call")).unwrap();
+        for name in others.into_iter().chain(["saltern-minion-x86_64-ba7816bf8f01cfea"]) {
             fs::write(parent.path().join(name), "").unwrap();
         }
         let directory = CallDirectory::at(parent.path());
         directory.create(Path::new("/missing")).unwrap();
 
-        directory.wipe().unwrap();
+        assert_eq!(directory.wipe(), Ok(true));
 
-        let names = fs::read_dir(parent.path()).unwrap().map(|entry| entry.unwrap().file_name());
-        assert_eq!(Vec::from_iter(names), ["notes"]);
+        assert!(others.iter().all(|name| parent.path().join(name).exists()));
+        assert_eq!(fs::read_dir(parent.path()).unwrap().count(), others.len());
+    }
+
+    #[test]
+    fn only_the_last_call_wipes_and_keeps_a_directory_that_no_login_has_created() {
+        let parent = tempfile::tempdir().unwrap();
+        let running = CallDirectory::at(parent.path());
+        running.create(Path::new("/missing")).unwrap();
+
+        assert_eq!(CallDirectory::at(parent.path()).wipe(), Ok(false));
+        assert!(running.data().root().exists());
+
+        assert_eq!(running.wipe(), Ok(true));
+        assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_wipe_removes_only_the_parents_that_the_login_has_created() {
+        let root = tempfile::tempdir().unwrap();
+        let thin_dir = root.path().join("old/new/thin");
+        fs::create_dir_all(&thin_dir).unwrap();
+        fs::write(thin_dir.join(CREATED_FILE), "1\n0\n").unwrap();
+
+        CallDirectory::at(&thin_dir).wipe().unwrap();
+
+        assert_eq!(fs::read_dir(root.path().join("old")).unwrap().count(), 0);
     }
 
     #[test]
@@ -153,7 +236,7 @@ mod tests {
 
         let error = directory.create(Path::new("/missing")).err();
 
-        let expected = "cannot prepare the data directory /dev/null/call";
+        let expected = "cannot prepare the data directory /dev/null/saltern-call";
         assert!(error.unwrap().starts_with(expected));
         assert!(directory.wipe().unwrap_err().starts_with("cannot wipe /dev/null"));
     }

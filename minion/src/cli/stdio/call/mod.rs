@@ -32,6 +32,10 @@ use tokio::sync::Notify;
 /// The keys that `minion_opts` cannot set, because the roster's id and `thin_dir` decide them.
 const RESERVED_KEYS: [&str; 3] = ["id", "append_domain", "data_dir"];
 
+/// The warning that `--wipe` removed nothing, because another call still uses the files.
+const NOT_WIPED: &str = "nothing was wiped, because another call uses the same files; unless that \
+                         call wipes them, pass --wipe again when it has ended";
+
 /// Serves the request `start`, which has arrived on `stream`.
 ///
 /// Fails if the report cannot be sent.
@@ -46,8 +50,12 @@ pub(super) async fn run(
         Err(reason) => CallReport::NotStarted(reason),
         Ok(directory) => {
             let mut result = run_in(&directory, start, &mut stream, tunnel, reference).await;
-            if wipes && let Err(error) = directory.wipe() {
-                result = with_failed_wipe(result, &error);
+            match wipes.then(|| directory.wipe()) {
+                None | Some(Ok(true)) => {}
+                Some(Ok(false)) => {
+                    let _ = stream.send(&CallReport::Log(NOT_WIPED.into())).await;
+                }
+                Some(Err(error)) => result = with_failed_wipe(result, &error),
             }
             result.map(within_limits).map_or_else(CallReport::NotStarted, CallReport::Returned)
         }
@@ -67,7 +75,8 @@ async fn run_in(
     tunnel: &Tunnel,
     reference: Reference,
 ) -> Result<Outcome, String> {
-    let config = Config { reference, ..configure(&start)? };
+    let mut config = Config { reference, ..configure(&start)? };
+    directory.configure(&mut config.states);
     let mut lines = log::start(&config, LOG_LINES_MAX + 1).map_err(|error| error.message)?;
     directory.create(&agent_data_dir())?;
 

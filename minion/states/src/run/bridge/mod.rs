@@ -104,13 +104,7 @@ impl RunContext {
         }
 
         for dir in CustomModules::DIRS {
-            self.answers.note_dependency();
-            let entries = match &self.remote {
-                Some(remote) => remote.module_entries(environment, dir),
-                None => self.roots.entries(environment, dir),
-            };
-
-            let entries = entries.map_err(failed)?.into_iter().flatten();
+            let entries = self.module_entries(environment, dir)?.into_iter();
             for entry in entries.filter(|entry| !entry.is_dir) {
                 let path = format!("{dir}/{}", entry.path);
                 self.bridged
@@ -126,6 +120,21 @@ impl RunContext {
 
         self.bridged.searched_environments.borrow_mut().push(environment.into());
         Ok(())
+    }
+
+    /// Lists `dir`, a directory of custom modules in `environment`. Returns an empty list if the
+    /// directory does not exist.
+    fn module_entries(
+        &self,
+        environment: &str,
+        dir: &str,
+    ) -> Result<Vec<modules::TreeEntry>, FunctionError> {
+        self.answers.note_dependency();
+        let entries = match &self.remote {
+            Some(remote) => remote.module_entries(environment, dir),
+            None => self.roots.entries(environment, dir),
+        };
+        Ok(entries.map_err(failed)?.unwrap_or_default())
     }
 
     /// Returns whether stock Salt can run the execution function `function`.

@@ -26,6 +26,24 @@ use std::sync::Arc;
 /// of the last `saltutil.sync_*`.
 const SYNCED_DIGESTS_FILE: &str = "synced";
 
+/// The kinds of custom modules that Salt syncs and a minion does not load, each with its directory.
+const UNUSED_KINDS: [(&str, &str); 10] = [
+    ("clouds", "_clouds"),
+    ("engines", "_engines"),
+    ("executors", "_executors"),
+    ("log_handlers", "_log_handlers"),
+    ("matchers", "_matchers"),
+    ("output", "_output"),
+    ("proxymodules", "_proxy"),
+    ("resources", "_resources"),
+    ("returners", "_returners"),
+    ("thorium", "_thorium"),
+];
+
+/// The same as [`UNUSED_KINDS`], for the kinds that Salt syncs only to a masterless minion.
+const UNUSED_LOCAL_KINDS: [(&str, &str); 3] =
+    [("pillar", "_pillar"), ("tops", "_tops"), ("wrapper", "_wrapper")];
+
 /// Returns whether `call` may use revisions that are not current. The check of a rollout has the
 /// revisions of its plan, but not the arguments that selected them.
 fn tries_out_revisions(call: &Invocation) -> bool {
@@ -34,6 +52,32 @@ fn tries_out_revisions(call: &Invocation) -> bool {
         PLAN | APPLY_PLAN => is_set(STAGED_KEYWORD) || is_set(AT_KEYWORD),
         function => function == "state.check",
     }
+}
+
+/// Returns the modules of `kind` that the argument `parameter` lists, or `None` if the argument
+/// does not apply to that kind. A string applies to every kind, and a mapping to its keys.
+///
+/// Fails if the argument is neither, or if a name is not a string.
+fn listed_modules(
+    args: &Args,
+    parameter: &str,
+    kind: &str,
+) -> Result<Option<Vec<String>>, FunctionError> {
+    let listed = match args.get(parameter) {
+        None => None,
+        Some(Value::Object(by_kind)) => by_kind.get(kind),
+        Some(names @ Value::String(_)) => Some(names),
+        Some(other) => {
+            return Err(failed(format!(
+                "argument {parameter} must be a comma-separated string or a mapping such as \
+                 '{{modules: [a]}}', not {other}"
+            )));
+        }
+    };
+    let Some(listed) = listed else { return Ok(None) };
+
+    let texts = Args::default().with(parameter, listed.clone()).texts(parameter)?;
+    Ok(Some(texts.iter().flat_map(|text| text.split(',')).map(str::to_owned).collect()))
 }
 
 impl Engine {
@@ -54,6 +98,12 @@ impl Engine {
         register_stopper(engine.host.stop_guard());
         if !catalog::syncs_grains(&call.function) {
             return Ok(engine);
+        }
+
+        // Fail early if a git remote is unavailable. Otherwise its environments would appear not to
+        // exist.
+        if engine.run_context.remote.is_none() {
+            engine.run_context.roots.prepare().map_err(failed)?;
         }
 
         // Look for custom grains in the environment that the call names, if any.
@@ -80,10 +130,13 @@ impl RunContext {
     /// Implements `saltutil.sync_<kind>`: returns the names of the custom modules that changed
     /// since the last sync. For the kind `all`, returns a map from each kind to its names.
     ///
+    /// A module that the `extmod_whitelist` or `extmod_blacklist` in `args` excludes is neither
+    /// reported nor recorded. Jobs still load it, so the call warns.
+    ///
     /// Fails if an environment does not exist, if there are custom modules but the bridge to stock
     /// Salt is disabled, if a module would replace a built-in beacon, or if a file cannot be read
     /// or written.
-    pub(in crate::run) fn sync(&self, kind: &str) -> FunctionResult {
+    pub(in crate::run) fn sync(&self, kind: &str, args: &Args) -> FunctionResult {
         let requested = self.environment();
         let known = self.files().environments();
         if let Some(environment) =
@@ -112,34 +165,85 @@ impl RunContext {
                 custom_python.files.iter().map(|(environment, path)| (path, environment)).collect();
             synced.retain(|path, _| !path.starts_with(dir) || latest.contains_key(&path));
 
+            let whitelist = listed_modules(args, "extmod_whitelist", &dir[1..])?;
+            let blacklist = listed_modules(args, "extmod_blacklist", &dir[1..])?;
+
             let mut names = Vec::new();
             for (path, environment) in latest.into_iter().filter(|(path, _)| path.starts_with(dir))
             {
+                // `_modules/a.py` is reported as `modules.a`. The whitelist and blacklist call it
+                // `a`.
+                let name = path[1..].trim_end_matches(".py").replace('/', ".");
+                let short_name = name.split_once('.').map_or("", |(_, rest)| rest);
+                let is_in = |list: &Vec<String>| list.iter().any(|listed| listed == short_name);
+                if !whitelist.as_ref().is_none_or(is_in) || blacklist.as_ref().is_some_and(is_in) {
+                    synced.shift_remove(path);
+                    self.notes.add_mistake(format!(
+                        "{path} was not synced, but jobs still load it from the state tree; \
+                         remove it there"
+                    ));
+                    continue;
+                }
+
                 if !self.settings.salt.bridge {
                     return Err(failed(
                         SourceLocation::new(path.clone(), 1).needs_bridge("Python"),
                     ));
                 }
 
-                // Report the module if its content has changed. `_modules/a.py` is named
-                // `modules.a`.
+                // Report the module if its content has changed.
                 let bytes =
                     self.files().read(environment, path).map_err(failed)?.unwrap_or_default();
                 let digest = Value::from(blake3::hash(&bytes).to_string());
                 if synced.insert(path.clone(), digest.clone()) != Some(digest) {
-                    names.push(path[1..].trim_end_matches(".py").replace('/', "."));
+                    names.push(name);
                 }
             }
 
             changed.insert(dir[1..].into(), names.into());
         }
 
+        changed.extend(self.sync_unused(kind)?);
         if !self.keeps_sync_private.get() {
             self.store_map(SYNCED_DIGESTS_FILE, &synced)?;
         }
 
         // Return the list of the requested kind. `all` is not a key, so it gets the whole map.
         Ok(changed.shift_remove(kind).unwrap_or(changed.into()).into())
+    }
+
+    /// Returns an empty list for each kind of module that `kind` selects and a minion does not
+    /// load. Warns if the tree has such modules.
+    ///
+    /// Fails if the tree cannot be listed. As in Salt, also fails if `kind` is only for masterless
+    /// minions and this run gets its files from the masters.
+    fn sync_unused(&self, kind: &str) -> Result<Map, FunctionError> {
+        let is_local = self.remote.is_none();
+        if !is_local && UNUSED_LOCAL_KINDS.iter().any(|(name, _)| *name == kind) {
+            return Err(failed(format!(
+                "the modules in _{kind} can only be synced to masterless minions; remove the call"
+            )));
+        }
+
+        let wanted = if kind == "outputters" { "output" } else { kind };
+        let local_kinds = UNUSED_LOCAL_KINDS.into_iter().filter(|_| is_local);
+        let kinds = UNUSED_KINDS.into_iter().chain(local_kinds);
+
+        let mut lists = Map::new();
+        for (name, dir) in kinds.filter(|(name, _)| kind == "all" || *name == wanted) {
+            for environment in self.environment().split(',') {
+                if self.module_entries(environment, dir)?.iter().any(|entry| !entry.is_dir) {
+                    self.notes.warn(format!(
+                        "The modules in {dir} were not synced, because a minion does not load \
+                         this kind of module"
+                    ));
+                }
+            }
+
+            let key = if kind == "all" { name } else { kind };
+            lists.insert(key.into(), Value::Array(Vec::new()));
+        }
+        Ok(lists)
     }
 
     /// Runs the file tree's `_grains` modules and reports changed custom grains to the masters,

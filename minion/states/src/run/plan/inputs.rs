@@ -158,6 +158,10 @@ impl Tree for RecordingTree {
         Some(result)
     }
 
+    fn refusal(&self, function: &str) -> Option<String> {
+        self.tree.refusal(function)
+    }
+
     fn setting(&self, layer: Layer, key: &str) -> Option<Value> {
         self.tree.setting(layer, key)
     }

@@ -12,7 +12,7 @@ use saltern_ssh::call::{self, HostResult, Trees};
 use saltern_ssh::login::{self, LoginError, Programs};
 use saltern_ssh::roster::Host;
 use saltern_system::stdio::print_warning;
-use saltern_wire::function::{Invocation, check_name};
+use saltern_wire::function::{Invocation, WordRule, check_name};
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::text::plural;
 use saltern_wire::{MinionId, Value};
@@ -63,13 +63,14 @@ impl Action {
     /// Fails if the function's name or its arguments are malformed, or if a shell command is
     /// combined with `--sudo`.
     pub(crate) fn parse(
+        rule: WordRule,
         first: &str,
         rest: &[String],
         is_raw: bool,
         options: &HostOptions,
     ) -> Result<Self, CliError> {
         if !is_raw {
-            return Self::call(first, rest);
+            return Self::call(rule, first, rest);
         }
         if options.sudo {
             let message = "--sudo does not apply to --raw; begin the command with sudo";
@@ -82,9 +83,9 @@ impl Action {
 
     /// Returns the call of `function` with the command-line arguments `words`. Fails if either is
     /// malformed.
-    pub(super) fn call(function: &str, words: &[String]) -> Result<Self, CliError> {
+    pub(super) fn call(rule: WordRule, function: &str, words: &[String]) -> Result<Self, CliError> {
         check_name(function).map_err(|error| CliError::Usage(error.to_string()))?;
-        let invocation = Invocation::from_words(function, words);
+        let invocation = Invocation::read_words(rule, function, words);
         invocation.map(Self::Call).map_err(|error| CliError::Usage(error.to_string()))
     }
 

@@ -3,20 +3,29 @@
 //! As in Salt, a host's own keys win over `roster_defaults`, those over the command line, that over
 //! the Saltfile, and that over the master's configuration.
 
+use super::key_deploy;
 use super::settings::{DEFAULT_KEYS, SaltSettings};
 use crate::cli::{CliError, target};
 use saltern_pubsub::zmq::raise_descriptor_limit;
-use saltern_ssh::roster::{Defaults, Host, HostKeys, Password, Roster, Setting};
+use saltern_ssh::roster::{Defaults, Host, HostKeys, Password, Roster, Scan, Setting};
 use saltern_system::clock::{SystemClock, SystemEntropy};
+use saltern_system::stdio::print_warning;
 use saltern_system::terminal::prompt_secret;
 use saltern_wire::Value;
 use saltern_wire::target::{Target, TargetKind};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The number of hosts that are handled at a time unless `--max-procs` is given. It is Salt's.
 const MAX_PROCS_DEFAULT: usize = 25;
+
+/// The port that a scan tries unless `--scan-ports` is given.
+const SCAN_PORT_DEFAULT: u16 = 22;
+
+/// The time that a scan waits for a connection, in seconds. Salt's 0.01 misses distant hosts.
+const SCAN_SECONDS_DEFAULT: f64 = 1.0;
 
 const ROSTER_HEADING: &str = "Roster options";
 const LOGIN_HEADING: &str = "Login options";
@@ -54,6 +63,12 @@ pub struct HostOptions {
     /// The roster [default: the file `roster` in the configuration directory, or ~/.ssh/config]
     #[arg(long, value_name = "FILE", help_heading = ROSTER_HEADING)]
     roster_file: Option<PathBuf>,
+    /// The ports that `--roster scan` tries, separated by commas [default: 22]
+    #[arg(long, value_name = "PORTS", value_delimiter = ',', help_heading = ROSTER_HEADING)]
+    scan_ports: Vec<u16>,
+    /// The time that `--roster scan` waits for each connection [default: 1]
+    #[arg(long, value_name = "SECONDS", help_heading = ROSTER_HEADING)]
+    scan_timeout: Option<f64>,
     /// Read default options from this file [default: ./Saltfile, or else ~/.salt/Saltfile]
     #[arg(long, value_name = "FILE", help_heading = ROSTER_HEADING)]
     pub(crate) saltfile: Option<PathBuf>,
@@ -69,6 +84,9 @@ pub struct HostOptions {
     /// Ask on the terminal for the password of the hosts that have none in the roster
     #[arg(long, help_heading = LOGIN_HEADING)]
     askpass: bool,
+    /// First add your public key to `authorized_keys` on the hosts that have a password
+    #[arg(long, help_heading = LOGIN_HEADING)]
+    key_deploy: bool,
     /// Use sudo after the login, unless the roster turns it off
     #[arg(long, help_heading = LOGIN_HEADING)]
     pub(super) sudo: bool,
@@ -98,6 +116,8 @@ enum RosterKind {
     Flat,
     /// The `Host` lines in the configuration of ssh
     Sshconfig,
+    /// The IP addresses in TARGET, and those in its networks that accept a connection
+    Scan,
 }
 
 /// The hosts that a command works on.
@@ -133,9 +153,27 @@ impl HostOptions {
         settings: SaltSettings,
     ) -> Result<Selection, CliError> {
         let max_procs = self.max_procs(&settings)?;
-        let target = self.target(expression, &settings)?;
-        let roster = self.read_roster(&settings)?;
+        let mut target = self.target(expression, &settings)?;
         let defaults = self.defaults(&settings)?;
+        let asks_password = self.askpass || settings.is_on("ssh_askpass")?;
+
+        // Each login needs several descriptors. If the limit stays too low, logins fail and say so.
+        let _ = raise_descriptor_limit();
+
+        let roster = if self.kind(&settings)? == RosterKind::Scan {
+            let scan = self.scan(&settings, asks_password)?;
+            let (roster, silent) = Roster::scan(&target, &scan, &defaults)?;
+            if silent > 0 {
+                print_warning(format_args!("addresses that did not answer the scan: {silent}"));
+            }
+            target = Target::new(TargetKind::Glob, "*");
+            roster
+        } else {
+            if !self.scan_ports.is_empty() || self.scan_timeout.is_some() {
+                print_warning("--scan-ports and --scan-timeout are ignored; add --roster scan");
+            }
+            self.read_roster(&settings)?
+        };
         let mut hosts = roster.select(&target, &defaults)?;
 
         // Unlike `roster_defaults`, this setting is merged with a host's own options.
@@ -145,11 +183,8 @@ impl HostOptions {
             host.minion_opts.extend(own_options);
         }
 
-        // Each login needs several descriptors. If the limit stays too low, logins fail and say so.
-        let _ = raise_descriptor_limit();
-
         // Ask only now, so that the operator does not type a password for a command that fails.
-        if self.askpass || settings.is_on("ssh_askpass")? {
+        if asks_password {
             let password = ask_password()?;
             let configured = settings.get("ssh_passwd").as_str().map(Password::new);
             for host in &mut hosts {
@@ -159,6 +194,10 @@ impl HostOptions {
             }
         }
 
+        if self.key_deploy || settings.is_on("ssh_key_deploy")? {
+            key_deploy::assign_keys(&mut hosts, &settings)?;
+        }
+
         Ok(Selection { hosts, max_procs, settings, roster_files: roster.private_files(&defaults) })
     }
 
@@ -166,15 +205,11 @@ impl HostOptions {
     ///
     /// Fails if the kind of roster is not supported, or if the file cannot be read or rendered.
     pub(crate) fn read_roster(&self, settings: &SaltSettings) -> Result<Roster, CliError> {
-        let kind = match (self.roster, settings.text("roster")?.as_deref()) {
-            (Some(kind), _) => kind,
-            (None, None | Some("flat")) => RosterKind::Flat,
-            (None, Some("sshconfig")) => RosterKind::Sshconfig,
-            (None, Some(other)) => {
-                let cause = format!("the roster {other:?} is not supported; use flat or sshconfig");
-                return Err(settings.invalid_setting("roster", cause));
-            }
-        };
+        let kind = self.kind(settings)?;
+        if kind == RosterKind::Scan {
+            let message = "the roster scan has no list of hosts; name a network and a function";
+            return Err(CliError::Usage(message.into()));
+        }
 
         if kind == RosterKind::Sshconfig {
             let file = self.roster_file.clone().or(settings.path("ssh_config_file")?);
@@ -189,6 +224,46 @@ impl HostOptions {
 
         let imports = settings.roots("file_roots")?.remove("base").unwrap_or_default();
         Ok(Roster::flat(&path, &imports, Arc::new(SystemClock::new()), Arc::new(SystemEntropy))?)
+    }
+
+    /// Returns the kind of roster. Fails if it is not supported.
+    fn kind(&self, settings: &SaltSettings) -> Result<RosterKind, CliError> {
+        match (self.roster, settings.text("roster")?.as_deref()) {
+            (Some(kind), _) => Ok(kind),
+            (None, None | Some("flat")) => Ok(RosterKind::Flat),
+            (None, Some("sshconfig")) => Ok(RosterKind::Sshconfig),
+            (None, Some("scan")) => Ok(RosterKind::Scan),
+            (None, Some(other)) => {
+                let cause =
+                    format!("the roster {other:?} is not supported; use flat, sshconfig or scan");
+                Err(settings.invalid_setting("roster", cause))
+            }
+        }
+    }
+
+    /// Returns the settings of a scan. Fails if a port or the timeout is invalid.
+    fn scan(&self, settings: &SaltSettings, asks_password: bool) -> Result<Scan, CliError> {
+        let ports = if self.scan_ports.is_empty() {
+            parse_ports(settings.get("ssh_scan_ports")).ok_or_else(|| {
+                let cause = "`ssh_scan_ports` must be a list of port numbers";
+                settings.invalid_setting("ssh_scan_ports", cause.into())
+            })?
+        } else {
+            self.scan_ports.clone()
+        };
+
+        let configured = settings.get("ssh_scan_timeout");
+        let seconds = self
+            .scan_timeout
+            .or_else(|| configured.as_f64())
+            .or_else(|| configured.as_str()?.parse().ok())
+            .or(configured.is_null().then_some(SCAN_SECONDS_DEFAULT));
+        let timeout = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let Some(timeout) = timeout.filter(|timeout| !timeout.is_zero()) else {
+            let message = "--scan-timeout and `ssh_scan_timeout` must be more than 0 seconds";
+            return Err(CliError::Usage(message.into()));
+        };
+        Ok(Scan { ports, timeout, asks_password })
     }
 
     /// Returns the target, in which a node group is replaced by its list.
@@ -272,6 +347,23 @@ impl HostOptions {
             settings.invalid_setting(key, format!("`{key}` must be a whole number, 1 or more"))
         })
     }
+}
+
+/// Returns the ports in `value`, which is a number, a comma-separated string, or a list of these.
+/// Null gives the default port. Returns `None` if an item is not a port number.
+fn parse_ports(value: &Value) -> Option<Vec<u16>> {
+    if value.is_null() {
+        return Some(vec![SCAN_PORT_DEFAULT]);
+    }
+
+    let mut ports = Vec::new();
+    for item in value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice) {
+        let text = item.as_str().map_or_else(|| item.to_string(), str::to_owned);
+        for word in text.split(',') {
+            ports.push(word.trim().parse().ok()?);
+        }
+    }
+    Some(ports)
 }
 
 /// Asks for a password on the terminal. Fails if there is none.

@@ -7,6 +7,7 @@
 mod attach;
 pub(crate) mod calls;
 pub(crate) mod hosts;
+mod key_deploy;
 mod plan;
 mod run;
 pub(crate) mod settings;

@@ -12,6 +12,7 @@ use saltern_api_types::changes::{GroupedChange, GroupedLeftover, JobChanges};
 use saltern_api_types::grouping::ChangesBuilder;
 use saltern_api_types::{MissingMinion, SubmitJobRequest};
 use saltern_wire::fetch::Revisions;
+use saltern_wire::function::WordRule;
 use saltern_wire::job::Progress;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
@@ -75,7 +76,7 @@ struct PlanOutput(JobChanges);
 pub(super) async fn run(arguments: PlanArguments, screen: &mut Screen) -> Result<u8, CliError> {
     let PlanArguments { hosts, words, leftovers, call } = arguments;
     let request = SubmitJobRequest::plan(Target::glob("*"), words, leftovers, None);
-    let action = Action::call(&request.function, &request.raw_arguments)?;
+    let action = Action::call(WordRule::Saltern, &request.function, &request.raw_arguments)?;
     let replies = action.run(hosts.select()?, &call, |_, _| Ok(())).await?;
 
     let output = PlanOutput(group(&replies));

@@ -8,6 +8,7 @@ use crate::cli::CliError;
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, Screen, document, ndjson, nested};
+use saltern_wire::function::WordRule;
 use saltern_wire::{MinionId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -109,7 +110,7 @@ pub(super) async fn run(arguments: RunArguments, screen: &mut Screen) -> Result<
     let format = screen.format();
     crate::cli::run::check_state_options(states, format)?;
 
-    let action = Action::parse(&function, &arguments, raw, &hosts.options)?;
+    let action = Action::parse(WordRule::Saltern, &function, &arguments, raw, &hosts.options)?;
     let function = action.function().to_owned();
     let states = states.for_function(&function).with_sources();
 

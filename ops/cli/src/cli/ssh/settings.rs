@@ -54,7 +54,7 @@ const OUTPUT_KEYS: [(&str, &str); 14] = [
 ];
 
 /// The remaining keys that a Saltfile may have. The last three ask for what always happens.
-const OTHER_KEYS: [&str; 21] = [
+const OTHER_KEYS: [&str; 25] = [
     "config_dir",
     "roster",
     "roster_file",
@@ -64,7 +64,11 @@ const OTHER_KEYS: [&str; 21] = [
     "ssh_max_procs",
     "max_procs",
     "ssh_wipe",
+    "rand_thin_dir",
     "ssh_askpass",
+    "ssh_key_deploy",
+    "ssh_scan_ports",
+    "ssh_scan_timeout",
     "ignore_host_keys",
     "known_hosts_file",
     "ssh_minion_opts",
@@ -79,10 +83,9 @@ const OTHER_KEYS: [&str; 21] = [
 ];
 
 /// The keys of Salt's master that would change the login, each with the alternative.
-const UNSUPPORTED_KEYS: [(&str, &str); 3] = [
+const UNSUPPORTED_KEYS: [(&str, &str); 2] = [
     ("no_host_keys", "set `ignore_host_keys`, which accepts new keys but no changed ones"),
     ("ssh_remote_port_forwards", "put `RemoteForward=PORT HOST:PORT` into `ssh_options`"),
-    ("ssh_key_deploy", "install the key with ssh-copy-id"),
 ];
 
 /// The keys of Salt's master, overridden by those of the Saltfile.
@@ -237,10 +240,16 @@ impl SaltSettings {
         })
     }
 
+    /// Returns the path of the private key that Salt's `salt-ssh` and `--key-deploy` generate.
+    /// Fails if the setting `pki_dir` or `root_dir` is invalid.
+    pub(super) fn generated_key_path(&self) -> Result<PathBuf, CliError> {
+        Ok(self.pki_dir()?.join("ssh/salt-ssh.rsa"))
+    }
+
     /// Returns the private key that Salt's `salt-ssh` has generated and that its hosts therefore
     /// accept. Returns `None` if this user cannot read one, or if `ssh_use_home_key` is set.
     pub(super) fn generated_key(&self) -> Result<Option<PathBuf>, CliError> {
-        let path = self.pki_dir()?.join("ssh/salt-ssh.rsa");
+        let path = self.generated_key_path()?;
         let is_used = !self.is_on("ssh_use_home_key")? && std::fs::File::open(&path).is_ok();
         Ok(is_used.then_some(path))
     }

@@ -42,12 +42,17 @@ pub struct CallOptions {
     /// Remove the program and the cached files from each host afterwards
     #[arg(short, long, help_heading = HEADING)]
     wipe: bool,
+    /// The same as --wipe, because the directory on a host is private and needs no random name
+    #[arg(short = 'W', long, help_heading = HEADING)]
+    rand_thin_dir: bool,
 }
 
 impl CallOptions {
-    /// Returns whether the hosts are cleaned afterwards. Fails if `ssh_wipe` is not a boolean.
+    /// Returns whether the hosts are cleaned afterwards. Fails if a setting is not a boolean.
     pub(super) fn wipes(&self, selection: &Selection) -> Result<bool, CliError> {
-        Ok(self.wipe || selection.settings.is_on("ssh_wipe")?)
+        let settings = &selection.settings;
+        let is_configured = settings.is_on("ssh_wipe")? || settings.is_on("rand_thin_dir")?;
+        Ok(self.wipe || self.rand_thin_dir || is_configured)
     }
 
     /// Returns the directories and options of the trees.

@@ -4,12 +4,14 @@
 
 mod event;
 
-use super::{CommonOptions, UnsupportedFlag};
+use super::auth::{AuthOptions, Authentication};
+use super::{CommonOptions, SaltOutput, UnsupportedFlag};
 use crate::cli::runner::Waiting;
 use crate::cli::{CliError, Session, files, runner};
 use saltern_model::automation::runner_response::RunnerResponse;
+use saltern_sls::SALT_WORDS;
 use saltern_wire::runner::catalog::{Callee, RUNNERS, Runner, Work};
-use saltern_wire::{Map, Value};
+use saltern_wire::{JobId, Map, Value};
 
 /// The flags of Salt's `salt-run` that are not supported, each with a hint for the user.
 pub const REFUSED: &[UnsupportedFlag] = &[
@@ -51,6 +53,15 @@ pub struct Arguments {
     /// Do not show the progress of an orchestration
     #[arg(long)]
     quiet: bool,
+    /// Give the call this id instead of a new one. It must be unused, and its time must be within
+    /// 24 hours of the present
+    #[arg(long, value_name = "JID")]
+    jid: Option<JobId>,
+    /// Print the id of the call before its result, if it has one
+    #[arg(long)]
+    show_jid: bool,
+    #[command(flatten)]
+    auth: AuthOptions,
     #[command(flatten)]
     common: CommonOptions,
 }
@@ -62,10 +73,15 @@ impl AsRef<CommonOptions> for Arguments {
 }
 
 impl Arguments {
+    /// Returns the way in which the command authenticates.
+    pub(super) fn authentication(&self) -> Authentication {
+        Authentication { options: self.auth.clone(), is_async: self.is_async, names_user: true }
+    }
+
     /// Returns whether the arguments describe a valid call of a runner.
     pub(super) fn needs_masters(&self) -> bool {
         let name = self.function.as_deref().unwrap_or_default();
-        !self.doc && runner::parse(name, &self.arguments).is_ok()
+        !self.doc && runner::parse(SALT_WORDS, name, &self.arguments).is_ok()
     }
 }
 
@@ -91,7 +107,10 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     }
 
     let output_format = arguments.common.form();
-    let (call, callee) = runner::parse(&name, &arguments.arguments)?;
+    let (call, callee) = runner::parse(SALT_WORDS, &name, &arguments.arguments)?;
+    if arguments.jid.is_some() && is_run_by_client(&callee, arguments.is_async) {
+        session.screen.warn(&format!("--jid is ignored, because {name} has no job id"))?;
+    }
     let response = match callee {
         Callee::Builtin(runner, _) if runner.work == Work::Stream && arguments.is_async => {
             return Err(CliError::Usage("state.event prints a stream; remove --async".into()));
@@ -111,9 +130,21 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
                 (false, true) => Waiting::Quietly,
                 (false, false) => Waiting::WithProgress,
             };
-            runner::call(&call, waiting, session).await?
+            runner::call(&call, waiting, arguments.jid, session).await?
         }
     };
+
+    if arguments.show_jid
+        && !arguments.is_async
+        && let Some(jid) = response.jid
+    {
+        arguments.common.print_message(&format!("jid: {jid}"), session)?;
+    }
+
+    // In Salt, this function prints to the terminal of `salt-run`.
+    if call.function == "test.stdout_print" && response.value == "bar" {
+        session.screen.write_data("foo\n")?;
+    }
 
     // Like Salt's `nested` outputter, print nothing at all for an empty result.
     let has_output = runner::has_output(&response);
@@ -125,6 +156,12 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         session.screen.write_data(&output_format.value(&value))?;
     }
     Ok(retcode)
+}
+
+/// Returns whether this process does the work of `callee`, so that the masters get no call.
+fn is_run_by_client(callee: &Callee, is_async: bool) -> bool {
+    let Callee::Builtin(runner, _) = callee else { return false };
+    !is_async && matches!(runner.work, Work::Stream | Work::UpdateFiles)
 }
 
 /// Prints the documentation of the built-in runners whose names begin with `prefix`. Fails if there

@@ -96,15 +96,15 @@ TMP/c: {file.managed: [source: salt://c, template: jinja]}
 {{ salt['no.such']() }}";
     let sandbox = MinionSandbox::new(&settings_for(python), files);
 
-    for (call, count) in [("state.apply a --out=json", 3), ("no.such", 1)] {
-        let output = sandbox.assert_shell(&format!("salt-call {call} 2>&1"), 1, &[]);
+    for (call, code, count) in [("state.apply a --out=json", 1, 3), ("no.such", 255, 1)] {
+        let output = sandbox.assert_shell(&format!("salt-call {call} 2>&1"), code, &[]);
 
         assert_eq!(output.matches("the installed Salt lacks it too").count(), count, "{output}");
         assert!(!output.contains("salt_bridge"), "{output}");
     }
 
     // The bridge does not even ask Salt for a function that needs its daemons.
-    let output = sandbox.assert_shell("salt-call state.pkg 2>&1", 1, &["is not available"]);
+    let output = sandbox.assert_shell("salt-call state.pkg 2>&1", 255, &["is not available"]);
     assert!(!output.contains("salt_bridge"), "{output}");
 }
 

@@ -110,11 +110,32 @@ prod: {'G@role:web': [a]}
 
     sandbox.write("\n-- etc/minion.d/a.conf\nbeacons: {lod: []}");
     sandbox.assert_shell(line, 1, &["a.conf:1: `beacons:lod`: it was left out"]);
-    for remote in ["gitfs_remotes: ['file:///a']", "ext_pillar: [git: ['master file:///a']]"] {
-        sandbox.write(&format!("\n-- etc/minion.d/a.conf\n{remote}"));
+    for source in ["master_tops: {ext_nodes: a}", "ext_pillar: [cmd_yaml: a]"] {
+        sandbox.write(&format!("\n-- etc/minion.d/a.conf\n{source}"));
         sandbox.assert_shell(line, 1, &["a.conf:1: ", "a minion without masters reads", NO]);
     }
     sandbox.assert_shell("saltern assess --salt-config prod", 78, &["has no configuration"]);
+}
+
+#[test]
+fn the_git_remotes_of_a_masterless_minion_are_assessed() {
+    let sandbox = MinionSandbox::new("", INSTALLATION);
+    sandbox.write(
+        "
+-- own/minion
+master_type: disable
+fileserver_backend: [roots, gitfs]
+file_roots: {base: [TMP/tops]}
+pillar_roots: {}
+gitfs_remotes: ['file://TMP/formula']
+ext_pillar: [git: ['master file://TMP/one']]
+-- tops/top.sls
+base: {'*': [nginx, site]}
+-- tops/site.sls
+site-{{ pillar.one }}: test.nop",
+    );
+
+    sandbox.assert_shell(". ./setup; saltern assess --salt-config own", 0, &["2 SLS files", YES]);
 }
 
 /// A master whose state tree also holds its pillar, its reactions and a broken file.

@@ -40,7 +40,7 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
     ];
 
     sandbox.assert_shell("salt-call state.apply shop", 1, &expected);
-    sandbox.assert_shell("salt-call shop.is_open", 1, &["'shop.is_open' is not available"]);
+    sandbox.assert_shell("salt-call shop.is_open", 255, &["'shop.is_open' is not available"]);
     sandbox.assert_shell(
         "salt-call saltutil.sync_all",
         1,
@@ -75,7 +75,11 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
         1,
         &["would ignore state_root"],
     );
-    sandbox.assert_shell("salt-call state.low {}", 1, &["'state.low' is not available"]);
+    sandbox.assert_shell(
+        "salt-call state.pkg",
+        255,
+        &["'state.pkg' is not available. The bridge to Salt does not run it either."],
+    );
 
     // None of the failed commands ran a state.
     sandbox.assert_shell("test ! -e out -a ! -e asked", 0, &[]);

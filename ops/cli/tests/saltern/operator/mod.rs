@@ -520,7 +520,7 @@ fn check_salt_compatible_programs(env: &OperatorCluster) -> anyhow::Result<()> {
 
     // `salt-call` reports an unknown function as Salt does.
     let unknown = salt(env, &["salt-call", "no.such_fn"])?;
-    assert_eq!(unknown.status.code(), Some(1), "{}", describe_output(&unknown));
+    assert_eq!(unknown.status.code(), Some(255), "{}", describe_output(&unknown));
     assert_eq!(String::from_utf8(unknown.stdout)?, "local:\n    'no.such_fn' is not available.\n");
     assert!(String::from_utf8(unknown.stderr)?.contains("`salt_bridge: true`"));
     Ok(())

@@ -144,7 +144,7 @@ impl MasterConverter<'_> {
             None => Path::new(file).parent().is_some_and(|dir| dir.read_dir().is_ok()),
         };
 
-        let (class, consequence) = if url.is_some() && self.has_backend("gitfs") {
+        let (class, consequence) = if url.is_some() && self.converter.has_backend("gitfs") {
             let consequence = "the import does not read files in git; check it with `saltern \
                                reactor try`, and add any keys and URLs to the rule's `allow`";
             (Class::Unchecked, consequence)

@@ -3,35 +3,49 @@
 //! The command is the same for all hosts, apart from `sudo` before it. All values travel as data:
 //!
 //! ```text
+//! sudo:   saltern-login password      only if sudo asks
+//! caller: PASSWORD
+//! host:   saltern-login ready         only if sudo may ask, or has a terminal
+//! caller: keep                        or `replace`, which asks for a new upload
 //! caller: THIN_DIR                    an empty line for the default
-//! caller: NAME...                     one ARCHITECTURE-ID for each minion that it has
+//! caller: NAME:SIZE...                one ARCHITECTURE-ID for each minion that it has
 //! host:   saltern-login upload NAME   only if the host lacks its minion
-//! caller: SIZE SHA256                 and then that many bytes
+//! caller: SIZE SHA256
+//! host:   saltern-login ready
+//! caller: the program
 //! host:   saltern-login start DIRECTORY
 //! minion: the greeting of the tunnel
 //! ```
 //!
 //! Any other `saltern-login` line reports a failure. A host that has the minion needs no round
-//! trip. After an upload, the caller sends nothing until the greeting, so it does no harm that
-//! `head` may read ahead.
+//! trip, unless sudo may ask or has a terminal.
+//!
+//! **Invariants.** Before the caller sends data for another program on the host, it waits for a
+//! line that announces that program. No input is therefore lost, although `head` reads ahead, and
+//! so does bash on a terminal. The password is sent only after a prompt, and at most once, because
+//! repeated failures can lock an account.
 
 use super::error::{LoginError, quote};
 use super::programs::{Contents, Programs};
-use crate::roster::Host;
+use crate::roster::{Host, Password};
 use saltern_tunnel::GREETING;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::sync::watch;
 
 /// The script, with its comments.
 const SCRIPT: &str = include_str!("start.sh");
 
 /// The start of each line that the script sends.
-const MARKER: &str = "saltern-login ";
+pub(super) const MARKER: &str = "saltern-login ";
 
 /// The maximum number of bytes that are skipped before a reply: 64 KiB from the start-up files of a
 /// shell, and the newline with which the script ends their last line.
 const NOISE_BYTES_MAX: usize = (64 << 10) + 1;
+
+/// The number of skipped bytes that are kept, which is enough for the messages of sudo.
+const NOISE_BYTES_KEPT: usize = 2048;
 
 /// The number of bytes between two reports of progress.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -48,10 +62,22 @@ pub struct Upload {
     pub total_bytes: u64,
 }
 
+/// The choices for one login, which the failure of an earlier one may have changed.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Attempt {
+    /// Whether the remote command gets a terminal, which sudo may require.
+    pub terminal: bool,
+    /// Whether the program is uploaded even if the host seems to have it.
+    pub replaces: bool,
+}
+
 /// The caller's side of the dialogue, over the standard output and input of `ssh`.
 pub(super) struct Dialogue<R, W> {
     reader: BufReader<R>,
     writer: W,
+    /// The end of the output that was skipped.
+    noise: Vec<u8>,
+    has_sent_password: bool,
 }
 
 /// The reason why a dialogue has not started the minion.
@@ -84,19 +110,35 @@ struct Reply {
 ///
 /// With `sudo`, the whole script runs under it, so root never starts a file that the login user can
 /// write.
-pub(super) fn remote_command(host: &Host) -> String {
+pub(super) fn remote_command(host: &Host, attempt: Attempt) -> String {
+    let script = script_line();
+    if waits_for_sudo(host, attempt) {
+        return format!("exec /bin/sh -c '{}' sh '{script}'", sudo_line(host, attempt));
+    }
+
     let sudo = match (host.sudo, &host.sudo_user) {
         (false, _) => String::new(),
         (true, None) => "sudo -n -H -- ".to_owned(),
         (true, Some(user)) => format!("sudo -n -H -u '{user}' -- "),
     };
-    format!("exec {sudo}/bin/sh -c '{}'", script_line())
+    format!("exec {sudo}/bin/sh -c '{script}' sh plain")
 }
 
 impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Dialogue<R, W> {
     /// Creates a dialogue that reads from the host with `reader`, and writes to it with `writer`.
     pub fn new(reader: R, writer: W) -> Self {
-        Self { reader: BufReader::new(reader), writer }
+        Self { reader: BufReader::new(reader), writer, noise: Vec::new(), has_sent_password: false }
+    }
+
+    /// Returns the last bytes of the output that was not a reply of the script. On a terminal, that
+    /// includes the error messages of the host. It is not sanitized.
+    pub fn noise(&self) -> String {
+        String::from_utf8_lossy(&self.noise).into_owned()
+    }
+
+    /// Returns whether sudo has been given the password.
+    pub fn has_sent_password(&self) -> bool {
+        self.has_sent_password
     }
 
     /// Returns the reader, with any bytes that have followed the greeting, and the writer.
@@ -104,30 +146,30 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Dialogue<R, W> {
         (self.reader, self.writer)
     }
 
-    /// Leads the dialogue up to the minion's greeting.
+    /// Runs the dialogue up to the minion's greeting. `stderr` holds the last bytes of the standard
+    /// error of `ssh`, where sudo may prompt for the password.
+    ///
+    /// Fails if the host reports a failure, prints too much or times out, if sudo refuses the
+    /// password, if the program cannot be read, or if the output ends early.
     pub async fn start_minion(
         &mut self,
         host: &Host,
         programs: &Programs,
+        attempt: Attempt,
+        stderr: watch::Receiver<Vec<u8>>,
         progress: &(dyn Fn(Upload) + Send + Sync),
     ) -> Result<(), Interruption> {
         let timed_out = |_| LoginError::Timeout { seconds: host.timeout.as_secs() };
 
-        let first_reply = tokio::time::timeout(host.timeout, self.open(host, programs));
-        let mut reply = first_reply.await.map_err(timed_out)??;
+        let first_reply = self.open(host, programs, attempt, stderr);
+        let mut reply =
+            tokio::time::timeout(host.timeout, first_reply).await.map_err(timed_out)??;
 
         if reply.kind == "upload"
             && let Some(minion) = programs.minions().iter().find(|it| it.name == reply.value)
         {
             let contents = minion.contents().await.map_err(LoginError::from)?;
-
-            // A host whose disk is full replies before it has read everything.
-            reply = tokio::select! {
-                reply = read_reply(&mut self.reader) => reply?,
-                () = upload(&mut self.writer, contents, progress) => {
-                    return Err(LoginError::UploadStalled.into());
-                }
-            };
+            reply = self.send_program(contents, progress).await?;
         }
         if reply.kind != "start" {
             return Err(reply.into_failure(programs));
@@ -145,15 +187,87 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Dialogue<R, W> {
     }
 
     /// Sends the directory and the names of the minions, and returns the first reply.
-    async fn open(&mut self, host: &Host, programs: &Programs) -> Result<Reply, Interruption> {
+    async fn open(
+        &mut self,
+        host: &Host,
+        programs: &Programs,
+        attempt: Attempt,
+        stderr: watch::Receiver<Vec<u8>>,
+    ) -> Result<Reply, Interruption> {
+        if waits_for_sudo(host, attempt) {
+            let reply = self.pass_sudo(host.passwd.as_ref(), stderr).await?;
+            if reply.kind != "ready" {
+                return Err(reply.into_failure(programs));
+            }
+        }
+
+        let action = if attempt.replaces { "replace" } else { "keep" };
         let directory = normalize(host.thin_dir.as_deref());
-        let names: Vec<&str> =
-            programs.minions().iter().map(|minion| minion.name.as_str()).collect();
-        let request = format!("{directory}\n{}\n", names.join(" "));
+        let minions = programs.minions().iter();
+        let names: Vec<String> =
+            minions.map(|minion| format!("{}:{}", minion.name, minion.size_bytes)).collect();
+        let request = format!("{action}\n{directory}\n{}\n", names.join(" "));
 
         // Writing fails if `ssh` has exited, which the reader notices too.
         let _ = self.writer.write_all(request.as_bytes()).await;
-        read_reply(&mut self.reader).await
+        read_reply(&mut self.reader, &mut self.noise).await
+    }
+
+    /// Answers the prompt of sudo, if there is one, and returns the first other reply.
+    ///
+    /// With a terminal, the prompt arrives on standard output like a reply. Otherwise it is a line
+    /// in `stderr`.
+    async fn pass_sudo(
+        &mut self,
+        password: Option<&Password>,
+        mut stderr: watch::Receiver<Vec<u8>>,
+    ) -> Result<Reply, Interruption> {
+        let Self { reader, writer, noise, has_sent_password } = self;
+        let Some(password) = password else { return read_reply(reader, noise).await };
+
+        loop {
+            // Reading is not cancel-safe, so the same future continues after a prompt.
+            let mut reading = std::pin::pin!(read_reply(reader, noise));
+            let reply = loop {
+                let answered = usize::from(*has_sent_password);
+                tokio::select! {
+                    biased;
+                    reply = &mut reading => break reply?,
+                    () = wait_for_prompt(&mut stderr, answered) => {}
+                }
+                send_password(writer, password, has_sent_password).await?;
+            };
+
+            if reply.kind != "password" {
+                return Ok(reply);
+            }
+            send_password(writer, password, has_sent_password).await?;
+        }
+    }
+
+    /// Uploads the program, and returns the reply that ends the upload.
+    async fn send_program(
+        &mut self,
+        contents: &Contents,
+        progress: &(dyn Fn(Upload) + Send + Sync),
+    ) -> Result<Reply, Interruption> {
+        let header = format!("{} {}\n", contents.bytes.len(), contents.sha256);
+        let _ = self.writer.write_all(header.as_bytes()).await;
+
+        let reading = read_reply(&mut self.reader, &mut self.noise);
+        let reply = tokio::time::timeout(UPLOAD_STEP_TIMEOUT, reading).await;
+        let reply = reply.map_err(|_| LoginError::UploadStalled)??;
+        if reply.kind != "ready" {
+            return Ok(reply);
+        }
+
+        // A host whose disk is full replies before it has read everything.
+        tokio::select! {
+            reply = read_reply(&mut self.reader, &mut self.noise) => reply,
+            () = upload(&mut self.writer, contents, progress) => {
+                Err(LoginError::UploadStalled.into())
+            }
+        }
     }
 }
 
@@ -171,6 +285,7 @@ impl Reply {
             "write" => return Interruption::Ended(Stage::Write(value)),
             "tool" => LoginError::MissingTool(value),
             "exposed" => LoginError::Exposed(value),
+            "noexec" => LoginError::NoExec(value),
             "damaged" => LoginError::Damaged(value),
             "system" => match value.strip_prefix("Linux ") {
                 Some(architecture) => LoginError::Architecture {
@@ -183,6 +298,51 @@ impl Reply {
         };
         error.into()
     }
+}
+
+/// Returns whether the caller has to wait until sudo has started the script.
+fn waits_for_sudo(host: &Host, attempt: Attempt) -> bool {
+    host.sudo && (host.passwd.is_some() || attempt.terminal)
+}
+
+/// Returns the shell code that runs its first argument under sudo, with a password or a terminal.
+/// Like the script, the code is put in single quotes, so it must not contain any.
+fn sudo_line(host: &Host, attempt: Attempt) -> String {
+    // A terminal must neither echo the password nor alter the bytes that follow it.
+    let setup = if attempt.terminal { "stty raw -echo -iexten || exit 1; " } else { "" };
+    let mode = if attempt.terminal { "terminal" } else { "wait" };
+
+    // The prompt is a line of its own. The dot keeps the shell from removing its last newline.
+    let prompt = format!("prompt=$(echo; echo {MARKER}password; echo .)");
+    let flags = if host.passwd.is_some() { r#"-S -p "${prompt%.}""# } else { "-n" };
+    let user = host.sudo_user.as_ref().map(|user| format!(" -u {user}")).unwrap_or_default();
+    format!(r#"{setup}{prompt}; exec sudo {flags} -H{user} -- /bin/sh -c "$1" sh {mode}"#)
+}
+
+/// Waits until `stderr` holds more than `answered` prompts of sudo, which may never happen.
+async fn wait_for_prompt(stderr: &mut watch::Receiver<Vec<u8>>, answered: usize) {
+    let is_prompt = |line: &&str| line.strip_prefix(MARKER) == Some("password");
+    let count = |tail: &[u8]| String::from_utf8_lossy(tail).lines().filter(is_prompt).count();
+
+    let has_ended = stderr.wait_for(|tail| count(tail) > answered).await.is_err();
+    if has_ended {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Answers a prompt of sudo. Fails if `has_sent` shows that sudo has refused the password.
+async fn send_password<W: AsyncWrite + Unpin>(
+    writer: &mut W,
+    password: &Password,
+    has_sent: &mut bool,
+) -> Result<(), LoginError> {
+    if std::mem::replace(has_sent, true) {
+        return Err(LoginError::SudoPassword);
+    }
+
+    let line = format!("{}\n", password.expose());
+    let _ = writer.write_all(line.as_bytes()).await;
+    Ok(())
 }
 
 /// Returns the script as one line, without comments.
@@ -198,9 +358,11 @@ fn normalize(thin_dir: Option<&str>) -> String {
     path.components().collect::<PathBuf>().display().to_string()
 }
 
-/// Skips the output of the login shell, and returns the script's next line.
+/// Skips the output of the login shell, and returns the script's next line. Keeps the end of the
+/// skipped output in `noise`.
 async fn read_reply<R: AsyncRead + Unpin>(
     reader: &mut BufReader<R>,
+    noise: &mut Vec<u8>,
 ) -> Result<Reply, Interruption> {
     let mut skipped_bytes = 0;
     while skipped_bytes <= NOISE_BYTES_MAX {
@@ -210,12 +372,16 @@ async fn read_reply<R: AsyncRead + Unpin>(
             return Err(Interruption::Ended(Stage::Login));
         };
 
-        let line = String::from_utf8_lossy(&line);
-        if let Some(reply) = line.strip_prefix(MARKER).and_then(|rest| rest.strip_suffix('\n')) {
+        // `quote` removes the carriage return that a terminal may have added.
+        let text = String::from_utf8_lossy(&line);
+        if let Some(reply) = text.strip_prefix(MARKER).and_then(|rest| rest.strip_suffix('\n')) {
             let (kind, value) = reply.split_once(' ').unwrap_or((reply, ""));
             return Ok(Reply { kind: quote(kind), value: quote(value) });
         }
+
         skipped_bytes += count;
+        noise.extend_from_slice(&line);
+        noise.drain(..noise.len().saturating_sub(NOISE_BYTES_KEPT));
     }
     Err(LoginError::Noise.into())
 }
@@ -228,9 +394,6 @@ async fn upload<W: AsyncWrite + Unpin>(
     progress: &(dyn Fn(Upload) + Send + Sync),
 ) {
     let total_bytes = contents.bytes.len() as u64;
-    let header = format!("{total_bytes} {}\n", contents.sha256);
-    let _ = writer.write_all(header.as_bytes()).await;
-
     let mut sent_bytes = 0;
     for chunk in contents.bytes.chunks(CHUNK_BYTES) {
         match tokio::time::timeout(UPLOAD_STEP_TIMEOUT, writer.write_all(chunk)).await {

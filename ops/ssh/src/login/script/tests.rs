@@ -2,6 +2,7 @@
 //! misbehave.
 
 use super::*;
+use crate::login::SshProcess;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,6 +12,7 @@ use tempfile::TempDir;
 struct Setup {
     root: TempDir,
     host: Host,
+    attempt: Attempt,
 }
 
 impl Setup {
@@ -19,7 +21,7 @@ impl Setup {
         let root = tempfile::Builder::new().permissions(private).tempdir().unwrap();
         let mut host = Host::new("web-1".parse().unwrap(), "web-1");
         host.thin_dir = Some(format!("{}/a b'$(c)/thin/", root.path().display()));
-        Self { root, host }
+        Self { root, host, attempt: Attempt::default() }
     }
 
     fn thin_dir(&self) -> PathBuf {
@@ -50,19 +52,24 @@ impl Setup {
     async fn log_in(&self, programs: &Programs) -> Result<u64, Interruption> {
         let path = format!("{}/bin:{}", self.root.path().display(), std::env::var("PATH").unwrap());
         let mut shell = tokio::process::Command::new("/bin/sh")
-            .args(["-c", &remote_command(&self.host)])
+            .args(["-c", &remote_command(&self.host, self.attempt)])
             .env("PATH", path)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .spawn()
             .unwrap();
         let mut dialogue = Dialogue::new(shell.stdout.take().unwrap(), shell.stdin.take().unwrap());
+        let stderr = shell.stderr.take().unwrap();
+        let mut shell = SshProcess::new(shell, stderr, false);
 
         let sent = AtomicU64::new(0);
         let progress = |upload: Upload| sent.store(upload.sent_bytes, Ordering::Relaxed);
-        let result = dialogue.start_minion(&self.host, programs, &progress).await;
+        let result = dialogue
+            .start_minion(&self.host, programs, self.attempt, shell.stderr(), &progress)
+            .await;
         drop(dialogue);
-        shell.wait().await.unwrap();
+        shell.finish().await;
         result.map(|()| sent.load(Ordering::Relaxed))
     }
 
@@ -70,11 +77,13 @@ impl Setup {
     async fn listen_to(&self, output: &str) -> Result<(), Interruption> {
         let (silence, _open) = tokio::io::duplex(1);
         let mut dialogue = Dialogue::new(output.as_bytes().chain(silence), tokio::io::sink());
-        dialogue.start_minion(&self.host, &self.programs(1), &|_| {}).await
+        let (_, stderr) = watch::channel(Vec::new());
+        dialogue.start_minion(&self.host, &self.programs(1), self.attempt, stderr, &|_| {}).await
     }
 
     fn stored_files(&self) -> usize {
-        std::fs::read_dir(self.thin_dir()).unwrap().count()
+        let entries = std::fs::read_dir(self.thin_dir()).unwrap();
+        entries.filter(|entry| entry.as_ref().unwrap().file_name() != "saltern-created").count()
     }
 }
 
@@ -88,7 +97,75 @@ fn exposed(path: &Path) -> Result<u64, Interruption> {
 
 #[test]
 fn the_script_survives_the_quoting_of_every_login_shell() {
-    assert!(!script_line().contains(['\'', '\\', '!', '\n']));
+    let mut host = Setup::new().host;
+    host.passwd = Some(Password::new("it's"));
+    host.sudo_user = Some("postgres".into());
+
+    for line in [script_line(), sudo_line(&host, Attempt { terminal: true, replaces: false })] {
+        assert!(!line.contains(['\'', '\\', '!', '\n']), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn sudo_gets_the_password_only_if_it_asks_and_only_once() {
+    for (prompts, answers, expected) in [
+        ("", "", Ok(())),
+        ("1", "herring\n", Ok(())),
+        ("1 2", "herring\n", Err(Interruption::from(LoginError::SudoPassword))),
+    ] {
+        let mut setup = Setup::new();
+        setup.host.sudo = true;
+        setup.host.passwd = Some(Password::new("herring"));
+        let record = setup.root.path().join("answers");
+        let sudo = format!(
+            r#"exec 3>'{}'
+            for prompt in {prompts}; do
+                printf %s "$3" >&2; read -r answer || exit 1; echo "$answer" >&3
+            done
+            shift 5; exec "$@""#,
+            record.display()
+        );
+        setup.replace_tool("sudo", &sudo);
+
+        assert_eq!(setup.log_in(&setup.programs(1)).await.map(drop), expected);
+        assert_eq!(std::fs::read_to_string(record).unwrap(), answers);
+    }
+}
+
+#[tokio::test]
+async fn a_program_is_uploaded_again_if_its_size_differs_or_the_caller_asks() {
+    let mut setup = Setup::new();
+    let programs = setup.programs(1);
+    let size = setup.log_in(&programs).await.unwrap();
+
+    let stored = setup.thin_dir().join(format!("saltern-minion-{}", programs.minions()[0].name));
+    std::fs::write(stored, "short").unwrap();
+    assert_eq!(setup.log_in(&programs).await, Ok(size));
+
+    setup.attempt.replaces = true;
+    assert_eq!(setup.log_in(&programs).await, Ok(size));
+}
+
+#[tokio::test]
+async fn a_directory_that_runs_no_programs_is_named_and_removed_with_its_new_parents() {
+    let setup = Setup::new();
+    setup.replace_tool("chmod", "true");
+
+    let expected = LoginError::NoExec(setup.thin_dir().display().to_string());
+    assert_eq!(setup.log_in(&setup.programs(1)).await, Err(expected.into()));
+    assert!(!setup.thin_dir().parent().unwrap().exists());
+}
+
+#[tokio::test]
+async fn a_directory_that_another_login_removes_after_the_check_is_created_again() {
+    let setup = Setup::new();
+    let once = setup.root.path().join("once");
+    let remove = format!(r#"mkdir '{}' && rmdir "$(pwd -P)"; mktemp "$@""#, once.display());
+    setup.replace_tool("mktemp", &remove);
+
+    setup.log_in(&setup.programs(1)).await.unwrap();
+
+    assert_eq!(setup.stored_files(), 1);
 }
 
 #[tokio::test]
@@ -123,6 +200,21 @@ async fn the_last_two_programs_stay() {
 
     assert_eq!(setup.stored_files(), 2);
     assert_eq!(setup.log_in(&setup.programs(4)).await, Ok(0));
+}
+
+#[tokio::test]
+async fn an_upload_keeps_the_files_of_the_operator() {
+    let setup = Setup::new();
+    setup.log_in(&setup.programs(1)).await.unwrap();
+    let names = ["saltern-minion-0.1.0-1.x86_64.rpm", "saltern-minion-x86_64-old"];
+    let paths = names.map(|name| setup.thin_dir().join(name));
+    for path in &paths {
+        std::fs::write(path, "").unwrap();
+    }
+
+    setup.log_in(&setup.programs(2)).await.unwrap();
+
+    assert!(paths.iter().all(|path| path.exists()));
 }
 
 #[tokio::test]
@@ -165,9 +257,9 @@ async fn a_link_that_changes_after_the_check_does_not_redirect_the_login() {
 
     setup.log_in(&setup.programs(1)).await.unwrap();
 
-    let files_in = |name: &str| std::fs::read_dir(root.join(name)).unwrap().count();
-    assert_eq!(files_in("planted/thin"), 0);
-    assert_eq!(files_in("checked/thin"), 1);
+    assert_eq!(std::fs::read_dir(root.join("planted/thin")).unwrap().count(), 0);
+    setup.host.thin_dir = Some(format!("{}/checked/thin", root.display()));
+    assert_eq!(setup.stored_files(), 1);
 }
 
 #[tokio::test]

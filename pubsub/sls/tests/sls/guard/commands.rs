@@ -150,6 +150,11 @@ fn every_argument_that_is_run_is_checked() {
             "a;id",
             "adds a command",
         ),
+        (
+            "a: {module.run: [name: publish.publish, tgt: b, m_fun: cmd.run, arg: ['ls {{ x }}']]}",
+            "a;id",
+            "adds a command",
+        ),
         ("a: {salt.function: [name: cmd.run, arg: ['cmd=ls {{ x }}']]}", "a;id", "adds a command"),
         ("a: {salt.function: [name: test.arg, arg: [{{ x }}]]}", "a=b", "would add an argument"),
         ("a: {file.absent: [names: [{{ x }}]]}", "{b: [name: /etc]}", "would add an argument"),

@@ -65,7 +65,8 @@ const RENDERING_FILES: [(&str, &[Kind]); 15] = [
 
 /// The modules that can ask the masters, but return nothing that another host has written.
 const MODULES_WITHOUT_FOREIGN_RESULTS: &str = "agent beacons config cp defaults event grains \
-    hashutil log machine match network pillar random saltutil schedule slsutil state statistics status";
+    hashutil key log machine match network pillar random saltutil schedule slsutil state \
+    statistics status";
 
 /// Returns the source that follows `source`, so that a new one cannot be left out.
 fn next(source: SourceKind) -> Option<SourceKind> {
@@ -325,6 +326,20 @@ fn the_context_of_a_script_stays_foreign_on_another_host() {
         let refusal = minion.render_command(BASE, "a", "echo {{ v }}", &context).unwrap_err();
         assert!(refusal.message.contains("adds a command"), "{refusal}");
     }
+}
+
+#[test]
+fn the_pillar_of_a_script_stays_foreign_on_another_host() {
+    let arguments = "[tgt: b, args: [source: 'salt://a', pillar: {v: {{ x | json }} }]]";
+    let body = format!("a: {{local.cmd.script: {arguments} }}");
+    let sent = json!("a;id");
+    let case = Case { source: SourceKind::Event, sent: &sent };
+    let calls = case.run(Kind::Reaction, &body).unwrap().unwrap();
+    let variables = saltern_sls::data::from_json(&json!({"pillar": calls[0]["pillar"]}), true);
+
+    let minion = renderer("", [json!({}), json!({}), json!({})], &sent);
+    let refusal = minion.render_command(BASE, "a", "echo {{ pillar.v }}", &variables).unwrap_err();
+    assert!(refusal.message.contains("adds a command"), "{refusal}");
 }
 
 #[test]

@@ -46,11 +46,11 @@ pub(super) const ROWS: &[Entry] = &[
             "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
              shell: any=None @text, python_shell=True @flag, env: any=None @data, \
              clean_env=False @flag, template=None, umask='022' @word, output_encoding=None @word, \
-             output_loglevel='debug' @word, timeout: any=None @number, \
+             output_loglevel='debug' @word, ~log_callback=None, timeout: any=None @number, \
              reset_system_locale=True @flag, ignore_retcode=False @flag, saltenv=None @text, \
-             use_vt=False @flag, password=None @text, prepend_path=None @text, \
-             success_retcodes: any=None @number, success_stdout: any=None @text, \
-             success_stderr: any=None @text, stdin_raw_newlines=False @flag"
+             use_vt=False @flag, password=None @text, success_retcodes: any=None @number, \
+             success_stdout: any=None @text, success_stderr: any=None @text, \
+             prepend_path=None @text, stdin_raw_newlines=False @flag"
         ),
         runner: Runner::Module,
         flags: &[Flag::NoShellWhenIndirect],
@@ -61,10 +61,10 @@ pub(super) const ROWS: &[Entry] = &[
             "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
              shell: any=None @text, python_shell=True @flag, env: any=None @data, \
              clean_env=False @flag, template=None, rstrip=True @flag, umask='022' @word, \
-             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
-             timeout: any=None @number, reset_system_locale=True @flag, \
+             output_encoding=None @word, output_loglevel='debug' @word, ~log_callback=None, \
+             hide_output=False @flag, timeout: any=None @number, reset_system_locale=True @flag, \
              ignore_retcode=False @flag, saltenv=None @text, use_vt=False @flag, \
-             redirect_stderr=True @flag, bg=False @flag, password=None @text, \
+             redirect_stderr=True @flag, bg=False @flag, password=None @text, ~encoded_cmd=False, \
              raise_err=False @flag, prepend_path=None @text, success_retcodes: any=None @number, \
              success_stdout: any=None @text, success_stderr: any=None @text, \
              stdin_raw_newlines=False @flag"
@@ -78,12 +78,13 @@ pub(super) const ROWS: &[Entry] = &[
             "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
              shell: any=None @text, python_shell=True @flag, env: any=None @data, \
              clean_env=False @flag, template=None, rstrip=True @flag, umask='022' @word, \
-             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
-             timeout: any=None @number, reset_system_locale=True @flag, \
+             output_encoding=None @word, output_loglevel='debug' @word, ~log_callback=None, \
+             hide_output=False @flag, timeout: any=None @number, reset_system_locale=True @flag, \
              ignore_retcode=False @flag, saltenv=None @text, use_vt=False @flag, \
-             redirect_stderr=False @flag, password=None @text, prepend_path=None @text, \
-             success_retcodes: any=None @number, success_stdout: any=None @text, \
-             success_stderr: any=None @text, stdin_raw_newlines=False @flag, bg=False @flag"
+             redirect_stderr=False @flag, password=None @text, ~encoded_cmd=False, \
+             prepend_path=None @text, success_retcodes: any=None @number, \
+             success_stdout: any=None @text, success_stderr: any=None @text, \
+             stdin_raw_newlines=False @flag, bg=False @flag"
         ),
         runner: Runner::Module,
         flags: &[Flag::NoShellWhenIndirect],
@@ -94,7 +95,7 @@ pub(super) const ROWS: &[Entry] = &[
             "cmd @text, cwd=None @text, runas=None @word, group=None @word, shell: any=None @text, \
              python_shell=True @flag, env: any=None @data, clean_env=False @flag, template=None, \
              umask='022' @word, timeout: any=None @number, output_encoding=None @word, \
-             output_loglevel='debug' @word, reset_system_locale=True @flag, \
+             output_loglevel='debug' @word, ~log_callback=None, reset_system_locale=True @flag, \
              ignore_retcode=False @flag, saltenv=None @text, password=None @text, \
              prepend_path=None @text, success_retcodes: any=None @number, \
              success_stdout: any=None @text, success_stderr: any=None @text, stdin=None @text"
@@ -108,8 +109,8 @@ pub(super) const ROWS: &[Entry] = &[
             "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
              shell: any=None @text, python_shell=True @flag, env: any=None @data, \
              clean_env=False @flag, template=None, rstrip=True @flag, umask='022' @word, \
-             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
-             timeout: any=None @number, reset_system_locale=True @flag, \
+             output_encoding=None @word, output_loglevel='debug' @word, ~log_callback=None, \
+             hide_output=False @flag, timeout: any=None @number, reset_system_locale=True @flag, \
              ignore_retcode=False @flag, saltenv=None @text, use_vt=False @flag, \
              password=None @text, prepend_path=None @text, success_retcodes: any=None @number, \
              success_stdout: any=None @text, success_stderr: any=None @text, \
@@ -124,8 +125,8 @@ pub(super) const ROWS: &[Entry] = &[
             "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
              shell: any=None @text, python_shell=True @flag, env: any=None @data, \
              clean_env=False @flag, template=None, rstrip=True @flag, umask='022' @word, \
-             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
-             timeout: any=None @number, reset_system_locale=True @flag, \
+             output_encoding=None @word, output_loglevel='debug' @word, ~log_callback=None, \
+             hide_output=False @flag, timeout: any=None @number, reset_system_locale=True @flag, \
              ignore_retcode=False @flag, saltenv=None @text, use_vt=False @flag, \
              password=None @text, prepend_path=None @text, success_retcodes: any=None @number, \
              success_stdout: any=None @text, success_stderr: any=None @text, \
@@ -140,13 +141,14 @@ pub(super) const ROWS: &[Entry] = &[
             "source @text stock:path, args: any=None @text stock:path, cwd=None @text, \
              stdin=None @text, runas=None @word, group=None @word, shell=None @text, \
              python_shell=False @flag, env: any=None @data, template=None, umask=None @word, \
-             output_encoding=None @word, output_loglevel='debug' @word, hide_output=False @flag, \
-             timeout: any=None @number, reset_system_locale=True @flag, saltenv=None @text, \
-             use_vt=False @flag, bg=False @flag, password=None @text, \
+             output_encoding=None @word, output_loglevel='debug' @word, ~log_callback=None, \
+             hide_output=False @flag, timeout: any=None @number, reset_system_locale=True @flag, \
+             saltenv=None @text, use_vt=False @flag, bg=False @flag, password=None @text, \
              success_retcodes: any=None @number, success_stdout: any=None @text, \
              success_stderr: any=None @text, stdin_raw_newlines=False @flag, \
              clean_env=False @flag, prepend_path=None @text, rstrip=True @flag, \
-             ignore_retcode=False @flag, source_hash=None @text, context: any=None"
+             ignore_retcode=False @flag, source_hash=None @text, context: any=None, \
+             pillar: any=None, !pillarenv=None"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -158,12 +160,12 @@ pub(super) const ROWS: &[Entry] = &[
              stdin=None @text, runas=None @word, group=None @word, shell=None @text, \
              python_shell=False @flag, env: any=None @data, template='jinja', umask=None @word, \
              timeout: any=None @number, reset_system_locale=True @flag, saltenv=None @text, \
-             output_encoding=None @word, output_loglevel='debug' @word, use_vt=False @flag, \
-             password=None @text, success_retcodes: any=None @number, \
+             output_encoding=None @word, output_loglevel='debug' @word, ~log_callback=None, \
+             use_vt=False @flag, password=None @text, success_retcodes: any=None @number, \
              success_stdout: any=None @text, success_stderr: any=None @text, \
              stdin_raw_newlines=False @flag, clean_env=False @flag, prepend_path=None @text, \
              rstrip=True @flag, ignore_retcode=False @flag, source_hash=None @text, \
-             context: any=None"
+             context: any=None, pillar: any=None, !pillarenv=None"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -174,12 +176,13 @@ pub(super) const ROWS: &[Entry] = &[
             "cmd @text, cwd=None @text, stdin=None @text, runas=None @word, group=None @word, \
              shell: any=None @text, env: any=None @data, clean_env=False @flag, template=None, \
              rstrip=True @flag, umask='022' @word, output_encoding=None @word, \
-             output_loglevel='debug' @word, hide_output=False @flag, timeout: any=None @number, \
-             reset_system_locale=True @flag, ignore_retcode=False @flag, saltenv=None @text, \
-             use_vt=False @flag, bg=False @flag, password=None @text, prepend_path=None @text, \
-             success_retcodes: any=None @number, success_stdout: any=None @text, \
-             success_stderr: any=None @text, stdin_raw_newlines=False @flag, \
-             python_shell=True @flag, redirect_stderr=True @flag, raise_err=False @flag"
+             output_loglevel='debug' @word, ~log_callback=None, hide_output=False @flag, \
+             timeout: any=None @number, reset_system_locale=True @flag, \
+             ignore_retcode=False @flag, saltenv=None @text, use_vt=False @flag, bg=False @flag, \
+             password=None @text, prepend_path=None @text, success_retcodes: any=None @number, \
+             success_stdout: any=None @text, success_stderr: any=None @text, \
+             stdin_raw_newlines=False @flag, python_shell=True @flag, redirect_stderr=True @flag, \
+             raise_err=False @flag"
         ),
         runner: Runner::Module,
         flags: &[],

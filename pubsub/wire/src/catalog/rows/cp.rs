@@ -95,8 +95,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cp.recv_chunked",
         parameters: parameters!(
-            "dest @text, chunk=None @text, append=False @flag, name=None @text, \
-             mode: any=None @word, sha256=None @word"
+            "dest @text, chunk=None @text, append=False @flag, !compressed=False, \
+             mode: any=None @word, name=None @text, sha256=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::NeedsRevisions],

@@ -1,5 +1,5 @@
-//! The rows of the functions that the state engine runs: `config.*`, `event.*`, `pillar.*`,
-//! `state.*`, and some of `cp.*` and `saltutil.*`.
+//! The rows of the functions that the state engine runs: `config.*`, `event.*`, `key.*`,
+//! `pillar.*`, `state.*`, and some of `cp.*` and `saltutil.*`.
 //!
 //! `pillar` is undeclared, because templates write its values into states. So is `preload`, which
 //! Salt merges into its request to the master, and with which a caller could send any request.
@@ -57,6 +57,13 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
     },
+    // The tag can make a stock minion change its schedules or its environment.
+    Entry {
+        name: "event.fire",
+        parameters: parameters!("data: any, tag"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
     Entry {
         name: "event.fire_master",
         parameters: parameters!("data: any @data, tag @text, preload: any=None"),
@@ -72,6 +79,18 @@ pub(super) const ROWS: &[Entry] = &[
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "key.finger",
+        parameters: parameters!("hash_type=None @word"),
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow],
+    },
+    Entry {
+        name: "key.finger_master",
+        parameters: parameters!("hash_type=None @word"),
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow],
     },
     Entry {
         name: "pillar.get",
@@ -96,7 +115,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "pillar.items",
         parameters: parameters!(
             "*keys @text, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
-             unmask=False @flag"
+             !pillar_enc=None, unmask=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
@@ -110,7 +129,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pillar.ls",
         parameters: parameters!(
-            "*keys @text, pillarenv=None @path, saltenv=None @path, unmask=False @flag"
+            "*keys @text, !pillar: any=None, !pillar_enc=None, pillarenv=None @path, \
+             saltenv=None @path, unmask=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
@@ -118,7 +138,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pillar.obfuscate",
         parameters: parameters!(
-            "*keys @text, pillarenv=None @path, saltenv=None @path, unmask=False @flag"
+            "*keys @text, !pillar: any=None, !pillar_enc=None, pillarenv=None @path, \
+             saltenv=None @path, unmask=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
@@ -136,6 +157,12 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::ForLimitedCallers],
     },
     Entry {
+        name: "saltutil.pillar_refresh",
+        parameters: parameters!("wait=False @flag, timeout=30 @number, clean_cache=True @flag"),
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow],
+    },
+    Entry {
         name: "saltutil.refresh_pillar",
         parameters: parameters!("wait=False @flag, timeout=30 @number, clean_cache=True @flag"),
         runner: Runner::Engine,
@@ -143,55 +170,82 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "saltutil.sync_all",
-        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
+        parameters: parameters!(
+            "saltenv=None @path, refresh=True @flag, extmod_whitelist: any=None @word, \
+             extmod_blacklist: any=None @word, ~clean_pillar_cache=False @flag"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "saltutil.sync_beacons",
-        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
+        parameters: parameters!(
+            "saltenv=None @path, refresh=True @flag, extmod_whitelist: any=None @word, \
+             extmod_blacklist: any=None @word"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_grains",
-        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
+        parameters: parameters!(
+            "saltenv=None @path, refresh=True @flag, extmod_whitelist: any=None @word, \
+             extmod_blacklist: any=None @word, ~clean_pillar_cache=False @flag"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "saltutil.sync_modules",
-        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
+        parameters: parameters!(
+            "saltenv=None @path, refresh=True @flag, extmod_whitelist: any=None @word, \
+             extmod_blacklist: any=None @word"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_renderers",
-        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
+        parameters: parameters!(
+            "saltenv=None @path, refresh=True @flag, extmod_whitelist: any=None @word, \
+             extmod_blacklist: any=None @word"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_sdb",
-        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
+        parameters: parameters!(
+            "saltenv=None @path, extmod_whitelist: any=None @word, \
+             extmod_blacklist: any=None @word, refresh=True @flag"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_serializers",
-        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
+        parameters: parameters!(
+            "saltenv=None @path, refresh=True @flag, extmod_whitelist: any=None @word, \
+             extmod_blacklist: any=None @word"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_states",
-        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
+        parameters: parameters!(
+            "saltenv=None @path, refresh=True @flag, extmod_whitelist: any=None @word, \
+             extmod_blacklist: any=None @word"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "saltutil.sync_utils",
-        parameters: parameters!("saltenv=None @path, refresh=True @flag"),
+        parameters: parameters!(
+            "saltenv=None @path, refresh=True @flag, extmod_whitelist: any=None @word, \
+             extmod_blacklist: any=None @word"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
@@ -238,6 +292,12 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!("name=None @word"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "state.clear_cache",
+        parameters: &[],
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions, Flag::ForLimitedCallers],
     },
     Entry {
         name: "state.clear_request",
@@ -291,11 +351,11 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.highstate",
         parameters: parameters!(
-            "test: any=None @flag, exclude: any=None @data, queue=False @number, \
-             saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             concurrent=False @flag, mock=False @flag, terse=False @flag, \
-             whitelist: any=None @path, timeout: any=None @word, time_limit: any=None @word, \
-             state_events: any=None @flag, strict=False @flag"
+            "test: any=None @flag, queue=False @number, state_events: any=None @flag, \
+             exclude: any=None @data, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
+             failhard: any=None @flag, concurrent=False @flag, mock=False @flag, \
+             terse=False @flag, whitelist: any=None @path, timeout: any=None @word, \
+             time_limit: any=None @word, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -304,6 +364,15 @@ pub(super) const ROWS: &[Entry] = &[
             Flag::SyncsGrains,
             Flag::ReturnsStates,
         ],
+    },
+    Entry {
+        name: "state.id_exists",
+        parameters: parameters!(
+            "ids: any @text, mods: any @path, test: any=None @flag, ~queue: any=None @number, \
+             saltenv=None @path, pillarenv=None @path, pillar: any=None"
+        ),
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.list_disabled",
@@ -316,6 +385,13 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: &[],
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallers],
+    },
+    // `state.low` returns the result of one state, not a mapping of results.
+    Entry {
+        name: "state.low",
+        parameters: parameters!("data: any, queue: any=None"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.plan",
@@ -355,7 +431,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "state.running",
-        parameters: &[],
+        parameters: parameters!("concurrent=False @flag"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::ForLimitedCallers],
     },
@@ -369,41 +445,51 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "state.show_highstate",
-        parameters: parameters!("saltenv=None @path, pillarenv=None @path, pillar: any=None"),
+        parameters: parameters!(
+            "~queue: any=None @number, saltenv=None @path, pillarenv=None @path, pillar: any=None"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_low_sls",
         parameters: parameters!(
-            "mods: any @path, saltenv=None @path, pillarenv=None @path, pillar: any=None"
+            "mods: any @path, test: any=None @flag, ~queue: any=None @number, saltenv=None @path, \
+             pillarenv=None @path, pillar: any=None"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_lowstate",
-        parameters: parameters!("saltenv=None @path, pillarenv=None @path, pillar: any=None"),
+        parameters: parameters!(
+            "~queue: any=None @number, saltenv=None @path, pillarenv=None @path, pillar: any=None"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_sls",
         parameters: parameters!(
-            "mods: any @path, saltenv=None @path, pillarenv=None @path, pillar: any=None"
+            "mods: any @path, test: any=None @flag, ~queue: any=None @number, saltenv=None @path, \
+             pillarenv=None @path, pillar: any=None"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_states",
-        parameters: parameters!("saltenv=None @path, pillarenv=None @path, pillar: any=None"),
+        parameters: parameters!(
+            "~queue: any=None @number, saltenv=None @path, pillarenv=None @path, pillar: any=None"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.show_top",
-        parameters: parameters!("saltenv=None @path, pillarenv=None @path, pillar: any=None"),
+        parameters: parameters!(
+            "~queue: any=None @number, saltenv=None @path, pillarenv=None @path, pillar: any=None"
+        ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
@@ -420,10 +506,10 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.sls",
         parameters: parameters!(
             "mods: any @path, test: any=None @flag, exclude: any=None @data, queue=False @number, \
-             saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
-             concurrent=False @flag, mock=False @flag, terse=False @flag, \
-             sync_mods: any=None @word, timeout: any=None @word, time_limit: any=None @word, \
-             state_events: any=None @flag, strict=False @flag"
+             sync_mods: any=None @word, state_events: any=None @flag, saltenv=None @path, \
+             pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
+             concurrent=False @flag, mock=False @flag, terse=False @flag, timeout: any=None @word, \
+             time_limit: any=None @word, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -434,12 +520,21 @@ pub(super) const ROWS: &[Entry] = &[
         ],
     },
     Entry {
+        name: "state.sls_exists",
+        parameters: parameters!(
+            "mods: any @path, test: any=None @flag, ~queue: any=None @number, saltenv=None @path, \
+             pillarenv=None @path, pillar: any=None"
+        ),
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
+    },
+    Entry {
         name: "state.sls_id",
         parameters: parameters!(
-            "id_ @text, mods: any @path, test: any=None @flag, exclude: any=None @data, \
-             queue=False @number, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
-             failhard: any=None @flag, concurrent=False @flag, time_limit: any=None @word, \
-             state_events: any=None @flag, strict=False @flag"
+            "id_ @text, mods: any @path, test: any=None @flag, queue=False @number, \
+             state_events: any=None @flag, exclude: any=None @data, saltenv=None @path, \
+             pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
+             concurrent=False @flag, time_limit: any=None @word, strict=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -461,7 +556,7 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.template_str",
         parameters: parameters!(
-            "tem, test: any=None, queue=False, saltenv=None, pillarenv=None, pillar: any=None, \
+            "tem, queue=False, test: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
              time_limit: any=None"
         ),
         runner: Runner::Engine,
@@ -487,7 +582,7 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.top",
         parameters: parameters!(
-            "topfn @path, test: any=None @flag, exclude: any=None @data, queue=False @number, \
+            "topfn @path, test: any=None @flag, queue=False @number, exclude: any=None @data, \
              saltenv=None @path, pillarenv=None @path, pillar: any=None, failhard: any=None @flag, \
              concurrent=False @flag, time_limit: any=None @word, strict=False @flag"
         ),

@@ -197,7 +197,7 @@ pub(super) const ROWS: &[Entry] = &[
              bufsize=1 @text, append_if_not_found=False @flag, prepend_if_not_found=False @flag, \
              not_found_content=None @text, backup: any='.bak' @text, dry_run=False @flag, \
              search_only=False @flag, show_changes=True @flag, ignore_if_missing=False @flag, \
-             backslash_literal=False @flag, encoding=None @word"
+             ~preserve_inode=True @flag, backslash_literal=False @flag, encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -308,10 +308,10 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "file.find",
         parameters: parameters!(
-            "path @text, name=None @text, iname=None @text, regex=None @text, iregex=None @text, \
-             type=None @word, owner=None @word, group=None @word, size=None @text, \
-             mtime=None @text, grep=None @text, mindepth=0 @number, maxdepth=None @number, \
-             print='path' @word"
+            "path @text, *args, name=None @text, iname=None @text, regex=None @text, \
+             iregex=None @text, type=None @word, owner=None @word, group=None @word, \
+             size=None @text, mtime=None @text, grep=None @text, mindepth=0 @number, \
+             maxdepth=None @number, print='path' @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],

@@ -194,7 +194,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "git.merge",
         parameters: parameters!(
             "cwd @path, rev=None @path, opts='' @text stock:none, git_opts='', user=None @word, \
-             password=None @text, ignore_retcode=False @flag, output_encoding=None @word"
+             password=None @text, identity: any=None, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -272,8 +273,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "git.remotes",
         parameters: parameters!(
-            "cwd @path, user=None @word, password=None @text, ignore_retcode=False @flag, \
-             output_encoding=None @word"
+            "cwd @path, user=None @word, password=None @text, redact_auth=True, \
+             ignore_retcode=False @flag, output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -282,7 +283,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "git.reset",
         parameters: parameters!(
             "cwd @path, opts='' @text stock:none, git_opts='', user=None @word, \
-             password=None @text, ignore_retcode=False @flag, output_encoding=None @word"
+             password=None @text, identity: any=None, ignore_retcode=False @flag, \
+             output_encoding=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -366,7 +368,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "git.version",
-        parameters: &[],
+        parameters: parameters!("versioninfo=False @flag"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly, Flag::ForLimitedCallers],
     },

@@ -32,7 +32,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "mine.update",
-        parameters: parameters!("clear=False @flag"),
+        parameters: parameters!("clear=False @flag, !mine_functions: any=None"),
         runner: Runner::Agent,
         flags: &[],
     },

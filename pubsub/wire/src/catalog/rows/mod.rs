@@ -5,6 +5,9 @@
 //! reach files or secrets that are not the function's subject. `cmd.*` is the one module whose
 //! subject is to run commands.
 //!
+//! A row lists all named parameters of Salt's function first, in Salt's order. Those that the
+//! built-in function does not obey are marked (see [`parameters!`](crate::parameters)).
+//!
 //! A function that administers a host (packages, services, accounts, cron, the kernel, processes)
 //! must not take `**kwargs`. Its code also serves states, and would accept options there that a
 //! grant was not meant to allow, such as the environment of the package manager.

@@ -28,7 +28,9 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "pkg.hold",
-        parameters: parameters!("name=None @word, pkgs: any=None @word"),
+        parameters: parameters!(
+            "name=None @word, pkgs: any=None @word, !sources: any=None, ~normalize=True, !root=None"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
@@ -42,7 +44,7 @@ pub(super) const ROWS: &[Entry] = &[
              force_conf_new=False @flag, update_holds=False @flag, cache_valid_time=0 @number, \
              enablerepo=None @word, disablerepo=None @word, disableexcludes=None @word, \
              sysupgrade: any=None @flag, saltenv='base' @path, no_recommends=False @flag, \
-             ignore_repo_failure=False @flag, lock_timeout=120 @number"
+             ignore_repo_failure=False @flag, lock_timeout=120 @number, !root=None"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -57,7 +59,10 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "pkg.list_pkgs",
-        parameters: parameters!("versions_as_list=False @flag, removed=False @flag"),
+        parameters: parameters!(
+            "versions_as_list=False @flag, removed=False @flag, !purge_desired=False, !root=None, \
+             !includes: any=None, ~use_context=True @flag"
+        ),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -71,7 +76,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "pkg.list_upgrades",
         parameters: parameters!(
             "refresh=True @flag, dist_upgrade=True @flag, fromrepo=None @word, \
-             cache_valid_time=0 @number"
+             cache_valid_time=0 @number, !root=None"
         ),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
@@ -84,27 +89,34 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "pkg.purge",
-        parameters: parameters!("name=None @word, pkgs: any=None @word, lock_timeout=120 @number"),
+        parameters: parameters!(
+            "name=None @word, pkgs: any=None @word, lock_timeout=120 @number, !root=None"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.refresh_db",
         parameters: parameters!(
-            "cache_valid_time=0 @number, failhard=False @flag, lock_timeout=120 @number"
+            "cache_valid_time=0 @number, failhard=False @flag, lock_timeout=120 @number, \
+             !force: any=None, !root=None, !gpgautoimport=False"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.remove",
-        parameters: parameters!("name=None @word, pkgs: any=None @word, lock_timeout=120 @number"),
+        parameters: parameters!(
+            "name=None @word, pkgs: any=None @word, lock_timeout=120 @number, !root=None"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "pkg.unhold",
-        parameters: parameters!("name=None @word, pkgs: any=None @word"),
+        parameters: parameters!(
+            "name=None @word, pkgs: any=None @word, !sources: any=None, !root=None"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
@@ -114,7 +126,10 @@ pub(super) const ROWS: &[Entry] = &[
             "refresh=True @flag, dist_upgrade=False @flag, fromrepo=None @word, \
              cache_valid_time=0 @number, download_only=False @flag, force_conf_new=False @flag, \
              allow_downgrades=False @flag, security=False @flag, exclude=None @word, \
-             novendorchange=False @flag, no_recommends=False @flag, lock_timeout=120 @number"
+             novendorchange=False @flag, no_recommends=False @flag, lock_timeout=120 @number, \
+             skip_verify=False, downloadonly=False @flag, !name=None, !pkgs: any=None, \
+             ~normalize=True, !minimal=False, !obsoletes=True, !diff_attr: any=None, \
+             !dryrun=False, !root=None"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -139,7 +154,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "pkg.list_repos",
-        parameters: &[],
+        parameters: parameters!("!basedir=None, !root=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
@@ -153,7 +168,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "pkg.list_downloaded",
-        parameters: &[],
+        parameters: parameters!("!root=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },

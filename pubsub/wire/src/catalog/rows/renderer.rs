@@ -339,7 +339,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "pillar.data",
         parameters: parameters!(
             "*keys @text, saltenv=None @path, pillarenv=None @path, pillar: any=None, \
-             unmask=False @flag"
+             !pillar_enc=None, unmask=False @flag"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],

@@ -12,13 +12,15 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "service.disable",
-        parameters: parameters!("name @word, no_block=False @flag, runlevels: any=None @word"),
+        parameters: parameters!(
+            "name @word, no_block=False @flag, !root=None, runlevels: any=None @word"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "service.disabled",
-        parameters: parameters!("name @word"),
+        parameters: parameters!("name @word, !root=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -26,14 +28,14 @@ pub(super) const ROWS: &[Entry] = &[
         name: "service.enable",
         parameters: parameters!(
             "name @word, no_block=False @flag, unmask=False @flag, unmask_runtime=False @flag, \
-             runlevels: any=None @word"
+             !root=None, runlevels: any=None @word"
         ),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "service.enabled",
-        parameters: parameters!("name @word"),
+        parameters: parameters!("name @word, !root=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -47,19 +49,19 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "service.get_all",
-        parameters: &[],
+        parameters: parameters!("!root=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "service.get_disabled",
-        parameters: &[],
+        parameters: parameters!("!root=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
     Entry {
         name: "service.get_enabled",
-        parameters: &[],
+        parameters: parameters!("!root=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },
@@ -71,13 +73,13 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "service.mask",
-        parameters: parameters!("name @word, runtime=False @flag"),
+        parameters: parameters!("name @word, runtime=False @flag, !root=None"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "service.masked",
-        parameters: parameters!("name @word, runtime=False @flag"),
+        parameters: parameters!("name @word, runtime=False @flag, !root=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -105,7 +107,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "service.show",
-        parameters: parameters!("name @word"),
+        parameters: parameters!("name @word, !root=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -137,7 +139,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "service.unmask",
-        parameters: parameters!("name @word, runtime=False @flag"),
+        parameters: parameters!("name @word, runtime=False @flag, !root=None"),
         runner: Runner::Module,
         flags: &[],
     },

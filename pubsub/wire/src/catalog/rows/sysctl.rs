@@ -24,7 +24,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "sysctl.show",
-        parameters: &[],
+        parameters: parameters!("!config_file: any=False"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::ForLimitedCallers],
     },

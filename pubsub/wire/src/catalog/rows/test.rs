@@ -17,6 +17,12 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::Constant],
     },
     Entry {
+        name: "test.arg_type",
+        parameters: parameters!("*args: any @data, **kwargs @data"),
+        runner: Runner::Module,
+        flags: &[Flag::Constant],
+    },
+    Entry {
         name: "test.collatz",
         parameters: parameters!("start: any @number"),
         runner: Runner::Module,

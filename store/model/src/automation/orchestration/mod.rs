@@ -14,7 +14,7 @@ pub use record::{
 use crate::access::ReadScope;
 use crate::message::Message;
 use saltern_wire::event::Cause;
-use saltern_wire::id::TokenId;
+use saltern_wire::id::{MASTER_ID, TokenId};
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -121,9 +121,17 @@ pub struct OrchestrationSummary {
     /// The IDs of the running steps, at most eight.
     #[serde(default)]
     pub current_steps: Vec<String>,
+    /// The value of the setting `salt_master_id` at the start, unless it was the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub master_id: Option<String>,
 }
 
 impl OrchestrationSummary {
+    /// Returns the id under which the orchestration's result and events name the master.
+    pub fn master_id(&self) -> &str {
+        self.master_id.as_deref().unwrap_or(MASTER_ID)
+    }
+
     /// Returns whether a caller may see the orchestration and its result. `scope` holds the minions
     /// that the caller may read, and `token` is the caller's token.
     ///

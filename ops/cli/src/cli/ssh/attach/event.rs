@@ -28,7 +28,8 @@ pub(super) enum AttachState {
     /// The login works, but the host waits for a master, for the acceptance of its key, or for
     /// another attachment to end.
     Waiting,
-    /// The login or the agent has failed. Without `--once`, the command logs in again.
+    /// The login or the agent has failed. Without `--once`, the command logs in again, unless sudo
+    /// has refused the password.
     Failed,
     /// The host needs no attachment, because another agent runs there.
     Skipped,

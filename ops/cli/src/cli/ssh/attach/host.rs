@@ -133,7 +133,7 @@ struct Agent {
 }
 
 /// Attaches `host` until the command stops or the host needs no further login. Returns `false` if
-/// `--once` could not finish the host.
+/// `--once` could not finish the host, or if another login could lock the account.
 pub(super) async fn attach(host: &Host, context: &Context) -> bool {
     let mut attachment = Attachment::new(host, context);
 
@@ -175,6 +175,15 @@ impl<'a> Attachment<'a> {
                 }
                 Err(failure) => failure,
             };
+
+            if self.context.once.is_none() && could_lock_account(&failure, self.host) {
+                let message = format!(
+                    "{failure}, then restart this command; it has stopped logging in to this \
+                     host, because more attempts could lock the account"
+                );
+                self.show(AttachState::Failed, &message).await;
+                return false;
+            }
 
             self.show(AttachState::Failed, &failure.to_string()).await;
             if self.context.once.is_some() {
@@ -443,6 +452,14 @@ impl Ending {
             Self::Done => (AttachState::Done, "no job is open"),
         }
     }
+}
+
+/// Returns whether `failure` may mean that sudo has refused the password of `host`. A PAM module
+/// such as faillock counts each refusal, and the password stays the same while the command runs.
+fn could_lock_account(failure: &Failure, host: &Host) -> bool {
+    // With `passwd_tries=1`, sudo exits instead of asking a second time.
+    host.passwd.is_some()
+        && matches!(failure, Failure::Login(LoginError::SudoPassword | LoginError::Sudo(_)))
 }
 
 /// Returns the pause before the next login, after `failure` and `earlier` failures before it.

@@ -12,7 +12,7 @@ mod host;
 
 use super::HostArgs;
 use crate::cli::enrolment::parse_master;
-use crate::cli::{CliError, GlobalOptions};
+use crate::cli::{CliError, EXIT_CONFIG, GlobalOptions};
 use crate::output::Screen;
 use event::Output;
 use saltern_api_types::KeyView;
@@ -149,7 +149,14 @@ pub(super) async fn run(
     tokio::select! {
         (succeeded, printed) = futures::future::join(attach_all, print_all) => {
             printed?;
-            Ok(u8::from(!succeeded))
+            if arguments.once {
+                return Ok(u8::from(!succeeded));
+            }
+
+            // Without `--once`, the command gives up on a host only if sudo may have refused the
+            // password. `EXIT_CONFIG` keeps systemd from restarting the command, which would try
+            // that password again.
+            Ok(if succeeded || stop.is_cancelled() { 0 } else { EXIT_CONFIG })
         }
         // After a second signal, the command does not wait long for the masters.
         () = watch_signals => Ok(1),

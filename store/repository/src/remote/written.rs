@@ -10,8 +10,18 @@ use serde_json::json;
 use std::fmt;
 
 /// The options whose value is one name or path.
-const TEXT_OPTIONS: [&str; 9] =
-    ["all_saltenvs", "base", "env", "fallback", "mountpoint", "name", "ref", "root", "user"];
+const TEXT_OPTIONS: [&str; 10] = [
+    "all_saltenvs",
+    "base",
+    "env",
+    "fallback",
+    "mountpoint",
+    "name",
+    "password",
+    "ref",
+    "root",
+    "user",
+];
 
 /// The options whose value is a list of names.
 const LIST_OPTIONS: [&str; 2] = ["saltenv_blacklist", "saltenv_whitelist"];

@@ -3,8 +3,9 @@
 use super::written::{WrittenEntry, WrittenLocations};
 use saltern_wire::files::{Environment, TopFileRule, split_path};
 use saltern_wire::{Map, Value};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 
 /// The name that stands for the selected environment in `git_pillar`.
@@ -13,11 +14,54 @@ const ANY_ENVIRONMENT: &str = "__env__";
 /// Salt's options of a remote that are not supported, each with the remedy.
 const UNSUPPORTED_OPTIONS: [(&str, &str); 5] = [
     ("depth", "remove it, because only the newest commit is fetched"),
-    ("passphrase", "store the key without a passphrase, and name it in `privkey_secret`"),
-    ("pubkey", "remove it, because ssh derives the public key from `privkey_secret`"),
+    ("passphrase", "use a key without a passphrase"),
+    ("pubkey", "remove it, because ssh derives the public key from the private one"),
     ("refspecs", "remove it, because only branches and tags can be served"),
     ("update_interval", "set gitfs_update_interval or git_pillar_update_interval instead"),
 ];
+
+/// The git remotes in a program's configuration, before they are validated.
+#[derive(Debug, Clone, Default)]
+pub struct WrittenRemotes {
+    /// The entries of `gitfs_remotes`.
+    pub files: Vec<RemoteEntry>,
+    /// The global `gitfs_*` keys, which apply where an entry sets no option.
+    pub file_defaults: RemoteOptions,
+    /// The entries of `git_pillar`.
+    pub pillar: Vec<RemoteEntry>,
+    /// The global `git_pillar_*` keys, which apply where an entry sets no option.
+    pub pillar_defaults: RemoteOptions,
+    /// The branch of a pillar entry that is only a URL (`git_pillar_branch`).
+    pub pillar_branch: Option<String>,
+}
+
+/// The validated git remotes of a program.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remotes {
+    /// The remotes of state files.
+    pub files: Vec<Remote>,
+    /// The remotes of pillar files.
+    pub pillar: Vec<Remote>,
+}
+
+/// The place in which a program keeps the passwords and keys of its remotes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CredentialStore {
+    /// The cluster's secrets, which `password_secret` and `privkey_secret` name. Masters use them.
+    Secrets,
+    /// The configuration itself, with Salt's options `password` and `privkey`.
+    Configuration,
+}
+
+/// The error for a remote that cannot be used, with a message for the operator.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidRemote(String);
+
+/// A password in a configuration. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Password(pub String);
 
 /// An entry of `gitfs_remotes` or `git_pillar` in Salt's format: a string, optionally with a list
 /// of options.
@@ -30,7 +74,8 @@ pub struct RemoteEntry {
 }
 
 /// A validated git remote.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedRemote", into = "EncodedRemote")]
 pub struct Remote {
     /// The URL of the repository. It never contains a password.
     pub url: String,
@@ -40,13 +85,25 @@ pub struct Remote {
     pub top_file: Option<TopFileRule>,
 }
 
+/// The serialized form of a [`Remote`], for passing it to another process. It includes the internal
+/// options that an operator cannot configure.
+#[derive(Serialize, Deserialize)]
+struct EncodedRemote {
+    url: String,
+    options: RemoteOptions,
+    top_file: Option<TopFileRule>,
+    is_base_global: bool,
+    /// The environments with `is_reference_global`.
+    global_references: Vec<Environment>,
+}
+
 /// The value of `gitfs_saltenv`: the ref, root and mountpoint of some environments.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "WrittenLocations")]
 pub struct Locations(pub BTreeMap<Environment, Location>);
 
 /// The options of one git remote.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RemoteOptions {
     /// The name that is shown for the remote instead of its URL.
@@ -79,6 +136,8 @@ pub struct RemoteOptions {
     pub env: Option<String>,
     /// The user for HTTPS.
     pub user: Option<String>,
+    /// The password for HTTPS. Masters use `password_secret` instead.
+    pub password: Option<Password>,
     /// The name of the secret that holds the password for HTTPS.
     pub password_secret: Option<String>,
     /// Whether the password may be sent over plain HTTP.
@@ -87,6 +146,8 @@ pub struct RemoteOptions {
     pub ssl_verify: Option<bool>,
     /// A file with the CA certificates to trust instead of the system's.
     pub ca_file: Option<PathBuf>,
+    /// The file with the private key for SSH. Masters use `privkey_secret` instead.
+    pub privkey: Option<PathBuf>,
     /// The name of the secret that holds the private key for SSH.
     pub privkey_secret: Option<String>,
     /// The server's public keys, in the format of `ssh-keyscan`. They are trusted in addition to
@@ -102,7 +163,7 @@ pub struct RemoteOptions {
 }
 
 /// The location of one environment's files in a git remote.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Location {
     /// The branch or tag.
@@ -118,7 +179,7 @@ pub struct Location {
 }
 
 /// An item of `ref_types`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RefType {
     /// Branches (`refs/heads/`).
@@ -127,6 +188,54 @@ pub enum RefType {
     Tag,
     /// Commit ids. An option can name one, but none becomes an environment of its own.
     Sha,
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Password(..)")
+    }
+}
+
+impl From<Remote> for EncodedRemote {
+    fn from(Remote { url, options, top_file }: Remote) -> Self {
+        let global = options.saltenv.iter().filter(|(_, location)| location.is_reference_global);
+        let global_references = global.map(|(environment, _)| environment.clone()).collect();
+        Self { url, is_base_global: options.is_base_global, global_references, options, top_file }
+    }
+}
+
+impl From<EncodedRemote> for Remote {
+    fn from(encoded: EncodedRemote) -> Self {
+        let mut options = encoded.options;
+        options.is_base_global = encoded.is_base_global;
+        for (environment, location) in &mut options.saltenv {
+            location.is_reference_global = encoded.global_references.contains(environment);
+        }
+        Self { url: encoded.url, options, top_file: encoded.top_file }
+    }
+}
+
+impl WrittenRemotes {
+    /// Validates the remotes of a program that keeps credentials in `store`.
+    ///
+    /// Fails with the first entry whose URL or options are invalid.
+    pub fn resolve(self, store: CredentialStore) -> Result<Remotes, InvalidRemote> {
+        for entry in self.files.iter().chain(&self.pillar) {
+            entry.options.check_store(store).map_err(InvalidRemote)?;
+        }
+
+        let mut remotes = Remotes::default();
+        for entry in self.files {
+            remotes.files.push(entry.for_files(self.file_defaults.clone()).map_err(InvalidRemote)?);
+        }
+
+        let branch = self.pillar_branch.as_deref().filter(|branch| !branch.is_empty());
+        for entry in self.pillar {
+            let remote = entry.for_pillar(self.pillar_defaults.clone(), branch);
+            remotes.pillar.push(remote.map_err(InvalidRemote)?);
+        }
+        Ok(remotes)
+    }
 }
 
 impl TryFrom<WrittenLocations> for Locations {
@@ -155,16 +264,6 @@ impl TryFrom<WrittenEntry> for RemoteEntry {
             "invalid git remote; write a URL, or a URL followed by a colon and a list of options",
         )?;
         let options = merge_lists(options);
-        if let Some(key) =
-            ["password", "privkey"].into_iter().find(|key| options.get(key).is_some())
-        {
-            return Err(format!(
-                "a git remote cannot have `{key}` in the configuration file, because every master \
-                 needs it; store it with `saltern secret set NAME` and write `{key}_secret: \
-                 NAME`"
-            ));
-        }
-
         if let Some((key, remedy)) =
             UNSUPPORTED_OPTIONS.into_iter().find(|(key, _)| options.get(key).is_some())
         {
@@ -257,11 +356,40 @@ impl RemoteEntry {
 }
 
 impl RemoteOptions {
+    /// Fails if an option has no meaning in a program that keeps credentials in `store`.
+    fn check_store(&self, store: CredentialStore) -> Result<(), String> {
+        for (key, is_written, is_secret) in [
+            ("password", self.password.is_some(), self.password_secret.is_some()),
+            ("privkey", self.privkey.is_some(), self.privkey_secret.is_some()),
+        ] {
+            if store == CredentialStore::Secrets && is_written {
+                return Err(format!(
+                    "a git remote cannot have `{key}` in the configuration file, because every \
+                     master needs it; store it with `saltern secret set NAME` and write \
+                     `{key}_secret: NAME`"
+                ));
+            }
+            if store == CredentialStore::Configuration && is_secret {
+                return Err(format!(
+                    "a git remote can have `{key}_secret` only on a master; use `{key}`"
+                ));
+            }
+        }
+
+        if store == CredentialStore::Configuration && self.submodules == Some(true) {
+            return Err("only masters fetch submodules; list each as a remote with a \
+                        `mountpoint`, and remove the option `submodules`"
+                .into());
+        }
+        Ok(())
+    }
+
     /// Returns these options of the remote at `url`, with the values of `defaults` for those that
     /// are not set. As in Salt, an empty text turns an option off.
     fn or(mut self, mut defaults: Self, url: &str) -> Self {
         // Only HTTP has passwords, so a global one does not apply to other remotes.
         defaults.password_secret.take_if(|_| !url.starts_with("http"));
+        defaults.password.take_if(|_| !url.starts_with("http"));
 
         for (environment, global) in defaults.saltenv {
             let own = self.saltenv.entry(environment).or_default();
@@ -283,6 +411,8 @@ impl RemoteOptions {
             mountpoint: text(self.mountpoint, defaults.mountpoint),
             env: text(self.env, defaults.env),
             user: text(self.user, defaults.user),
+            password: self.password.or(defaults.password).filter(|text| !text.0.is_empty()),
+            privkey: self.privkey.or(defaults.privkey).filter(|path| !path.as_os_str().is_empty()),
             password_secret: text(self.password_secret, defaults.password_secret),
             privkey_secret: text(self.privkey_secret, defaults.privkey_secret),
             proxy: text(self.proxy, defaults.proxy),
@@ -332,7 +462,7 @@ impl Remote {
         {
             return Err(format!(
                 "the URL of the git remote at {host} contains credentials; remove them and use \
-                 the options `user` and `password_secret`"
+                 the options `user` and `password_secret`, or `password` on a minion"
             ));
         }
 
@@ -348,7 +478,8 @@ impl Remote {
         }
 
         let is_insecure_allowed = options.insecure_auth == Some(true);
-        if options.password_secret.is_some() && scheme != "https" && !is_insecure_allowed {
+        let has_password = options.password.is_some() || options.password_secret.is_some();
+        if has_password && scheme != "https" && !is_insecure_allowed {
             return Err(format!(
                 "the password for {url} would be sent unencrypted; use https://, or set \
                  `insecure_auth: true` to allow this"
@@ -366,18 +497,6 @@ impl Remote {
         }
 
         Ok(Self { url: url.into(), options, top_file })
-    }
-}
-
-/// Returns the `--upload-pack` option for the repository at `url`.
-///
-/// A repository on this machine belongs to a different user than the master. Git reads such a
-/// repository only if `safe.directory` allows it.
-pub fn upload_pack_option(url: &str) -> &'static str {
-    if url.starts_with('/') || url.starts_with("file://") {
-        "--upload-pack=git -c 'safe.directory=*' upload-pack"
-    } else {
-        "--upload-pack=git-upload-pack"
     }
 }
 
@@ -469,6 +588,40 @@ mod tests {
             "the branch __env__ cannot be combined with `env: dev` in git_pillar; name a branch, \
              or remove `env` and git_pillar_env"
         );
+    }
+
+    /// Returns a configuration with one entry of `gitfs_remotes`, which has `options`.
+    fn written(options: Value) -> WrittenRemotes {
+        let entry = serde_json::from_value(json!({"https://git.test/salt": options})).unwrap();
+        WrittenRemotes { files: vec![entry], ..WrittenRemotes::default() }
+    }
+
+    #[test]
+    fn only_masters_have_secrets_and_only_other_programs_have_passwords() {
+        let plain = written(json!([{"password": "hunter2"}]));
+        let secret = written(json!([{"privkey_secret": "git"}]));
+
+        let on_master = plain.clone().resolve(CredentialStore::Secrets).unwrap_err();
+        let on_minion = secret.resolve(CredentialStore::Configuration).unwrap_err();
+        let remotes = plain.resolve(CredentialStore::Configuration).unwrap();
+
+        assert!(on_master.0.contains("write `password_secret: NAME`"), "{on_master}");
+        assert!(on_minion.0.ends_with("only on a master; use `privkey`"), "{on_minion}");
+        assert!(!format!("{remotes:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn remotes_reach_another_process_unchanged() {
+        let mut written = written(json!([{"password": "hunter2"}, {"ref_types": ["tag"]}]));
+        let Locations(saltenv) = serde_json::from_value(json!([{"dev": [{"ref": "a"}]}])).unwrap();
+        written.file_defaults =
+            RemoteOptions { base: Some("trunk".into()), saltenv, ..RemoteOptions::default() };
+        let remotes = written.resolve(CredentialStore::Configuration).unwrap();
+
+        let received: Remotes = serde_json::from_value(json!(remotes)).unwrap();
+
+        assert!(received.files[0].options.is_base_global);
+        assert_eq!(received, remotes);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Maps the branches and tags of a git remote to Salt environments, following the remote's gitfs
 //! options.
 
-use crate::sources::{RefType, Remote};
+use super::{RefType, Remote};
 use fancy_regex::Regex;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::target::Glob;
@@ -239,7 +239,7 @@ impl RefMapping {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sources::{RemoteEntry, RemoteOptions};
+    use crate::remote::{RemoteEntry, RemoteOptions};
     use serde_json::{Value, json};
 
     const URL: &str = "https://git.test/salt";
