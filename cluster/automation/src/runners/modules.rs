@@ -60,8 +60,9 @@ pub(super) async fn list(
     Ok(response)
 }
 
-/// Returns the function's result for a tree with the files `paths`. It warns about the modules that
-/// Python runners do not load, and about those that they load in spite of a filter.
+/// Returns the result of a `saltutil.sync_*` runner for a tree with the files `paths`. The result
+/// warns about modules that the masters never load, and about modules that they still load although
+/// `extmod_whitelist` or `extmod_blacklist` excludes them.
 fn report(
     paths: &[&str],
     arguments: &Arguments,

@@ -17,8 +17,9 @@ const TOKEN_BYTES_MIN: usize = 20;
 type Credentials = Vec<(String, Value)>;
 
 impl Converter<'_> {
-    /// Converts `value`, the value of `fileserver_backend`, `gitfs_remotes` or `ext_pillar`.
-    /// Returns the new value of `key`, or `None` if nothing is left of it.
+    /// Converts Salt's `value` of `key`, which is `fileserver_backend`, `gitfs_remotes` or
+    /// `ext_pillar`. Returns the value for Saltern's configuration, or `None` if the key is left
+    /// out of that.
     ///
     /// For a master, adds the passwords and keys that must become secrets to `credentials`.
     pub fn convert_sources(

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// The maximum number of addresses in a target. Scanning that many silent ones takes minutes.
+/// The maximum number of addresses in a target. If none of them answers, a scan of that many
+/// already takes minutes.
 const ADDRESSES_MAX: usize = 65_536;
 
 /// The maximum number of connections that are attempted at a time, each by a thread.

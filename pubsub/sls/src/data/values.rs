@@ -111,7 +111,8 @@ pub(crate) enum Checkpoint {
     Map(Weak<Map>, usize),
     /// All values of this thread. This stands in for data that cannot be watched by itself.
     Everything(usize),
-    /// All variables `loop` of this thread. They change so often that `Everything` leaves them out.
+    /// The next iteration of any `for` loop in this thread, which changes that loop's variable
+    /// `loop`. `Everything` ignores iterations, because it would otherwise fire in every loop.
     Loops(usize),
 }
 
