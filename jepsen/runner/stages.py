@@ -214,7 +214,21 @@ STAGES = (
         setup="--all",
         commands=(
             Command(
-                "salt-suite", ("jepsen/salt/suite/run",), unavailable="it needs a throwaway machine"
+                "salt-suite",
+                ("jepsen/salt/suite/run", "--set", "modules"),
+                unavailable="it needs a throwaway machine",
+            ),
+        ),
+    ),
+    Stage(
+        "salt-installations",
+        "Salt's tests of whole installations",
+        setup="--all",
+        commands=(
+            Command(
+                "salt-installations",
+                ("jepsen/salt/suite/run", "--set", "installations"),
+                unavailable="it needs a throwaway machine",
             ),
         ),
     ),

@@ -46,7 +46,7 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-system", "pubsub/system", 2),
     ("saltern-model", "store/model", 2),
     ("saltern-api-types", "cluster/api-types", 3),
-    ("saltern-http", "cluster/http", 3),
+    ("saltern-http", "pubsub/http", 3),
     ("saltern-host", "minion/host", 3),
     ("saltern-pubsub", "pubsub", 3),
     ("saltern-sls", "pubsub/sls", 3),

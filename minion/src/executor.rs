@@ -20,13 +20,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saltern_states::{PendingReboot, RunLocation, StateSettings};
+use saltern_wire::args::PUBLICATION_PREFIX;
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::freeze::RunSource;
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ScheduledRun};
 use saltern_wire::live::{OutputPage, OutputRequest};
-use saltern_wire::peer::CALLER_KEYWORD;
+use saltern_wire::peer::{CALLER_KEYWORD, publication_keywords};
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::schedule::TimeZone;
 use saltern_wire::target::Target;
@@ -105,10 +106,16 @@ impl JobSpec {
     pub fn from_job(job: &Job, minion: &MinionId, output_bytes_max: usize) -> Self {
         // A function may rely on the caller's id, so only the signed job's `peer` can set it.
         let mut keywords = job.keywords.clone();
-        keywords.shift_remove(CALLER_KEYWORD);
-        if let Some(caller) = &job.peer {
-            keywords.insert(CALLER_KEYWORD.into(), caller.as_str().into());
-        }
+        keywords.retain(|name, _| !name.starts_with(PUBLICATION_PREFIX));
+
+        // Among the built-in functions, only these two get every `__pub_*` keyword. The others get
+        // only the caller's id.
+        let takes_all = || {
+            matches!(job.function.as_str(), "test.arg" | "test.kwarg")
+                || saltern_wire::catalog::find(&job.function).is_none()
+        };
+        let publication = publication_keywords(job).into_iter();
+        keywords.extend(publication.filter(|(name, _)| name == CALLER_KEYWORD || takes_all()));
 
         Self {
             jid: job.jid,

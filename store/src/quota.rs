@@ -146,7 +146,10 @@ impl Allowance {
             Command::Job(
                 JobCommand::Pause { .. } | JobCommand::End { .. } | JobCommand::GiveUp { .. },
             )
-            | Command::Automation(AutomationCommand::ControlRollout { .. })
+            | Command::Automation(
+                AutomationCommand::ControlRollout { .. }
+                | AutomationCommand::Run(RunnerAction { work: RunnerWork::Control(_), .. }),
+            )
             | Command::Freeze(_)
             | Command::Audit(_) => Self::Margin,
 

@@ -15,7 +15,7 @@ use saltern_wire::plan::{
     APPLIED_BY_KEY, ChangeCause, FAULTY_KEY, LEFTOVERS_KEY, RUN_WARNINGS_KEY,
 };
 use saltern_wire::stale::{STALE_KEY, Staleness};
-use saltern_wire::state_run::{HIGHSTATE_DISABLED, StateRunVerdict, StateStatus};
+use saltern_wire::state_run::{HIGHSTATE_DISABLED, StateRunVerdict, StateStatus, tagged_entries};
 use saltern_wire::stock::STOCK_KEY;
 use saltern_wire::{JobId, LEFT_OUT, MinionId, Value};
 use serde_json::json;
@@ -57,8 +57,11 @@ pub struct ChangesBuilder {
 /// Parses the state results in a return's `value`, in the order in which they ran. Returns `None`
 /// if the value is not a map of state results, or has too many.
 pub fn parse_state_results(value: &Value) -> Option<Vec<StateSummary>> {
-    let mut entries: Vec<_> =
-        value.as_object().filter(|states| states.len() <= STATES_MAX)?.iter().collect();
+    if value.as_object()?.len() > STATES_MAX {
+        return None;
+    }
+
+    let mut entries: Vec<_> = tagged_entries(value)?.collect();
     entries.sort_by_key(|(_, entry)| entry["__run_num__"].as_u64());
     entries.into_iter().map(|(tag, entry)| parse_state_result(tag, entry)).collect()
 }
@@ -66,7 +69,7 @@ pub fn parse_state_results(value: &Value) -> Option<Vec<StateSummary>> {
 /// Returns the stale environments of a job's `revisions` that the state results `value` report as
 /// used. Only the names are taken from the return, so a minion cannot invent a problem.
 pub fn used_stale(revisions: &Revisions, value: &Value) -> Vec<Staleness> {
-    let mut entries = value.as_object().into_iter().flat_map(|states| states.values());
+    let mut entries = tagged_entries(value).into_iter().flatten().map(|(_, entry)| entry);
     let Some(reported) = entries.find_map(|entry| entry.get(STALE_KEY)) else { return Vec::new() };
     let reported: Vec<Staleness> = serde_json::from_value(reported.clone()).unwrap_or_default();
 

@@ -278,12 +278,13 @@ pub struct RunnerQuery {
     #[serde(default)]
     pub written: bool,
     /// Whether a function that only reads gets an id, events and a stored result, as the others do.
-    /// This needs the role operator. A function that returns pillar data or a private key is
-    /// refused.
+    /// This needs the role operator. A function that takes or returns pillar data or a private key
+    /// is refused.
     #[serde(default)]
     pub record: bool,
-    /// The id that the call gets, instead of a new one. It must be unused, and its time must be
-    /// within 24 hours of the cluster's. A function that only reads ignores it without `record`.
+    /// The id that the call gets, instead of a new one. It must be unused, and its time must be at
+    /// most 24 hours behind the cluster's and 5 minutes ahead. A function that only reads ignores
+    /// it without `record`.
     pub jid: Option<JobId>,
 }
 

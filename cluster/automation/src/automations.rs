@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::driver::{Supervisor, Waiting};
+use crate::runners::{Caller, GeneratedKey};
 use crate::senders::OpenInput;
 use crate::{explain, loops, retry, stalls, status, trial};
 use saltern_api_types::automation::{AutomationStatus, Explanation, Trial};
@@ -9,6 +10,7 @@ use saltern_api_types::stall::{RuleLoop, Stall, StallKind};
 use saltern_api_types::{ApiError, ApiErrorCode, ClusterWarning};
 use saltern_model::access::{Actor, ReadScope};
 use saltern_model::automation::reaction::ReactionRecord;
+use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_model::rollout::{RolloutPreview, RolloutRequest};
 use saltern_wire::event::Cursor;
@@ -170,12 +172,29 @@ impl Automations {
         mut call: saltern_wire::runner::RunnerCall,
         caller: &str,
         grant: &saltern_model::access::Grant,
-    ) -> Result<saltern_model::automation::runner::RunnerAction, ApiError> {
+    ) -> Result<RunnerAction, ApiError> {
         saltern_model::sealed_call::refuse_runner_masks(&mut call)?;
 
         let mut source = crate::runners::CallSource::new(caller.into(), grant);
         source.waiter = saltern_fileserver::EditsWaiter::Operator;
         self.context.runner_action(call, source).await
+    }
+
+    /// Generates the key of a `call` of `key.gen_accept`, and returns it with the action that
+    /// accepts its public half. Returns `None` if the minion has a key that must not be replaced.
+    ///
+    /// Fails if the arguments are wrong, if `caller` may not change the minion's key, or if the
+    /// cluster has no gateway.
+    pub async fn plan_new_key(
+        &self,
+        call: saltern_wire::runner::RunnerCall,
+        caller: &Caller,
+    ) -> Result<Option<(RunnerAction, GeneratedKey)>, ApiError> {
+        let generated = self.context.runners.generate_key_to_accept(&call, caller).await?;
+        Ok(generated.map(|(new, generated)| {
+            let work = RunnerWork::AcceptNewKey(Box::new(new));
+            (RunnerAction { jid: self.context.jobs.new_jid(), call, work }, generated)
+        }))
     }
 
     /// Runs `state.orchestrate_show_sls` on this master, for a caller with the permissions `grant`.

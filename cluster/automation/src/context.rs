@@ -13,9 +13,8 @@ use saltern_model::automation::Definition;
 use saltern_model::automation::runner::{RunnerAction, RunnerWork};
 use saltern_model::event::Event;
 use saltern_model::sealed_call::seal_runner_call;
-use saltern_render::orchestrations::{CompileRequest, Rendered};
+use saltern_render::orchestrations::{CompileRequest, Compiled, Rendered};
 use saltern_render::reactions::Reactions;
-use saltern_sls::compile::Low;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::fetch::Revisions;
@@ -23,6 +22,7 @@ use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::io::{Entropy, Io};
 use saltern_wire::reaction::RenderedFile;
 use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::catalog::Work;
 use saltern_wire::sensitive::{self, SensitiveError};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;
@@ -98,7 +98,12 @@ impl Context {
         let Some(map) = MapFileCall::parse(call)? else {
             let mut work = plan_call(self.tables(), call, source.pinned_key.as_ref())?;
             if let RunnerWork::ClearMine { minions, .. } = &mut work {
-                *minions = self.runners.minions_to_clear(call, &source).await?;
+                *minions = self.runners.minions_to_clear(&self.jobs, call, &source).await?;
+            }
+            if let RunnerWork::Keys { keys, .. } = &mut work
+                && Work::of(call) == Some(Work::DeleteDown)
+            {
+                *keys = self.runners.keys_of_down(call, &source).await?;
             }
 
             // A step of an orchestration keeps the revisions of that orchestration.
@@ -254,14 +259,15 @@ pub trait Renderer: Send + Sync + 'static {
         false
     }
 
-    /// Renders an orchestration to its ordered states. By default, no file exists.
+    /// Renders an orchestration to its ordered states. Stops early if a template needs the result
+    /// of a job that has not run yet. The default implementation has no files.
     ///
     /// Fails if rendering is not possible at the moment. A broken file is an error in the result.
     async fn compile_orchestration(
         &self,
         request: CompileRequest,
-    ) -> Result<Rendered<Low>, Blocked> {
-        Ok(request.compile_without_files())
+    ) -> Result<Rendered<Compiled>, Blocked> {
+        Ok(request.compile_without_files().map(Compiled::from))
     }
 
     /// Renders an orchestration to its declarations, or a map file to its data. By default, no file
@@ -316,7 +322,7 @@ impl Renderer for Reactions {
     async fn compile_orchestration(
         &self,
         request: CompileRequest,
-    ) -> Result<Rendered<Low>, Blocked> {
+    ) -> Result<Rendered<Compiled>, Blocked> {
         let compiled = Reactions::compile_orchestration(self, request).await;
         compiled.map_err(|error| Blocked(error.to_string()))
     }

@@ -305,6 +305,11 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "false", change = ClusterSetting)]
             auto_accept: bool,
 
+            /// Whether a minion may delete its own key with `saltutil.revoke_auth`. This is a
+            /// cluster setting.
+            #[key(Boolean, default = "true", change = ClusterSetting)]
+            allow_minion_key_revoke: bool,
+
             /// How long minions may still accept a job that was submitted without `--ttl`, in
             /// milliseconds. This is a cluster setting.
             #[key(Integer, default = "60000", change = ClusterSetting)]
@@ -901,6 +906,7 @@ impl MasterKeys {
     pub fn cluster_settings(&self) -> ConfiguredSettings {
         let keys = [
             ("auto_accept", json!(self.auto_accept)),
+            ("allow_minion_key_revoke", json!(self.allow_minion_key_revoke)),
             ("job_ttl_ms", json!(self.job_ttl_ms)),
             ("keep_jobs_seconds", json!(self.keep_jobs_seconds)),
             ("keepalive_interval_ms", json!(self.keepalive_interval_ms)),

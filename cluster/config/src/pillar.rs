@@ -1,8 +1,12 @@
 //! The pillar settings of a master. They come from `master.yaml`, under Salt's key names where Salt
 //! has an equivalent.
 
-use saltern_wire::{Map, Value};
-use serde::{Deserialize, Serialize};
+pub use saltern_wire::ext_pillar::{
+    ExtPillar, ExtPillarSource, Http, Vault, VaultPath, placeholder_names,
+};
+
+use saltern_wire::Map;
+use serde::Serialize;
 use std::path::PathBuf;
 
 /// The settings with which this master renders pillar.
@@ -117,18 +121,6 @@ impl PillarConfig {
     }
 }
 
-/// One entry of `ext_pillar`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Map")]
-pub struct ExtPillar {
-    /// The name of the source's module, such as `cmd_json`.
-    pub name: String,
-    /// The kind of source, with its arguments.
-    pub source: ExtPillarSource,
-    /// Whether the source's values are masked like secrets. `secret: false` turns this off.
-    pub is_secret: bool,
-}
-
 /// Returns the pillar keys that the Vault paths in `sources` refer to with `{pillar[key]}`. For a
 /// nested key, only the innermost name is returned.
 pub fn path_keys(sources: &[ExtPillar]) -> Vec<String> {
@@ -141,111 +133,4 @@ pub fn path_keys(sources: &[ExtPillar]) -> Vec<String> {
         }
     }
     keys
-}
-
-/// Returns the names of the placeholders in `pattern`, each of which is enclosed by `open` and
-/// `close`.
-pub fn placeholder_names(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
-    pattern.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
-}
-
-/// The kind of an `ext_pillar` source, with its arguments.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub enum ExtPillarSource {
-    /// A shell command that prints JSON or YAML.
-    Command(String),
-    /// A URL that returns JSON or YAML.
-    Http(Http),
-    /// A secret in Vault or OpenBao.
-    Vault(VaultPath),
-    /// A module of stock Salt that is not built in, with its arguments.
-    Module(Value),
-}
-
-/// The arguments of the sources `http_json` and `http_yaml`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Http {
-    /// The URL to fetch.
-    pub url: String,
-    /// Whether each `<name>` in the URL is replaced by the minion's grain of that name.
-    #[serde(default)]
-    pub with_grains: bool,
-    /// Additional request headers.
-    #[serde(default)]
-    pub header_dict: std::collections::BTreeMap<String, String>,
-    /// The user for HTTP authentication.
-    pub username: Option<String>,
-    /// The password for HTTP authentication.
-    pub password: Option<String>,
-}
-
-/// The arguments of the source `vault`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct VaultPath {
-    /// The path of the secret. It may contain placeholders in braces.
-    #[serde(alias = "conf")]
-    pub path: String,
-    /// The pillar key under which the secret appears. If `None`, its keys are at the top level.
-    pub nesting_key: Option<String>,
-}
-
-/// The connection settings for a Vault or OpenBao server.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Vault {
-    /// The base URL of the server.
-    pub url: String,
-    /// The name of the secret that holds the token.
-    pub token_secret: String,
-    /// The Vault namespace, if the server uses namespaces.
-    pub namespace: Option<String>,
-    /// A file with the server's CA certificate, if the system does not trust that CA.
-    pub verify: Option<String>,
-}
-
-impl TryFrom<Map> for ExtPillar {
-    type Error = String;
-
-    fn try_from(mut entry: Map) -> Result<Self, String> {
-        let is_secret = entry.shift_remove("secret").map_or(Some(true), |flag| flag.as_bool());
-        let is_secret = is_secret.ok_or("`secret` in `ext_pillar` must be true or false")?;
-
-        let mut keys = entry.into_iter();
-        let (Some((name, arguments)), None) = (keys.next(), keys.next()) else {
-            return Err(
-                "each entry of `ext_pillar` must have exactly one key besides `secret`, as in \
-                 `- cmd_json: COMMAND`"
-                    .into(),
-            );
-        };
-
-        let source = match (name.as_str(), arguments) {
-            ("cmd_yaml" | "cmd_json", line) => {
-                serde_json::from_value(line).map(ExtPillarSource::Command)
-            }
-            ("http_yaml" | "http_json", http) => {
-                serde_json::from_value(http).map(ExtPillarSource::Http)
-            }
-            ("vault", Value::String(path)) => {
-                Ok(ExtPillarSource::Vault(VaultPath { path, nesting_key: None }))
-            }
-            ("vault", path) => serde_json::from_value(path).map(ExtPillarSource::Vault),
-            ("git", _) => {
-                return Err(
-                    "`git` is not supported in `ext_pillar`; list these remotes under the key \
-                     `git_pillar` instead"
-                        .into(),
-                );
-            }
-            (_, arguments) => Ok(ExtPillarSource::Module(arguments)),
-        };
-        Ok(Self {
-            source: source
-                .map_err(|error| format!("invalid `ext_pillar` entry {name}: {error}"))?,
-            name,
-            is_secret,
-        })
-    }
 }

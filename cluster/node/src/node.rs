@@ -381,6 +381,7 @@ impl Node {
                 .with_pillar(pillar.clone())
                 .with_files(files.clone()),
         );
+        runners.attach_jobs(Arc::clone(&jobs));
         sessions.enable_startup_states(Arc::clone(&jobs));
         sessions.enable_peer_calls(Arc::clone(&jobs), runners.read_access("the calling minion"));
 

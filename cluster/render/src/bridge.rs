@@ -5,13 +5,12 @@
 //! with the master's privileges, so code from a pillar file runs only if `pillar_host_access` is
 //! set.
 
-use saltern_bridge::{Bridge, NoFiles, Peer, PeerCallError, Request};
+use saltern_bridge::{Bridge, HostPeer, Request};
 use saltern_config::pillar::BridgeConfig;
 use saltern_sls::data::{from_json, map_of, pairs};
-use saltern_sls::{Host, Minion, Tree};
+use saltern_sls::{Host, Minion};
 use saltern_system::lock::Mutex;
 use saltern_wire::Value;
-use saltern_wire::function::Invocation;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,10 +22,6 @@ pub(crate) struct BridgePool {
     clock: Arc<dyn Clock>,
     idle: Mutex<Vec<Bridge>>,
 }
-
-/// An adapter that passes Salt's function calls and log messages from Python to the current
-/// rendering.
-struct HostPeer<'a>(&'a dyn Host);
 
 impl BridgePool {
     pub(crate) fn new(config: BridgeConfig, clock: Arc<dyn Clock>) -> Self {
@@ -83,34 +78,7 @@ impl BridgePool {
         host: &dyn Host,
         minion: &Minion,
     ) -> Result<BTreeMap<String, Vec<String>>, String> {
-        let mut tops = BTreeMap::<String, Vec<String>>::new();
-        for (name, arguments) in &self.config.tops {
-            let response = self.request(host, minion, &Request::Top { name, arguments }).and_then(
-                |response| {
-                    serde_json::from_value::<Option<BTreeMap<String, Vec<String>>>>(response)
-                        .map_err(|error| error.to_string())
-                },
-            );
-            let top = response.map_err(|reason| format!("{name}: {reason}"))?.unwrap_or_default();
-            for (environment, sls) in top {
-                tops.entry(environment).or_default().extend(sls);
-            }
-        }
-
-        Ok(tops)
-    }
-}
-
-impl Peer for HostPeer<'_> {
-    fn tree(&self) -> &dyn Tree {
-        &NoFiles
-    }
-
-    fn log(&self, level: &str, message: &str) {
-        self.0.log(level, message);
-    }
-
-    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
-        self.0.call(call.clone()).map_err(|error| PeerCallError::Failed(error.to_string()))
+        saltern_bridge::tops(&self.config.tops, |request| self.request(host, minion, request))
+            .map_err(|error| error.to_string())
     }
 }

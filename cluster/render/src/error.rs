@@ -77,6 +77,8 @@ fn quotes_no_values(kind: ErrorKind) -> bool {
         | ErrorKind::NeedsBridge(Feature::Function | Feature::Renderer) => true,
         ErrorKind::NeedsBridge(Feature::Other)
         | ErrorKind::UnknownName
+        | ErrorKind::FunctionFailed
+        | ErrorKind::InvalidReference
         | ErrorKind::Offline
         | ErrorKind::Other => false,
     }

@@ -4,7 +4,7 @@
 //! ```text
 //!   tables: grains, labels, secrets ─┐                                       ┌─▶ pillar_serving
 //!   worker: compiled templates ──────┼─▶ pillar_rendering ─▶ pillar_cache ───┤
-//!   ext_pillar, vault, decrypt ──────┘                                       └─▶ pillar_queries
+//!   ext_pillar, decrypt ─────────────┘                                       └─▶ pillar_queries
 //! ```
 //!
 //! | subject | modules |
@@ -13,7 +13,7 @@
 //! | its readers | `pillar_serving`, `pillar_rollback`, `pillar_queries`, `pillar_targets` |
 //! | what it says against state runs | `pillar_restrictions` |
 //! | its limits | `pillar_permit`, `large_pillars` |
-//! | data from outside the tree | `ext_pillar`, `vault`, `decrypt`, `bridge`, `programs` |
+//! | data from outside the tree | `ext_pillar`, `decrypt`, `bridge`, `programs` |
 //! | automations | [`reactions`], [`orchestrations`] |
 //! | previews | [`preview`], `pillar_sandbox`, `placeholder` |
 //! | all renderings | `handle`, `master`, `worker`, `snapshot`, `runners`, `error` |
@@ -35,6 +35,7 @@ mod error;
 mod ext_pillar;
 mod handle;
 mod large_pillars;
+mod listed_pillars;
 mod master;
 mod master_options;
 pub mod orchestrations;
@@ -53,10 +54,10 @@ mod pillar_targets;
 mod placeholder;
 pub mod preview;
 mod programs;
+mod questions;
 pub mod reactions;
 mod runners;
 mod snapshot;
-mod vault;
 mod worker;
 
 pub use handle::Pillars;
@@ -64,6 +65,7 @@ pub use master::RENDER_THREAD;
 pub use pillar_rendering::has_reported_grains;
 pub use pillar_restrictions::PillarRestrictions;
 pub use pillar_rollback::has_retired_ciphertext;
+pub use pillar_targets::PillarSearch;
 pub use runners::ReadingRunners;
 pub use worker::run_worker_if_asked;
 

@@ -3,12 +3,14 @@
 use crate::bridge::BridgePool;
 use crate::decrypt::Decrypter;
 use crate::error::RenderError;
+use crate::listed_pillars::ListedPillars;
 use crate::pillar_cache::Cache;
 use crate::programs::Programs;
-use crate::runners::{self, ReadingRunners};
+use crate::runners::ReadingRunners;
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::Workers;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use lru::LruCache;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::pillar::{PillarConfig, WorkerConfig};
@@ -18,6 +20,7 @@ use saltern_fileserver::Files;
 use saltern_model::access::Grant;
 use saltern_model::secret::SecretRecord;
 use saltern_sls::BASE;
+use saltern_sls::master_calls::InnerCall;
 use saltern_store::Tables;
 use saltern_system::lock::{Mutex, MutexGuard, PrivateMutex};
 use saltern_system::token_bucket::Buckets;
@@ -26,6 +29,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::id::MASTER_ID;
 use saltern_wire::io::Io;
 use saltern_wire::pillar::{LABELS_GRAIN, Labels};
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{LogicalTime, Map, MinionId, Value};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -104,12 +108,16 @@ pub(crate) struct PillarMaster {
     /// The runners that templates may call, once the master has started them.
     pub runners: OnceLock<Arc<dyn ReadingRunners>>,
     pub cache: Mutex<Cache>,
+    pub listed_pillars: Mutex<ListedPillars>,
     /// The number of pillars rendered so far.
     pub renderings: AtomicU64,
     snapshots: Mutex<SnapshotCache>,
     reaction_snapshots: Mutex<SnapshotCache>,
     secrets: Mutex<DecryptedSecrets>,
 }
+
+/// The result of a runner that a template waits for.
+type RunnerFuture = BoxFuture<'static, Result<Value, ApiError>>;
 
 /// The recently used snapshots, by their tree and revisions.
 type SnapshotCache = LruCache<(TreeKind, Revisions), Arc<Snapshot>>;
@@ -157,6 +165,7 @@ impl PillarMaster {
                 PREVIEW_CALLERS_MAX,
             )),
             runners: OnceLock::new(),
+            listed_pillars: Mutex::default(),
             config,
             files,
             ring,
@@ -222,12 +231,26 @@ impl PillarMaster {
 
     /// Runs the reading runner or wheel function that a template's `call` asks for, under `grant`.
     pub(crate) fn read_runner(&self, call: Invocation, grant: Grant) -> Result<Value, ApiError> {
-        let invalid = |message: String| ApiError::new(ApiErrorCode::Invalid, message);
-        let call = runners::inner_call(call).map_err(invalid)?;
-        let client = call.client;
-        let function = call.function.clone();
+        self.wait_for_runner(call, |runners, call| runners.read(call, grant))
+    }
 
-        let read = self.runners.get().map(|runners| async move { runners.read(call, grant).await });
+    /// Runs the function that a pillar template's `call` asks for, like [`Self::read_runner`].
+    pub(crate) fn read_runner_for_pillar(&self, call: Invocation) -> Result<Value, ApiError> {
+        self.wait_for_runner(call, |runners, call| runners.read_for_pillar(call))
+    }
+
+    /// Passes the runner call in a template's `call` to `start`, and waits for its result.
+    fn wait_for_runner(
+        &self,
+        call: Invocation,
+        start: impl FnOnce(&dyn ReadingRunners, RunnerCall) -> RunnerFuture,
+    ) -> Result<Value, ApiError> {
+        let invalid = |message: String| ApiError::new(ApiErrorCode::Invalid, message);
+        let inner = InnerCall::of(call).map_err(|error| invalid(error.to_string()))?;
+        let call = inner.parsed().map_err(|error| invalid(error.to_string()))?;
+        let function = &inner.call.function;
+
+        let read = self.runners.get().map(|runners| async move { start(&**runners, call).await });
         let result = read.and_then(|read| {
             if self.is_single_threaded() {
                 return read.now_or_never();
@@ -241,7 +264,7 @@ impl PillarMaster {
                 "{function} did not answer the template in time; check `saltern status`"
             ))
         })??;
-        Ok(runners::wrap_result(client, &function, value))
+        Ok(inner.wrap(value))
     }
 
     /// Returns whether the pillar files at `revisions` are open and the secrets are decrypted, so

@@ -10,35 +10,45 @@
 //! the masters. For any other starter, a template that looks up one of its keys fails, because it
 //! would otherwise go on with a default.
 //!
-//! Compiling has no effect, so it may be repeated. An error in a file is a result, which the caller
-//! records. A problem of this master is [`Unavailable`], and the caller tries again.
+//! Compiling has no effect, so it may be repeated. It stops where a template needs the result of a
+//! job, and the caller compiles again when it has that result.
+//!
+//! An error in a file is a result, which the caller records. A problem of this master is
+//! [`Unavailable`], and the caller tries again.
 
 use crate::error::RenderError;
 use crate::handle::Pillars;
 use crate::master::PillarMaster;
 use crate::pillar_rendering::RenderRequest;
+use crate::questions::Questions;
 use crate::reactions::{ReactionHost, Reactions, Unavailable};
 use crate::worker::{
-    MasterAccess, MasterResponse, OrchestrationTask, Stage, TaskInputs, TaskOutput, WorkerRequest,
-    WorkerTask, has_secret, perform_without_master,
+    MasterAccess, MasterResponse, OrchestrationFailure, OrchestrationTask, Stage, TaskInputs,
+    TaskOutput, WorkerRequest, WorkerTask, has_secret, perform_without_master,
 };
 use saltern_model::access::{Grant, Role};
 use saltern_repository::passes::Pass;
 use saltern_sls::compile::Low;
 use saltern_sls::data::{from_json, pack, unpack, unpack_to_json};
+use saltern_sls::master_calls::InnerCall;
 use saltern_sls::pillar::with_overrides;
 use saltern_sls::secrets::Secrets;
+use saltern_system::lock::Mutex;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::function::Invocation;
 use saltern_wire::id::MASTER_ID;
 use saltern_wire::io::draw;
 use saltern_wire::pillar::Pillar;
+use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::catalog::{Callee, Work, classify, opens_job};
 use saltern_wire::{Decoder, Map, MinionId, Value, decode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use crate::questions::Answer;
 pub use saltern_sls::orchestration::Source;
 
 /// The inputs from which an orchestration is rendered.
@@ -64,6 +74,18 @@ pub struct CompileRequest {
     pub grant: Grant,
     /// Whether an operator has chosen the arguments. An event may have chosen those of a rule.
     pub by_operator: bool,
+    /// The results of the jobs that the templates have opened, in the order of their calls.
+    #[serde(default)]
+    pub answers: Vec<Answer>,
+}
+
+/// The result of compiling an orchestration without an error.
+#[derive(Debug)]
+pub enum Compiled {
+    /// The states, in the order in which they run.
+    States(Box<Low>),
+    /// A template makes this call, which opens a job and is not among the request's answers.
+    Question(RunnerCall),
 }
 
 /// A rendered orchestration, or the messages of its errors. A message begins with the file and
@@ -71,7 +93,24 @@ pub struct CompileRequest {
 pub type Rendered<T> = Result<T, Vec<String>>;
 
 /// The files and functions that the templates of one orchestration may use.
-struct OrchestrationHost(ReactionHost);
+struct OrchestrationHost {
+    files: ReactionHost,
+    /// The masters' pillar in its packed form, if the starter may see it.
+    pillar: Option<Value>,
+    /// The secrets in that pillar, and the values that templates have derived from them.
+    secrets: Secrets,
+    /// The calls that open jobs. It is `None` if the rendering starts no orchestration.
+    questions: Option<Mutex<Questions>>,
+}
+
+/// The result of one rendering, and the unanswered call at which it has stopped, if there is one.
+type Attempt<T> = (Rendered<T>, Option<RunnerCall>);
+
+impl From<Low> for Compiled {
+    fn from(low: Low) -> Self {
+        Self::States(Box::new(low))
+    }
+}
 
 impl CompileRequest {
     /// Creates a request for the environment `base`, without any further argument.
@@ -86,6 +125,7 @@ impl CompileRequest {
             test: false,
             grant,
             by_operator: false,
+            answers: Vec::new(),
         }
     }
 
@@ -168,15 +208,19 @@ impl CompileRequest {
 }
 
 impl Reactions {
-    /// Renders an orchestration, and returns its states in the order in which they run. The
+    /// Renders an orchestration, and returns its states or the job that a template needs first. The
     /// arguments of the states are not checked.
     ///
     /// Fails if this master cannot render it right now.
     pub async fn compile_orchestration(
         &self,
         request: CompileRequest,
-    ) -> Result<Rendered<Low>, Unavailable> {
-        settle(self.pillars.render_orchestration(request, Stage::Low).await)
+    ) -> Result<Rendered<Compiled>, Unavailable> {
+        let attempt = self.pillars.render_orchestration::<Low>(request, Stage::Low).await;
+        settle(attempt.map(|(rendered, question)| match question {
+            Some(call) => Ok(Compiled::Question(call)),
+            None => rendered.map(Compiled::from),
+        }))
     }
 
     /// Renders an orchestration, and returns its declarations as `state.show_sls` does. For a
@@ -187,7 +231,8 @@ impl Reactions {
         &self,
         request: CompileRequest,
     ) -> Result<Rendered<Value>, Unavailable> {
-        settle(self.pillars.render_orchestration(request, Stage::High).await)
+        let attempt = self.pillars.render_orchestration(request, Stage::High).await;
+        settle(attempt.map(|(rendered, _)| rendered))
     }
 }
 
@@ -197,7 +242,7 @@ impl Pillars {
         &self,
         request: CompileRequest,
         stage: Stage,
-    ) -> Result<Rendered<T>, RenderError> {
+    ) -> Result<Attempt<T>, RenderError> {
         for commit in request.revisions.files.values() {
             self.master.files.require(TreeKind::Files, *commit).await?;
         }
@@ -211,12 +256,13 @@ impl Pillars {
             Ok(encoded) => encoded,
             Err(later @ RenderError::Later(_)) => return Err(later),
             Err(error) => {
-                return Ok(Err(vec![format!(
+                let message = format!(
                     "the pillar of {MASTER_ID}, which orchestrations see, does not render: {}; \
                      if it needs a grain, give that id the grains of a minion with `saltern \
                      config set orchestration_minion ID`, or leave it out in the top file",
                     self.message_for_non_admin(&error, &id)
-                )]));
+                );
+                return Ok((Err(vec![message]), None));
             }
         };
 
@@ -263,8 +309,9 @@ fn perform<T: DeserializeOwned>(
     stage: Stage,
     grains: Map,
     pillar: Pillar,
-) -> Result<Rendered<T>, RenderError> {
+) -> Result<Attempt<T>, RenderError> {
     let config = &master.config;
+    let visible_pillar = request.sees_master_pillar().then(|| pillar.data.clone());
     let mut task = if request.sees_master_pillar() {
         let task = request.task(stage, &pillar.data);
         OrchestrationTask { hidden: secrets_in(pillar), ..task }
@@ -282,22 +329,39 @@ fn perform<T: DeserializeOwned>(
     }
 
     let files = &request.revisions.files;
-    let host = ReactionHost::of_state_tree(Arc::clone(master), request.grant.clone(), files)?;
-    let host = Arc::new(OrchestrationHost(host));
+    let is_start = matches!(stage, Stage::Low);
+    let host = Arc::new(OrchestrationHost {
+        files: ReactionHost::of_state_tree(Arc::clone(master), request.grant.clone(), files)?,
+        pillar: visible_pillar,
+        secrets: Secrets::default(),
+        questions: is_start.then(|| Mutex::new(Questions::new(request.answers.clone()))),
+    });
+    host.secrets.hide(task.hidden.clone());
     let output = master.workers.perform(WorkerTask::Orchestrate(Box::new(task)), host.clone());
-    host.0.require_intact()?;
+    host.files.require_intact()?;
 
     match output {
-        Ok(output) => Ok(parse(output)),
+        Ok(output) => {
+            // A template that has read a withheld pillar value may have built the wrong call, so
+            // its job is not opened.
+            let is_misled =
+                matches!(output.orchestration, Some(Err(OrchestrationFailure::WithheldPillar)));
+            let questions = host.questions.as_ref().filter(|_| !is_misled);
+            let question = questions.and_then(|questions| questions.lock().take_unanswered());
+            Ok((parse(output), question))
+        }
         Err(later @ RenderError::Later(_)) => Err(later),
-        Err(RenderError::Broken { place, .. }) => Ok(Err(vec![format!(
-            "{}the orchestration's templates exceed the limit of {} s or {} MiB; check their \
-             loops and the functions that they call, or raise pillar_timeout_seconds or \
-             pillar_memory_mib",
-            place.map(|place| place + ": ").unwrap_or_default(),
-            config.worker.timeout_seconds,
-            config.worker.memory_mib
-        )])),
+        Err(RenderError::Broken { place, .. }) => {
+            let message = format!(
+                "{}the orchestration's templates exceed the limit of {} s or {} MiB; check their \
+                 loops and the functions that they call, or raise pillar_timeout_seconds or \
+                 pillar_memory_mib",
+                place.map(|place| place + ": ").unwrap_or_default(),
+                config.worker.timeout_seconds,
+                config.worker.memory_mib
+            );
+            Ok((Err(vec![message]), None))
+        }
     }
 }
 
@@ -312,7 +376,8 @@ fn secrets_in(pillar: Pillar) -> Vec<String> {
 
 /// Decodes the orchestration that a worker has returned.
 fn parse<T: DeserializeOwned>(output: TaskOutput) -> Rendered<T> {
-    let text = output.orchestration.transpose()?.unwrap_or_default();
+    let text = output.orchestration.transpose().map_err(OrchestrationFailure::into_messages)?;
+    let text = text.unwrap_or_default();
     Decoder::RECORD.json(&text).map_err(|error| {
         vec![format!(
             "the orchestration cannot be stored ({error}); nest the arguments of its states less \
@@ -329,10 +394,51 @@ fn settle<T>(result: Result<Rendered<T>, RenderError>) -> Result<Rendered<T>, Un
     })
 }
 
+/// Returns whether `call` asks `pillar.show_pillar` for the masters' unmodified pillar.
+fn shows_master_pillar(call: &RunnerCall) -> bool {
+    let Ok(Callee::Builtin(runner, arguments)) = classify(call) else { return false };
+    runner.work == Work::ShowPillar
+        && arguments.iter().all(|(name, value)| name == "minion" && *value == "*")
+}
+
+impl OrchestrationHost {
+    /// Runs a template's `call` of an execution function.
+    fn call(&self, call: Invocation) -> Result<MasterResponse, String> {
+        let runner = (call.function == "saltutil.runner").then(|| InnerCall::of(call.clone()));
+        match runner.transpose().map_err(|error| error.to_string())? {
+            Some(runner) if opens_job(&runner.call.function) => {
+                let Some(questions) = &self.questions else {
+                    return Err(format!(
+                        "{} opens a job, which a template may do only when its orchestration \
+                         starts; use state.orchestrate with test=True",
+                        runner.call.function
+                    ));
+                };
+                let value = questions.lock().ask(&runner, &self.secrets)?;
+                Ok(MasterResponse::Value(runner.wrap(value)))
+            }
+            Some(runner) if shows_master_pillar(&runner.call) => {
+                let Some(packed) = &self.pillar else {
+                    return Err(OrchestrationFailure::WithheldPillar.into_messages().concat());
+                };
+                let mut data = unpack_to_json(packed.clone());
+                self.secrets.mask_json(&mut data);
+                Ok(MasterResponse::Value(runner.wrap(data)))
+            }
+            Some(_) | None => self.files.handle(WorkerRequest::Call(call)),
+        }
+    }
+}
+
 impl MasterAccess for OrchestrationHost {
     fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String> {
         match request {
-            WorkerRequest::Foreign { .. } => self.0.handle_as_pillar(request),
+            WorkerRequest::Foreign { .. } => self.files.handle_as_pillar(request),
+            WorkerRequest::Call(call) => self.call(call),
+            WorkerRequest::Hide(derived) => {
+                self.secrets.hide(derived);
+                Ok(MasterResponse::Value(Value::Null))
+            }
 
             // Otherwise an operator who may push states could have any pillar value decrypted.
             WorkerRequest::Gpg(_) | WorkerRequest::Sops(_) => {
@@ -345,12 +451,10 @@ impl MasterAccess for OrchestrationHost {
             | WorkerRequest::MasterOption(_)
             | WorkerRequest::RootHas { .. }
             | WorkerRequest::Has(_)
-            | WorkerRequest::Call(_)
             | WorkerRequest::Now
             | WorkerRequest::Random
             | WorkerRequest::Log { .. }
-            | WorkerRequest::Preview(_)
-            | WorkerRequest::Hide(_) => self.0.handle(request),
+            | WorkerRequest::Preview(_) => self.files.handle(request),
         }
     }
 }

@@ -16,7 +16,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use saltern_bridge::{Request, needs_daemons};
 use saltern_config::pillar::path_keys;
-use saltern_model::access::{Grant, ReadScope};
+use saltern_model::access::ReadScope;
 use saltern_repository::passes::Pass;
 use saltern_sls::data::{self, from_json, map_of, pack, unpack};
 use saltern_sls::master_calls::{self, is_runner_for_pillar};
@@ -297,7 +297,7 @@ impl RenderHost {
                 self.mine_get(&call, 1, &ReadScope::default())
             }
             _ if is_runner_for_pillar(&call) => {
-                let read = self.master.read_runner(call.clone(), Grant::viewer());
+                let read = self.master.read_runner_for_pillar(call.clone());
                 read.map_err(|error| error.message)
             }
 

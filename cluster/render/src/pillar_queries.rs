@@ -7,18 +7,17 @@
 use crate::error::RenderError;
 use crate::ext_pillar;
 use crate::handle::{ACTIVE_RENDERINGS_MAX, CHECKS_MAX, Pillars, RENDERINGS_MAX};
+use crate::listed_pillars::{Inputs, SharedInputs};
 use crate::pillar_rendering::{PillarBuilder, RenderRequest, Rendering, has_reported_grains};
-use crate::pillar_targets::PillarTarget;
+use crate::pillar_targets::{PillarSearch, PillarTarget};
 use crate::snapshot::Revisions;
 use futures::{StreamExt, stream};
 use roaring::RoaringBitmap;
 use saltern_api_types::pillar::{PillarReport, PillarView};
 use saltern_api_types::{ApiError, ApiErrorCode};
-use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_fileserver::EditsWaiter;
-use saltern_model::access::ReadScope;
 use saltern_sls::data::{lookup_path, to_json, unpack, unpack_to_json};
 use saltern_sls::{BASE, Tree};
 use saltern_wire::files::{Environment, ObjectId};
@@ -43,11 +42,9 @@ const SETTINGS_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const ERRORS_MAX: usize = 20;
 
 impl Pillars {
-    /// Returns the ordinals (dense numeric ids) of the minions in `scope` that match a target with
+    /// Returns the ordinals (dense numeric ids) of the minions in `search` that match a target with
     /// pillar terms. A minion that has never reported its grains has no pillar, so no pillar term
     /// matches it.
-    ///
-    /// Expensive matching runs on `workers` and counts against the share of `caller`.
     ///
     /// Fails if the result depends on a secret or on a pillar that does not render. Guessing would
     /// be unsafe: `not I@role:db` must not match a database whose pillar is broken. Also fails if
@@ -56,17 +53,23 @@ impl Pillars {
         &self,
         matcher: Matcher,
         budget: Budget,
-        scope: &ReadScope,
-        workers: &FairWorkers,
-        caller: &str,
+        search: &PillarSearch<'_>,
     ) -> Result<RoaringBitmap, ApiError> {
-        let target = &PillarTarget::new(matcher, budget, workers, caller);
+        let target = &PillarTarget::new(matcher, budget, search);
         let revisions = &self.current_revisions().await.map_err(to_admin_error)?;
-        let mut candidates = self.master.tables().accepted();
-        candidates.retain(|(_, minion)| scope.contains(minion));
+        let tables = self.master.tables();
+        let listed = search.keys.map(|keys| SharedInputs::new(tables, keys, revisions));
+        let listed = listed.transpose().map_err(to_admin_error)?;
+        let listed = listed.as_ref();
+
+        let mut candidates = tables.accepted();
+        candidates.retain(|(ordinal, minion)| {
+            search.candidates.is_none_or(|only| only.contains(ordinal.0))
+                && search.scope.contains(minion)
+        });
 
         let decide = |(ordinal, minion)| async move {
-            (self.matches_target(&minion, target, revisions).await, ordinal)
+            (self.matches_target(&minion, target, revisions, listed).await, ordinal)
         };
         let mut results = stream::iter(candidates).map(decide).buffered(self.target_concurrency());
         let mut matched = RoaringBitmap::new();
@@ -281,43 +284,100 @@ impl Pillars {
     }
 
     /// Returns whether `minion` matches `target`. Renders its pillar only if its id and grains do
-    /// not decide the result.
+    /// not decide the result. With `listed`, the target sees only the keys that are named there.
     async fn matches_target(
         &self,
         minion: &MinionId,
         target: &PillarTarget<'_>,
         revisions: &Revisions,
+        listed: Option<&Arc<SharedInputs>>,
     ) -> Result<bool, ApiError> {
-        let to_api_error = |error: RenderError| {
-            let reason = self.message_for_non_admin(&error, minion);
+        let failure = |error: &RenderError, reason: &str| {
             error.to_api_error(format!(
                 "cannot match the target against the pillar of {minion}: {reason}; fix that, or \
-                 exclude the minion by using -C and adding 'and not {minion}'"
+                 exclude the minion with a compound target that ends in 'and not {minion}'"
             ))
         };
 
+        // The cause of a rendering error can quote the minion's pillar, so it is hidden from a
+        // caller who is limited to `pillar_target_keys`.
+        let to_api_error = |error: RenderError| {
+            let reason = if listed.is_some() {
+                format!("it does not render (see `saltern pillar show {minion}`)")
+            } else {
+                self.message_for_non_admin(&error, minion)
+            };
+            failure(&error, &reason)
+        };
+
+        // Decoding the grains costs far more than matching a cached pillar.
+        let grains = if target.reads_grains() {
+            self.master.tables().grains(minion).map_err(|error| to_api_error(error.into()))?
+        } else {
+            Map::new()
+        };
+        let grains = Arc::new(grains);
+
         // Try without the pillar first. `None` means that the result depends on the pillar.
-        let grains = Arc::new(
-            self.master.tables().grains(minion).map_err(|error| to_api_error(error.into()))?,
-        );
-        let is_match = target.matches(minion, &grains, Value::Null).await?;
-        if is_match.is_none() && has_reported_grains(&grains) {
-            // Match again with the pillar, in which secrets are masked. If the result is still
-            // open, the target compares a secret value, and may only test that its key exists.
-            let pillar = self
-                .with_rendering(RenderRequest::plain(minion, revisions), |rendering| {
-                    masked_pillar(&rendering)
-                })
-                .await;
-            let (pillar, _large_permit) = pillar.map_err(to_api_error)?;
-            let is_match = target.matches(minion, &grains, pillar).await?;
-            let reason = "the pillar value contains a secret, which can only be matched with \
-                          KEY:*; use that form in the target to test whether the key exists, or \
-                          give an external source without secrets `secret: false`";
-            return is_match.ok_or_else(|| to_api_error(RenderError::public_error(reason)));
+        if let Some(is_match) = target.matches(minion, &grains, Value::Null).await? {
+            return Ok(is_match);
         }
 
-        Ok(is_match == Some(true))
+        // Match again with the pillar, in which secrets are masked. If the result is still open,
+        // the target compares a secret value, and may only test that its key exists.
+        let pillar = match listed {
+            Some(shared) => self.listed_pillar(minion, revisions, shared).await,
+            None => self.pillar_for_target(minion, revisions, None).await,
+        };
+        let Some((pillar, _large_permit)) = pillar.map_err(to_api_error)? else { return Ok(false) };
+        let is_match = target.matches(minion, &grains, pillar).await?;
+        let reason = "the pillar value contains a secret, which can only be matched with KEY:*; \
+                      use that form in the target to test whether the key exists, or give an \
+                      external source without secrets `secret: false`";
+        is_match.ok_or_else(|| failure(&RenderError::public_error(reason), reason))
+    }
+
+    /// Returns the listed keys of the pillar of `minion` from their cache, or else like
+    /// [`Self::pillar_for_target`].
+    async fn listed_pillar(
+        &self,
+        minion: &MinionId,
+        revisions: &Revisions,
+        shared: &Arc<SharedInputs>,
+    ) -> Result<Option<(Value, Option<OwnedSemaphorePermit>)>, RenderError> {
+        let inputs = Inputs::new(self.master.tables(), shared, minion)?;
+        let now = self.master.io.clock.monotonic();
+        let cached = self.master.listed_pillars.lock().get(minion, &inputs, now);
+        if let Some(data) = cached {
+            return Ok(Some((data, None)));
+        }
+
+        let pillar = self.pillar_for_target(minion, revisions, Some(Arc::clone(shared))).await?;
+        if let Some((data, _)) = &pillar {
+            self.master.listed_pillars.lock().put(minion, inputs, data, now);
+        }
+        Ok(pillar)
+    }
+
+    /// Returns the pillar of `minion` like [`masked_pillar`], or `None` if it has never reported
+    /// its grains. With `listed`, the result has only the keys that are named there.
+    async fn pillar_for_target(
+        &self,
+        minion: &MinionId,
+        revisions: &Revisions,
+        listed: Option<Arc<SharedInputs>>,
+    ) -> Result<Option<(Value, Option<OwnedSemaphorePermit>)>, RenderError> {
+        if !has_reported_grains(&self.master.tables().grains(minion)?) {
+            return Ok(None);
+        }
+
+        let project = move |rendering: Rendering| {
+            let (whole, permit) = masked_pillar(&rendering)?;
+            let Some(shared) = &listed else { return Ok((whole, permit)) };
+            let part = whole.as_object().map(|whole| shared.keys.project(whole));
+            Ok((Value::Object(part.unwrap_or_default()), permit))
+        };
+        self.with_rendering(RenderRequest::plain(minion, revisions), project).await.map(Some)
     }
 
     /// Renders the pillars of as many accepted minions as fit into `CHECK_TIMEOUT`, and reports the

@@ -2,7 +2,6 @@
 //! Every function here may block.
 
 use crate::error::{RenderError, WARNINGS_MAX};
-use crate::ext_pillar;
 use crate::large_pillars::SMALL_WEIGHT_BYTES;
 use crate::master::PillarMaster;
 use crate::pillar_cache::{CacheEntry, EncodedPillar};
@@ -14,13 +13,13 @@ use crate::worker::{TaskOutput, WorkerTask};
 use saltern_api_types::pillar::PillarOrigin;
 use saltern_repository::passes::Pass;
 use saltern_sls::data::{Value, from_json, lookup_path, map_of, pack, to_json, unpack};
-use saltern_sls::pillar;
-use saltern_sls::secrets::{Secrets, scalar_texts};
+use saltern_sls::secrets::Secrets;
 use saltern_sls::top::UNLISTED_PILLARENV_IS_EMPTY;
+use saltern_sls::{ext_pillar, pillar};
 use saltern_system::lock::PrivateMutex;
 use saltern_wire::files::{Environment, TopFileRule};
-use saltern_wire::limits::{PILLAR_BYTES_MAX, SECRET_CHARS_MIN};
-use saltern_wire::pillar::{LABELS_GRAIN, Pillar, set_labels};
+use saltern_wire::limits::PILLAR_BYTES_MAX;
+use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarOrigins, set_labels};
 use saltern_wire::stale::Staleness;
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, Value as Json, encode};
@@ -37,10 +36,6 @@ const VOLATILE_CACHE_TTL: Duration = Duration::from_secs(600);
 /// on computing renderings while it waits for external sources. This limits how many such pillars
 /// are in memory at once.
 const LIGHT_BYTES_MAX: usize = 4 << 20;
-
-/// The maximum total size of the values of one external source that are masked, in bytes. The
-/// search for them needs a hundred times as much memory.
-const SECRET_SOURCE_BYTES_MAX: usize = 1 << 20;
 
 /// A request to render the pillar of one minion.
 #[derive(Clone)]
@@ -445,6 +440,11 @@ impl Rendering {
 
         let config = &self.host.master.config;
         let has_decrypted = self.host.reads.lock().has_decrypted;
+        let origins = PillarOrigins {
+            has_decrypted,
+            has_host_access: config.host_access,
+            has_external_sources: !config.external.is_empty(),
+        };
 
         // A warning does not name the minion, so that a plan shows it once for all of them.
         let for_minion = |warning: &RenderError| {
@@ -457,13 +457,14 @@ impl Rendering {
         };
         let pillar = Pillar {
             tops: self.tops(&data)?,
+            tops_refusal: None,
             environments,
             data,
             labels: labels.clone(),
             secrets: secrets.clone(),
             derived,
             warnings: warnings.iter().map(for_minion).collect(),
-            is_confidential: has_decrypted || config.host_access || !config.external.is_empty(),
+            is_confidential: origins.is_confidential(),
         };
 
         check_depth([&pillar.data])
@@ -666,19 +667,9 @@ impl<'a> PillarBuilder<'a> {
         current: &Value,
     ) -> Result<(), RenderError> {
         let host = &self.rendering.host;
-
-        // A source may repeat what it was given, which is no more secret than before.
-        let mut given = BTreeSet::from_iter(scalar_texts(&host.with_job_pillar(current)));
-        given.insert(host.inputs.minion.to_string());
-        let mut texts = scalar_texts(data);
-        texts.retain(|text| text.len() >= SECRET_CHARS_MIN && !given.contains(text));
-
-        if texts.iter().map(String::len).sum::<usize>() > SECRET_SOURCE_BYTES_MAX {
-            return Err(RenderError::public_error(format!(
-                "{location} has more than {SECRET_SOURCE_BYTES_MAX} bytes of values to mask; give \
-                 it `secret: false`, and move its secrets to another source"
-            )));
-        }
+        let given = host.with_job_pillar(current);
+        let texts = ext_pillar::texts_to_hide(data, &given, host.inputs.minion.as_str())
+            .map_err(|error| RenderError::public_error(format!("{location} {error}")))?;
 
         host.secrets.hide(texts);
         Ok(())
@@ -706,7 +697,7 @@ impl<'a> PillarBuilder<'a> {
             let current = unpack(&self.data);
             let unnarrowed = self.unnarrowed.as_ref().map(unpack);
             let data = ext_pillar::read(
-                host,
+                &**host,
                 source,
                 &host.with_job_pillar(unnarrowed.as_ref().unwrap_or(&current)),
             )

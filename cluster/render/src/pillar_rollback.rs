@@ -158,6 +158,7 @@ mod tests {
             secrets: Default::default(),
             derived: secrets.iter().map(ToString::to_string).collect(),
             tops: Default::default(),
+            tops_refusal: None,
             environments: Vec::new(),
             is_confidential: true,
             warnings: Vec::new(),

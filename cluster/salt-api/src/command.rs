@@ -15,7 +15,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::lowstate::{
     add_all, check_argument_count, take_arguments, take_count, take_target, text_of,
 };
-use saltern_wire::runner::catalog::Runner;
+use saltern_wire::runner::catalog::{Runner, Work};
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::value::from_word;
 use saltern_wire::{Map, Value, cast, catalog, returner};
@@ -174,8 +174,9 @@ fn take_client(options: &mut Map, enabled: &[SaltClient]) -> Result<SaltClient, 
         Ok(client) if enabled.contains(&client) => return Ok(client),
         Ok(_) => {
             return Err(Failure::invalid(format!(
-                "the client {name} is disabled; add it to `salt_api.clients` in the master's \
-                 configuration"
+                "Client disabled: '{}'. Add to 'netapi_enable_clients' master config option to \
+                 enable. In Saltern, that option is `salt_api.clients`",
+                name.as_str().unwrap_or_default()
             )));
         }
         Err(_) if name == "ssh" => "make the hosts minions with `saltern ssh attach`".into(),
@@ -281,7 +282,7 @@ fn runner(client: Client, call: Invocation, mut options: Map) -> Result<(Action,
     let mut call = RunnerCall { client, function, arguments: parsed.arguments, keywords };
 
     // A function that changes something gets the unknown options too, and refuses them by name.
-    if !Runner::find(&call.function).is_some_and(|runner| runner.work.only_reads()) {
+    if !Work::of(&call).is_some_and(Work::only_reads) {
         add_all(&mut call.keywords, std::mem::take(&mut unknown))?;
     }
     Ok((Action::Runner(call), unknown))

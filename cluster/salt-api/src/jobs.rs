@@ -81,8 +81,9 @@ fn entries(values: Map, mode: Mode) -> Vec<Value> {
 }
 
 fn full_return(jid: JobId, function: &str, view: ReturnView) -> Value {
-    let is_state_run =
-        catalog::is_in_state_module(function) && state_run::outline(&view.value).is_some();
+    let is_state_run = catalog::is_in_state_module(function)
+        && !state_run::is_untagged_result(&view.value)
+        && state_run::outline(&view.value).is_some();
     let mut value = json!({"ret": view.value, "retcode": view.retcode, "jid": jid});
     if is_state_run {
         value["out"] = "highstate".into();

@@ -124,12 +124,19 @@ pub(crate) fn permissions(grant: &Grant) -> Value {
 fn call_entry(call: &CallPattern) -> Value {
     let mut conditions = Map::new();
     if !call.args.is_empty() {
-        conditions.insert("args".into(), json!(call.args));
+        conditions.insert("args".into(), call.args.iter().map(|each| in_salt(each)).collect());
     }
     if !call.kwargs.is_empty() {
-        conditions.insert("kwargs".into(), json!(call.kwargs));
+        let kwargs = call.kwargs.iter().map(|(name, pattern)| (name.clone(), in_salt(pattern)));
+        conditions.insert("kwargs".into(), kwargs.collect());
     }
     Value::from_iter([(regex_of(&call.function), conditions)])
+}
+
+/// Returns the `pattern` of an argument in Salt's spelling. Salt requires an argument to be present
+/// with `.*`, whereas a grant does that with `(?s).+`.
+fn in_salt(pattern: &str) -> &str {
+    if pattern == "(?s).+" { ".*" } else { pattern }
 }
 
 fn regexes_of(globs: &[String]) -> BTreeSet<String> {

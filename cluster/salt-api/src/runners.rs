@@ -8,9 +8,10 @@ use saltern_api_types::endpoints::{CallRunner, Endpoint, ShowCaller};
 use saltern_api_types::query::RunnerQuery;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::salt_api::{SaltApiConfig, SaltClient};
+use saltern_model::access::Identity;
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_wire::decoder::counted_bytes;
-use saltern_wire::runner::catalog::{Read, Runner, Work};
+use saltern_wire::runner::catalog::{Read, Work};
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::{JobId, LogicalTime, RequestId, Value};
 use serde_json::json;
@@ -27,7 +28,7 @@ pub(crate) async fn run(
     config: &SaltApiConfig,
     warnings: &mut Vec<String>,
 ) -> Result<Value, Failure> {
-    let work = Runner::find(&call.function).map(|runner| runner.work);
+    let work = Work::of(call);
     let only_reads = work.is_some_and(|work| work.only_reads() || work == Work::ShowOrchestration);
     let is_async = matches!(mode.client, SaltClient::RunnerAsync | SaltClient::WheelAsync);
 
@@ -78,7 +79,7 @@ pub(crate) async fn run(
 
     // The call has been made, so a rate limit on this lookup must not hide its result.
     let caller = native.get(ShowCaller).await.ok().map(|answer| answer.value.name);
-    let user = caller.as_deref().map(without_provider);
+    let user = caller.as_deref().map(Identity::without_provider);
     let mut data =
         json!({"fun": call.name(), "jid": jid, "user": user, "return": value, "success": success});
     if call.client == Client::Wheel {
@@ -88,12 +89,6 @@ pub(crate) async fn run(
     data["fun_args"] = call.public_arguments().into();
     data["_stamp"] = now().salt_stamp().into();
     Ok(json!({"tag": format!("{tag}/ret"), "data": data}))
-}
-
-/// Returns the name under which Salt knows `caller`, such as `alice` for `pam:alice`. The name of
-/// an API token has no colon.
-fn without_provider(caller: &str) -> &str {
-    caller.split_once(':').map_or(caller, |(_, user)| user)
 }
 
 async fn send(

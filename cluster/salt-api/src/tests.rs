@@ -160,7 +160,7 @@ fn the_client_is_checked_before_the_credentials_and_those_before_the_options() {
 
     assert_eq!(failure(&SaltClient::ALL).status, StatusCode::UNAUTHORIZED);
     assert_eq!(failure(&[]).status, StatusCode::BAD_REQUEST);
-    assert!(failure(&[]).message.contains("is disabled; add it to `salt_api.clients`"));
+    assert!(failure(&[]).message.starts_with("Client disabled: 'local_async'. Add to"));
 }
 
 #[test]
@@ -205,6 +205,10 @@ fn permissions_are_shown_in_the_notation_of_salt() {
         (
             "{role: operator, calls: [{function: cmd.run, args: [uptime]}], targets: ['*']}",
             json!([{"*": [{"cmd.run": {"args": ["uptime"]}}]}]),
+        ),
+        (
+            "{role: operator, calls: [{function: a.b, args: ['(?s).+']}], targets: ['*']}",
+            json!([{"*": [{"a.b": {"args": [".*"]}}]}]),
         ),
         ("{role: operator, keys: ['*']}", json!(["@wheel"])),
         ("{role: operator, runners: ['*'], targets: ['*']}", json!(["@runner"])),

@@ -38,7 +38,7 @@ pub async fn attack(
     ]);
     let config = json!({
         "peer": {"rogue-0": [{"minion-1": functions}], "rogue": [".*"]},
-        "peer_run": {"rogue-0": ["manage.up|key.*|pillar.*"]},
+        "peer_run": {"rogue-0": ["manage.up|key.*|pillar.*", "wheel.*"]},
     });
     let mut client = real_cluster.cluster.client(0);
     client
@@ -57,7 +57,10 @@ pub async fn attack(
         let response = rogues.call_as(number, testbed.targets[0], vec![call]).await?.pop();
         let is_expected = match expected {
             Some(expected) => response == Some(Ok(CallResponse::Peer(expected))),
-            None => matches!(response, Some(Err(CallError::Invalid(_)))),
+            None => matches!(
+                response,
+                Some(Err(CallError::Invalid(_)) | Ok(CallResponse::Peer(PeerResponse::Denied(_))))
+            ),
         };
         results.push((is_expected, format!("{description}: {response:?}")));
     }
@@ -127,6 +130,10 @@ fn attempts() -> anyhow::Result<Vec<Attempt>> {
     // Runners that are not listed, that change something, or that show pillar.
     for line in ["jobs.list_jobs", "key.delete minion-2", "pillar.show_pillar minion-2"] {
         attempts.push((0, PeerRequest::Runner(parse(line)?), None));
+    }
+
+    for line in ["key.delete minion-2", "key.gen", "pillar_roots.list_roots"] {
+        attempts.push((0, PeerRequest::Wheel(parse(line)?), None));
     }
 
     attempts.push((0, PeerRequest::Returns { id: FORBIDDEN_CALL, after: None }, None));

@@ -379,7 +379,7 @@ impl PermissionAttack<'_> {
         let aimed = json!({
             "tgt": "*", "fun": "test.echo", "jid": self.jid.to_string(), "minion": VICTIM,
             "match": "*", "tag": "attack", "url": "http://127.0.0.1:1/", "include_accepted": true,
-            "path": "top.sls",
+            "path": "top.sls", "id_": VICTIM, "force": true, "data": "a: 1",
         });
 
         let mut revealing_calls = 0;

@@ -124,6 +124,7 @@ fn check_external_authentication(fixture: &Fixture) -> anyhow::Result<()> {
     let wrong = "--auth ldap --username operator1 --password wrong";
     let line = format!("salt {wrong} minion-1 test.ping");
     shell.check_output(&line, 77, &["Authentication error occurred.", "other users can read"])?;
+    shell.check_output(&format!("{line} --out=json"), 77, &["\"Authentication error"])?;
     shell.check_output(&format!("salt-key {wrong}"), 77, &["occurred for user operator1."])?;
 
     // The job still runs after the command has exited.

@@ -108,6 +108,8 @@ def test_a_batch_stops_at_a_failure():
 
 
 def test_runners_return_their_result_or_raise():
+    assert "manage.up" in runner().get_docs("manage")
+    assert list(runner().get_docs("manage.up")) == ["manage.up"]
     assert list(runner().cmd("cache.grains", ["tgt=*-2"])) == ["minion-2"]
     assert runner().cmd_sync({"fun": "event.send", "tag": "shop/open", "data": {"a": 1}}) is True
     with pytest.raises(exceptions.SaltRunnerError):

@@ -272,6 +272,8 @@ async fn an_asynchronous_read_stores_no_pillar_and_needs_the_role_operator() -> 
         "client=runner_async&fun=pillar.show_top",
         "client=runner_async&fun=state.orchestrate_show_sls&mods=a",
         "client=wheel_async&fun=pillar_roots.read&path=top.sls",
+        "client=wheel_async&fun=pillar_roots.write&path=top.sls&data=a",
+        "client=wheel_async&fun=key.gen_accept&id_=a",
     ] {
         setup.signed_in("/", &["-d", form])?.expect_status(400).context(form)?;
     }
@@ -279,6 +281,9 @@ async fn an_asynchronous_read_stores_no_pillar_and_needs_the_role_operator() -> 
     setup.token = setup.fixture.create_token("reader --role viewer")?;
     setup.signed_in("/", &["-d", "client=runner&fun=manage.up"])?.expect_status(200)?;
     setup.signed_in("/", &["-d", "client=runner_async&fun=manage.up"])?.expect_status(401)?;
+    for form in ["client=wheel&fun=key.gen", "client=runner&fun=manage.down&removekeys=True"] {
+        setup.signed_in("/", &["-d", form])?.expect_status(401).context(form)?;
+    }
     Ok(())
 }
 
@@ -340,7 +345,7 @@ async fn salt_api_gives_nothing_to_other_sites_or_to_callers_without_a_token() -
 
     // A disabled client and a missing route say what to do.
     let disabled = setup.signed_in("/minions", &["-d", "tgt=*&fun=test.ping"])?;
-    ensure!(disabled.expect_status(400)?.body.contains("add it to `salt_api.clients`"));
+    ensure!(disabled.expect_status(400)?.body.contains("that option is `salt_api.clients`"));
     ensure!(setup.signed_in("/ws", &[])?.expect_status(404)?.body.contains("GET /events"));
     ensure!(setup.signed_in("/keys", &["-d", "mid=a"])?.body.contains("generate their own keys"));
 

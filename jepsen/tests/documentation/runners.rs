@@ -3,7 +3,8 @@
 use crate::markdown::{begin_page, sentence, table};
 use crate::page;
 use saltern_wire::catalog::{Support, usage};
-use saltern_wire::runner::catalog::{Cloud, REFUSED, RUNNERS, Runner, Work};
+use saltern_wire::runner::Form;
+use saltern_wire::runner::catalog::{Cloud, DELETE_DOWN, REFUSED, RUNNERS, Runner, Work};
 
 const INTRODUCTION: &str = "\
 Runners and wheel functions run on the masters. `salt-run`, `saltern runner`, `POST /v1/runners`,
@@ -24,11 +25,12 @@ name is left to [Python](../how-to/runners.md#run-python-runners).
 /// Returns what a caller needs in order to call `runner`.
 fn requirement(runner: &Runner) -> &'static str {
     match runner.work {
-        Work::Read(_) | Work::GenerateKey | Work::Stream => "Read access",
+        Work::Read(_) | Work::Stream => "Read access",
         Work::ListFiles(_) | Work::ListModules => "Read access to the files",
-        Work::ReadPillarFiles(_) => "The permission to push pillar",
+        Work::ReadPillarFiles(_) | Work::WritePillar => "The permission to push pillar",
         Work::ShowPillar | Work::ShowPillars | Work::ShowTop => "The role admin",
-        Work::Keys(_) => "`keys`",
+        Work::Keys(_) | Work::DeleteDown | Work::GenerateKey | Work::AcceptNewKey => "`keys`",
+        Work::Control(_) => "`runners`, and the permission to pause the orchestration",
         Work::SendEvent => "`events`",
         Work::Cloud(Cloud::Profile) => "`create_machines`",
         Work::Cloud(Cloud::MapRun) => "`create_machines`, and `runners` for a `path`",
@@ -37,6 +39,7 @@ fn requirement(runner: &Runner) -> &'static str {
         Work::Cloud(Cloud::Query) => "The role operator",
         Work::ClearMine => "`runners`, and read access to the minions",
         Work::Http => "`urls`",
+        Work::Orchestrate(Form::Execute) => "`runners`, and the permission for the job",
         Work::UpdateFiles | Work::Sleep | Work::Orchestrate(_) | Work::ShowOrchestration => {
             "`runners`"
         }
@@ -67,8 +70,10 @@ fn description(runner: &Runner) -> String {
 #[test]
 fn the_runner_reference_is_up_to_date() {
     let mut text = begin_page("Runners", INTRODUCTION);
+    let mut all: Vec<Runner> = RUNNERS.iter().copied().chain([DELETE_DOWN]).collect();
+    all.sort_by_key(|runner| runner.name);
     for (heading, only_reads) in [("Functions that only read", true), ("Other functions", false)] {
-        let selected = RUNNERS.iter().filter(|runner| runner.work.only_reads() == only_reads);
+        let selected = all.iter().filter(|runner| runner.work.only_reads() == only_reads);
         let rows = selected.map(|runner| {
             let signature = format!("`{}`", usage(runner.name, runner.parameters));
             [signature, description(runner), requirement(runner).to_owned()]

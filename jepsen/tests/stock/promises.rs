@@ -113,7 +113,7 @@ fn check_limited_token(fleet: &StockFleet) -> anyhow::Result<()> {
         run_with("limited", "--function 'state.*' --function 'test.*' --function 'config.*'")?;
     let unlimited = run_with("unlimited", "--function '*'")?;
 
-    // `state.low` runs any command. In Salt, its exit code is unreliable.
+    // `state.low` runs any command. Salt's own exit code for it is always that of a failure.
     let low = r#"state.low "{__id__: a, state: cmd, fun: run, name: touch $LAB/mark}""#;
     for (call, code, reason) in [
         (low, 77, "state.low"),
@@ -123,7 +123,7 @@ fn check_limited_token(fleet: &StockFleet) -> anyhow::Result<()> {
         shell.check_output(&format!("{limited} {call}"), code, &[reason])?;
     }
     ensure!(!fleet.dir().join("mark").exists(), "a limited token has run a command");
-    shell.run(&format!("{unlimited} {low}; rm $LAB/mark"))?;
+    shell.run(&format!("{unlimited} {low} && rm $LAB/mark"))?;
 
     // Salt would take this text for a keyword.
     shell.check_output(&format!("{limited} test.echo runas=root"), 0, &["runas=root"])?;

@@ -26,7 +26,9 @@ pub async fn check(release: Release) -> anyhow::Result<()> {
         "printf {SECRET} | saltern secret set password --minion web \
          && mkdir -p $LAB/pillar && cd $LAB && echo 'base: {{web: [a]}}' > pillar/top.sls \
          && echo \"password: {{{{ secret('password') | json }}}}\" > pillar/a.sls \
+         && echo 'role: front' >> pillar/a.sls \
          && saltern files push pillar --pillar \
+         && saltern config set pillar_target_keys '[\"role\"]' \
          && echo '{{peer: {{web: [test.arg]}}, peer_run: {{web: [manage.up]}}}}' > peers.yaml \
          && saltern automation push peers.yaml --yes"
     ))?;
@@ -65,7 +67,20 @@ pub async fn check(release: Release) -> anyhow::Result<()> {
     }))?;
     minion.start()?;
     check_restart(&fleet).await?;
-    check_mine(&fleet).await
+    check_mine(&fleet).await?;
+    check_revocation(&fleet)
+}
+
+fn check_revocation(fleet: &StockFleet) -> anyhow::Result<()> {
+    let shell = &fleet.shell;
+    shell.run("saltern config set allow_minion_key_revoke false")?;
+    let revoke = "saltern run -t 120 web saltutil.revoke_auth";
+    shell.check_output(revoke, 1, &["allow_minion_key_revoke"])?;
+
+    // The key is gone before the minion can return.
+    shell.run("saltern config set allow_minion_key_revoke true")?;
+    shell.run("salt --async web saltutil.revoke_auth")?;
+    shell.retry("saltern audit -o table | grep key.delete | grep 'minion web'").map(drop)
 }
 
 /// Waits until the stock minion `id` is attached to `count` masters.
@@ -179,8 +194,11 @@ fn check_peer_calls(fleet: &StockFleet) -> anyhow::Result<()> {
         ],
     )?;
 
-    assert_eq!(values[0]["minion-1"], json!({"args": [1], "kwargs": {"a": "b"}}));
-    assert_eq!(values[0]["web"]["kwargs"]["__pub_id"], "web");
+    for callee in ["minion-1", "web"] {
+        let returned = &values[0][callee];
+        assert_eq!((&returned["args"], &returned["kwargs"]["a"]), (&json!([1]), &json!("b")));
+        assert_eq!(returned["kwargs"]["__pub_id"], "web");
+    }
     assert_eq!(values[1], json!(["minion-1", "web"]));
 
     // The first function is not allowed, and the argument of the second is a secret.
@@ -213,6 +231,24 @@ async fn check_restart(fleet: &StockFleet) -> anyhow::Result<()> {
         .await
 }
 
+/// Checks that `web` can target by whole values of the listed key `role`, and by no other key.
+fn check_pillar_targets(fleet: &StockFleet) -> anyhow::Result<()> {
+    let values = evaluate(
+        fleet,
+        &[
+            "salt.mine.get('role:front', 'open', 'pillar')",
+            "salt.mine.get('I@role:f*', 'open', 'compound')",
+            "salt.publish.publish('role:front', 'test.arg', tgt_type='pillar', timeout=100) | list",
+        ],
+    )?;
+    assert_eq!(values, json!([{"web": "hello"}, {}, ["web"]]));
+
+    // The template must fail, because an empty result would look like a correct one.
+    let unlisted = "salt.mine.get('password:guess', 'open', 'pillar')";
+    ensure!(evaluate(fleet, &[unlisted]).is_err(), "{unlisted} has succeeded");
+    Ok(())
+}
+
 /// Checks that all masters and minions see the values that `web` writes through one master.
 async fn check_mine(fleet: &StockFleet) -> anyhow::Result<()> {
     let wait_until_readable = async |expected: Value| {
@@ -242,6 +278,8 @@ async fn check_mine(fleet: &StockFleet) -> anyhow::Result<()> {
         let read = fleet.real.saltern(&[master], &["mine", "get", "-G", "rack:r12", "open"])?;
         check_command_output("saltern mine get", &read, 0, &["web", "hello"])?;
     }
+
+    check_pillar_targets(fleet)?;
 
     let values = evaluate(
         fleet,

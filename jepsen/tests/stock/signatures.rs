@@ -21,7 +21,7 @@ const ONLY_IN_SALTERN: &str = "
     modules/machine.inspect modules/state.apply_plan modules/state.check modules/state.deploy
     modules/state.dismiss_leftovers modules/state.dismiss_owed modules/state.list_owed
     modules/state.plan modules/state.shadow modules/statistics.sample modules/status.refusals
-    modules/test.fail states/system.reboot
+    modules/saltutil.ssh modules/test.fail states/system.reboot
 ";
 
 /// The functions whose signatures differ on purpose.

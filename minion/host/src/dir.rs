@@ -7,6 +7,7 @@
 //!   born         the incarnation, generated when the directory was created
 //!   directory    the newest verified master list, with the CA key that verified it
 //!   masterless   a digest of the state and pillar settings, if the agent runs without masters
+//!   revocation   the ordinal of a key whose deletion `saltutil.revoke_auth` has promised
 //!   routes       which master answered at which address, if that differs from the master list
 //!   facts        a digest of the grains last reported to the masters, and the ordinal used
 //!   mine         the counter of mine reports, and the names that were reported
@@ -414,6 +415,27 @@ impl MinionDataDir {
             }
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Returns whether `saltutil.revoke_auth` has requested the deletion of the key with `ordinal`,
+    /// and the deletion is still pending. Returns `false` if the marker file cannot be read.
+    pub fn owes_revocation(&self, ordinal: Ordinal) -> bool {
+        let stored = self.read(&self.root.join("revocation"), FILE_BYTES_MAX);
+        stored.ok().flatten() == Some(ordinal.to_string().into_bytes())
+    }
+
+    /// Records that the minion has to delete its key with `ordinal`. `None` removes the marker.
+    ///
+    /// Fails if the marker file cannot be written or removed.
+    pub fn mark_revocation(&self, ordinal: Option<Ordinal>) -> Result<(), DataDirError> {
+        let path = self.root.join("revocation");
+        if let Some(ordinal) = ordinal {
+            return self.write(&path, ordinal.to_string().as_bytes());
+        }
+        if !matches!(self.read(&path, FILE_BYTES_MAX), Ok(None)) {
+            self.disk.remove(&path).map_err(|source| DataDirError::Disk { path, source })?;
+        }
+        Ok(())
     }
 
     /// Removes the marker files of a job that is finished.

@@ -22,7 +22,7 @@ const COMMON_KEYS: &[Key] = &[
     Key::provider("driver"),
     Key::provider("target"),
     Key::profile("extends"),
-    Key::profile("provider"),
+    Key::map("provider"),
     Key::profile("minion_preinstalled"),
     Key::profile("userdata"),
     Key::profile("userdata_file"),
@@ -122,7 +122,7 @@ impl Layers {
             layers.add(&layer.place, &layer.keys, Scope::Profile)?;
         }
 
-        let place = format!("machine {} in the map", machine.name);
+        let place = place_of(machine);
         check_minion_options(&place, &machine.overrides)?;
         layers.add(&place, &machine.overrides, Scope::Map)?;
         Ok(layers)
@@ -212,6 +212,22 @@ fn is_ignored(name: &str) -> bool {
 /// Returns whether the key `script` has Salt's default, which only asks for a minion.
 fn is_salt_bootstrap(script: &Value) -> bool {
     matches!(script.as_str(), Some("bootstrap-salt" | "bootstrap-salt.sh"))
+}
+
+/// Returns the name of the provider of `machine`, whose profile is `profile`.
+///
+/// Fails if the profile or the map names a provider that cannot be used.
+pub(crate) fn provider_of<'a>(
+    config: &'a CloudConfig,
+    profile: &'a Definition,
+    machine: &MachineSpec,
+) -> Result<&'a str, ConfigError> {
+    config.provider_of_machine(profile, &machine.overrides, &place_of(machine))
+}
+
+/// Describes where the overrides of `machine` are defined, for an error message.
+fn place_of(machine: &MachineSpec) -> String {
+    format!("machine {} in the map", machine.name)
 }
 
 /// Fails if the `overrides` of a map change an option of the minion that only a profile may set.

@@ -20,6 +20,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 pub(super) const FUNCTIONS: &[Function] = &[
+    Function::reads("cp.cache_dest", cache_dest),
     Function::writes("cp.cache_dir", cache_directory),
     Function::writes("cp.cache_file", cache_file),
     Function::writes("cp.cache_files", cache_files),
@@ -31,14 +32,18 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::writes("cp.get_url", get_url),
     Function::reads("cp.hash_file", hash_file),
     Function::reads("cp.is_cached", is_cached),
+    Function::reads("cp.list_master_symlinks", list_master_symlinks),
     Function::reads("cp.list_minion", list_minion),
     Function::writes("cp.recv_chunked", recv_chunked),
 ];
 
 fn get_file(host: &HostMut, args: &Args) -> FunctionResult {
     let url = path_argument(host, args, "path")?;
-    let dest = destination(host, args)?;
+    let dest = args.non_empty("dest").map(|_| destination(host, args)).transpose()?;
     let Some(source_file) = find_source(host, args, &url)? else { return not_found("") };
+
+    // As in Salt, an empty `dest` stands for the cache.
+    let Some(dest) = dest else { return cache_file(host, &args.clone().with("path", url)) };
     host.check_parents(&dest)?;
 
     let is_dir = dest.ends_with('/') || host.is_dir(&dest);
@@ -68,8 +73,7 @@ fn get_template(host: &HostMut, args: &Args) -> FunctionResult {
         )?;
         dest
     } else {
-        let key = blake3::hash(format!("{} {url}", args.saltenv()).as_bytes());
-        let dest = PathBuf::from(format!("{}/rendered/{key}", cache_dir()));
+        let dest = cache::rendered_path(&url, &args)?;
         cache::store(host, &dest, &mut rendered.as_slice())?;
         dest
     };
@@ -102,13 +106,15 @@ fn get_url(host: &HostMut, args: &Args) -> FunctionResult {
 
 fn get_dir(host: &HostMut, args: &Args) -> FunctionResult {
     let url = path_argument(host, args, "path")?;
-    let (_, path) = parse_tree_url(&url, args)?;
-    copy_dir(
-        host,
-        args,
-        &url,
-        &Path::new(&destination(host, args)?).join(path.rsplit('/').next().unwrap_or(path)),
-    )
+    let (saltenv, path) = parse_tree_url(&url, args)?;
+    if host.tree().list(saltenv, path)?.is_none() {
+        return not_found(json!([]));
+    }
+
+    // As in Salt, the returned paths begin with `dest` and a slash, even if `dest` ends with one.
+    let name = path.rsplit('/').next().unwrap_or(path);
+    let dest = format!("{}/{name}", destination(host, args)?);
+    copy_dir(host, args, &url, Path::new(&dest))
 }
 
 fn cache_file(host: &HostMut, args: &Args) -> FunctionResult {
@@ -152,6 +158,18 @@ fn cache_master(host: &HostMut, args: &Args) -> FunctionResult {
     cache_directory(host, &args.clone().with("path", "salt://"))
 }
 
+/// Implements `cp.list_master_symlinks`, which maps each link of the tree to its target.
+fn list_master_symlinks(host: &Host, args: &Args) -> FunctionResult {
+    let prefix = args.text("prefix")?.unwrap_or_default();
+    let entries = host.tree().list(args.saltenv(), "")?.unwrap_or_default();
+    let links: Map = entries
+        .into_iter()
+        .filter(|entry| entry.path.starts_with(prefix.trim_matches('/')))
+        .filter_map(|entry| Some((entry.path, Value::from(entry.link?))))
+        .collect();
+    Ok(Value::from(links).into())
+}
+
 /// Implements `cp.list_minion`, which lists the cached files of an environment and of the host.
 fn list_minion(host: &Host, args: &Args) -> FunctionResult {
     let mut entries = host.walk(cache::environment_dir(args.saltenv())?, usize::MAX)?;
@@ -172,8 +190,18 @@ fn cache_directory(host: &HostMut, args: &Args) -> FunctionResult {
 }
 
 fn is_cached(host: &Host, args: &Args) -> FunctionResult {
-    let path = cache_path(&args.required_text("path")?, args)?;
-    Ok(host.metadata(&path)?.map_or(json!(""), |_| json!(path.to_string_lossy())).into())
+    let url = args.required_text("path")?;
+    for path in [cache_path(&url, args)?, cache::rendered_path(&url, args)?] {
+        if host.metadata(&path)?.is_some() {
+            return Ok(json!(path.to_string_lossy()).into());
+        }
+    }
+    Ok(json!("").into())
+}
+
+fn cache_dest(_: &Host, args: &Args) -> FunctionResult {
+    let path = cache_path(&args.required_text("url")?, args)?;
+    Ok(json!(path.to_string_lossy()).into())
 }
 
 fn hash_file(host: &Host, args: &Args) -> FunctionResult {
@@ -292,11 +320,7 @@ fn find_source(
     args: &Args,
     url: &str,
 ) -> Result<Option<ContentSource>, FunctionError> {
-    let exists = match Source::parse(url, args.saltenv())? {
-        Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
-        Source::Local(path) => host.metadata(path)?.is_some_and(|metadata| metadata.is_file()),
-        Source::Remote => true,
-    };
+    let exists = source::exists(host, args, url)?;
     let args = args.clone().with("skip_verify", args.non_empty("source_hash").is_none());
     exists.then(|| ContentSource::new(url.into(), args)).transpose()
 }

@@ -10,27 +10,27 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("disk.inodeusage", |host, args| {
         Ok(Value::Object(df(
             host,
-            &format!("i{}", flags(args)?),
+            &format!("i{}", flags(args, "disk.inodeusage")?),
             ["inodes", "used", "free", "use"],
         )?)
         .into())
     }),
     Function::reads("disk.percent", percent),
     Function::reads("disk.usage", |host, args| {
-        Ok(Value::Object(df(host, &flags(args)?, BLOCK_COLUMNS)?).into())
+        Ok(Value::Object(df(host, &flags(args, "disk.usage")?, BLOCK_COLUMNS)?).into())
     }),
 ];
 
 /// Salt's names for the four numeric columns of `df`.
 const BLOCK_COLUMNS: [&str; 4] = ["1K-blocks", "used", "available", "capacity"];
 
-/// Returns the `df` flags in the argument `args`, without hyphens. Fails on a flag that is not
-/// allowed.
-fn flags(args: &Args) -> Result<String, ArgumentError> {
+/// Returns the `df` flags in the argument `args` of `function`, without hyphens. Fails on a flag
+/// that is not allowed.
+fn flags(args: &Args, function: &str) -> Result<String, ArgumentError> {
     let flags = args.text("args")?.unwrap_or_default().replace('-', "");
     if !flags.chars().all(|flag| "ahHklP".contains(flag)) {
         return Err(ArgumentError(format!(
-            "invalid df flags {flags:?}; use only a, h, H, k, l and P"
+            "Invalid flag passed to {function}: {flags:?}; use only a, h, H, k, l and P"
         )));
     }
     Ok(flags)

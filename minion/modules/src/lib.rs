@@ -59,6 +59,7 @@ mod postgres;
 pub mod preflight;
 mod ps;
 mod saltutil;
+mod saltutil_ssh;
 mod schedule;
 mod service;
 mod slsutil;
@@ -70,6 +71,7 @@ mod supervisord;
 mod sys;
 mod sysctl;
 mod system;
+mod temp;
 mod test;
 mod timezone;
 pub mod unknown_arguments;
@@ -138,6 +140,7 @@ const FUNCTIONS: &[&[Function]] = &[
     pkg::repo::FUNCTIONS,
     ps::FUNCTIONS,
     saltutil::FUNCTIONS,
+    saltutil_ssh::FUNCTIONS,
     service::FUNCTIONS,
     ssh::FUNCTIONS,
     ssh_auth::FUNCTIONS,
@@ -146,6 +149,7 @@ const FUNCTIONS: &[&[Function]] = &[
     sys::FUNCTIONS,
     sysctl::FUNCTIONS,
     system::FUNCTIONS,
+    temp::FUNCTIONS,
     test::FUNCTIONS,
     timezone::FUNCTIONS,
     virt::FUNCTIONS,
@@ -331,11 +335,10 @@ pub fn unavailable(function: &str) -> Outcome {
             " To stop state runs on a host, including one in progress, use `saltern freeze`."
         }
         "state.event" => " To watch events, use `saltern event watch`.",
-        "state.orchestrate" | "saltutil.runner" | "saltutil.wheel" => {
+        "state.orchestrate" => {
             " Run it on the masters with `salt-run`, or send an event that a reactor rule answers."
         }
         "saltutil.cmd" | "saltutil.cmd_iter" => " To call other minions, use publish.publish.",
-        "saltutil.revoke_auth" => " To remove a minion's key, use `saltern key delete`.",
         "saltutil.update" => " To upgrade a minion, use agent.upgrade.",
         _ => "",
     };

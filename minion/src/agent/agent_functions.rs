@@ -25,7 +25,7 @@ use saltern_wire::job::Outcome;
 use saltern_wire::sealed_call::hidden_in_return;
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::target::Target;
-use saltern_wire::{JobId, Map, Value, function, mine, sensitive};
+use saltern_wire::{JobId, Map, Value, function, mine, peer, sensitive};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -154,6 +154,7 @@ async fn dispatch(
         "saltutil.find_job" => find_job(loop_handle, args).await,
         function::KILL_JOB | function::TERM_JOB => kill_job(loop_handle, call).await,
         "saltutil.signal_job" => signal_job(loop_handle, args).await,
+        peer::REVOKE_AUTH => super::revocation::revoke_auth(loop_handle).await,
         "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
         _ if crate::definitions::is_function(name) => {
             loop_handle.call_definition_function(name, args).await
@@ -187,12 +188,7 @@ async fn evaluate(
     context: &Context,
     entry: &MineFunction,
 ) -> Result<Value, FunctionError> {
-    let call = Invocation {
-        function: entry.function.clone(),
-        arguments: entry.arguments.clone(),
-        keywords: entry.keywords.clone(),
-    };
-
+    let call = entry.call();
     if let Some(reason) = policy::disabled_refusal(&loop_handle.states.salt, &call.function) {
         return Err(FunctionError::Failed(reason));
     }
@@ -207,28 +203,7 @@ async fn evaluate(
     }
 
     let outcome = loop_handle.executor.call(context.clone(), call.into_indirect()).await;
-
-    // Secrets in the value have been replaced by a mask. Other hosts would write that mask into
-    // their configuration.
-    if outcome.success && outcome.value.to_string().contains(saltern_wire::pillar::MASK) {
-        return Err(FunctionError::Failed(format!(
-            "cannot send the result of {} to the mine, because it contains a secret; share \
-             secrets with `saltern secret give` instead",
-            entry.function
-        )));
-    }
-
-    if outcome.success {
-        Ok(match &entry.readers {
-            Some(readers) => mine::restrict(outcome.value, readers),
-            None => outcome.value,
-        })
-    } else {
-        Err(FunctionError::Failed(format!(
-            "{} failed with retcode {}: {}",
-            entry.function, outcome.retcode, outcome.value
-        )))
-    }
+    entry.value_of(outcome).map_err(FunctionError::Failed)
 }
 
 /// Runs the mine `functions`. Returns the names and values of those that succeeded, and an
@@ -345,22 +320,13 @@ async fn mine_flush(loop_handle: &LoopHandle) -> FunctionResult {
 /// Implements `mine.get`: fetches the mine values of the targeted minions from a master. The values
 /// of several functions are grouped by function.
 async fn mine_get(loop_handle: &LoopHandle, context: &Context, args: &Args) -> FunctionResult {
-    let MineQuery { target, functions, is_grouped, excludes_own } = MineQuery::from_args(args)?;
-    let mut grouped = Map::new();
-    for function in functions {
-        let mut values = mine_values(loop_handle, target.clone(), function.clone()).await?;
-        if excludes_own {
-            values.shift_remove(context.id.as_str());
-        }
-
-        if !is_grouped {
-            return Ok(Value::Object(values).into());
-        }
-        if !values.is_empty() {
-            grouped.insert(function, values.into());
-        }
+    let query = MineQuery::from_args(args)?;
+    let mut found = Vec::new();
+    for function in &query.functions {
+        let values = mine_values(loop_handle, query.target.clone(), function.clone()).await?;
+        found.push((function.clone(), values));
     }
-    Ok(Value::Object(grouped).into())
+    Ok(query.result(&context.id, found).into())
 }
 
 /// Fetches the mine values of `function` for the minions that `target` matches, by minion id.

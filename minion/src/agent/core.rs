@@ -9,6 +9,7 @@ use super::calls::Calls;
 use super::grain_store::GrainStore;
 use super::loop_handle::{LoopHandle, LoopRequest};
 use super::outcomes::PendingCleanup;
+use super::revocation::Revocation;
 use super::scheduler::ScheduledRuns;
 use super::stall::StallDetector;
 use super::statistics::{FinishedSample, Sampling};
@@ -163,6 +164,8 @@ pub(super) struct AgentCore {
     pub(super) stall: StallDetector,
     /// The status of the minion's key, as last reported by a master.
     pub(super) key_status: Option<KeyStatus>,
+    /// The deletion of the minion's own key, while it waits for the returns of jobs.
+    pub(super) revocation: Option<Revocation>,
     /// The jobs and background operations that run as futures inside the agent's loop.
     pub(super) futures: FuturesUnordered<BoxFuture<'static, FinishedWork>>,
     pub(super) loop_handle: LoopHandle,
@@ -329,6 +332,7 @@ impl AgentCore {
             next_dir_check: now,
             stall: StallDetector::default(),
             key_status: None,
+            revocation: None,
             futures: FuturesUnordered::new(),
             sampling,
             definitions,
@@ -674,8 +678,10 @@ impl AgentCore {
                 handle.executor.call(context, call)
             }
         };
+        // Take the call from the spec, which adds the `__pub_*` keywords if a peer sent the job.
+        let job_spec = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
         let outcome =
-            agent_functions::run_opened(self.loop_handle.clone(), jid, job.invocation(), run);
+            agent_functions::run_opened(self.loop_handle.clone(), jid, job_spec.invocation(), run);
         let outcome =
             self.unless_in_blackout(job, outcome.boxed()).map(modules::with_reported_failure);
         self.futures.push(outcome.map(move |outcome| FinishedWork::Pure(jid, outcome)).boxed());
@@ -733,6 +739,7 @@ impl AgentCore {
 
         self.poll_schedules(now);
         self.poll_statistics(now);
+        self.poll_revocation(now);
 
         // Update the reported progress of state runs, and schedule the next update.
         if self.next_progress.is_some_and(|due| now >= due) {

@@ -45,7 +45,7 @@ impl AgentCore {
             let mut text = json!(warning);
             self.executor.mask(&mut text);
             let reason = text.as_str().unwrap_or_default();
-            tracing::warn!(reason, "an option of a schedule or beacon is ignored, as in Salt");
+            tracing::warn!(reason, "a part of the schedules or beacons is ignored, as in Salt");
         }
 
         let mut entries = Vec::new();
@@ -248,7 +248,7 @@ impl LoopHandle {
         let config = args.get("beacon_data").cloned().unwrap_or_default();
         match self.beacons.validate(&name, &config).await {
             Ok(()) => self.call_store(function, args).await,
-            Err(reason) => definitions::invalid_beacon_reply(&name, &reason),
+            Err(reason) => definitions::invalid_beacon_reply(&name, &config, &reason),
         }
     }
 

@@ -369,7 +369,8 @@ impl AgentCore {
 
         match key_status {
             KeyStatus::Accepted { ordinal } => {
-                tracing::info!(%ordinal, "the key of {id} is accepted; the minion can run jobs")
+                tracing::info!(%ordinal, "the key of {id} is accepted; the minion can run jobs");
+                self.resume_revocation(ordinal);
             }
             KeyStatus::Pending => tracing::warn!(
                 %fingerprint,

@@ -27,6 +27,8 @@ pub(super) enum LoopRequest {
     Master(Call, oneshot::Sender<MasterResult>),
     /// Relays a call like `Master`, but gives up early if the cluster has no quorum.
     Interactive(Call, oneshot::Sender<MasterResult>),
+    /// Delete the minion's key. Reply when that is done, or at once if it has to wait for jobs.
+    RevokeKey(oneshot::Sender<MasterResult>),
     /// Queue a valid event, and reply when it is on disk.
     Event(Box<MinionEvent>, oneshot::Sender<Result<(), AgentLoopError>>),
     /// Queue valid events of a beacon, and reply when they are on disk.

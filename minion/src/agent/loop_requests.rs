@@ -83,6 +83,7 @@ impl AgentCore {
                 let result = self.events.push_beacon_events(&self.config.id, events);
                 drop(reply.send(result.map_err(|error| error.to_string())));
             }
+            LoopRequest::RevokeKey(reply) => self.begin_revocation(reply),
             LoopRequest::Context(reply) => drop(reply.send(self.context())),
             // Return how often the agent has refused something, by reason.
             LoopRequest::Refusals(reply) => {

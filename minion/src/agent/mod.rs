@@ -45,6 +45,7 @@ mod masterless;
 mod outcomes;
 mod reboot;
 mod relay;
+mod revocation;
 mod run;
 mod scheduler;
 mod stall;

@@ -72,8 +72,12 @@ fn render(task: PillarTask, reference: Reference) -> Result<Vec<u8>, String> {
     let access =
         PillarAccess { has_host_access: task.has_host_access, gpg_keydir: task.gpg_keydir };
     let scratch = private_directory().map_err(|error| error.to_string())?;
-    let pillar = render_pillar_of_host(context, settings, access, scratch.path());
-    let encoded = encode(&pillar.map_err(|error| error.to_string())?);
+    let pillar = render_pillar_of_host(context, settings, task.sources, access, scratch.path());
+    let pillar = pillar.map_err(|error| match error.sls() {
+        Some((_, sls)) => format!("Rendering SLS '{sls}' failed. {error}"),
+        None => error.to_string(),
+    })?;
+    let encoded = encode(&pillar);
     if encoded.len() > PILLAR_BYTES_MAX {
         return Err(format!(
             "the pillar has {} bytes, which exceeds the limit of {PILLAR_BYTES_MAX}; serve large \

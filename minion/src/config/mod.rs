@@ -22,8 +22,10 @@ use saltern_modules::Reference;
 use saltern_pubsub::congestion::Congestion;
 use saltern_states::StateSettings;
 use saltern_wire::crypto::Fingerprint;
+use saltern_wire::function::Invocation;
 use saltern_wire::io::{Address, TransportKind};
-use saltern_wire::mine::{ALLOW, ALLOW_KIND};
+use saltern_wire::job::Outcome;
+use saltern_wire::mine::{ALLOW, ALLOW_KIND, restrict};
 use saltern_wire::target::{Budget, NodeGroups, Target, TargetError, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
 use std::path::PathBuf;
@@ -135,6 +137,41 @@ pub struct MineFunction {
 }
 
 impl MineFunction {
+    /// Returns the call that computes the value.
+    pub(crate) fn call(&self) -> Invocation {
+        Invocation {
+            function: self.function.clone(),
+            arguments: self.arguments.clone(),
+            keywords: self.keywords.clone(),
+        }
+    }
+
+    /// Returns the value to publish for the `outcome` of the call, with its access restriction if
+    /// it has one.
+    ///
+    /// Fails with a message for the operator if the call has failed, or has returned a secret.
+    pub(crate) fn value_of(&self, outcome: Outcome) -> Result<Value, String> {
+        let Outcome { success, retcode, value, .. } = outcome;
+        if !success {
+            return Err(format!("{} failed with retcode {retcode}: {value}", self.function));
+        }
+
+        // Secrets in the value have been replaced by a mask. Other hosts would write that mask into
+        // their configuration.
+        if value.to_string().contains(saltern_wire::pillar::MASK) {
+            return Err(format!(
+                "cannot send the result of {} to the mine, because it contains a secret; share \
+                 secrets with `saltern secret give` instead",
+                self.function
+            ));
+        }
+
+        Ok(match &self.readers {
+            Some(readers) => restrict(value, readers),
+            None => value,
+        })
+    }
+
     /// Removes `allow_tgt` and `allow_tgt_type` from `keywords`, so that they are not passed to the
     /// mine function. Returns the target that they describe, or `None` if `allow_tgt` is not set.
     ///

@@ -164,8 +164,8 @@ impl Scheduler {
 
         self.entries.clear();
         for (name, schedule) in &schedules.entries {
-            let is_enabled = schedules.enabled && schedule.enabled;
-            let calendar = is_enabled.then(|| Calendar::new(&schedule.timing, zone.clone()));
+            let can_be_due = schedules.enabled && schedule.enabled && schedule.timing.has_times();
+            let calendar = can_be_due.then(|| Calendar::new(&schedule.timing, zone.clone()));
             let calendar = calendar.transpose().unwrap_or_else(|error| {
                 self.miss(name, 1, &error.to_string());
                 None

@@ -61,6 +61,16 @@ fn status(scheduler: &Scheduler) -> RunStatus {
 }
 
 #[test]
+fn a_schedule_without_times_is_never_due() {
+    let disk = Arc::new(MemoryDisk::default());
+    let mut scheduler = start(&disk, &json!({"run_on_start": true}), START_MS);
+
+    assert!(runs_at(&mut scheduler, 60).is_empty());
+    assert_eq!(status(&scheduler).missed, 0);
+    assert!(scheduler.schedule("a").is_ok());
+}
+
+#[test]
 fn a_minion_without_schedules_writes_nothing() {
     let disk = Arc::new(MemoryDisk::default());
     let mut scheduler = open(&disk, 1);

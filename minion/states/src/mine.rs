@@ -2,7 +2,7 @@
 
 use saltern_modules::{Args, ArgumentError, FunctionError, Invocation};
 use saltern_wire::target::{Budget, Target, TargetError, TargetKind};
-use saltern_wire::{Value, catalog};
+use saltern_wire::{Map, MinionId, Value, catalog};
 use std::collections::BTreeSet;
 
 /// The parsed arguments of `mine.get`.
@@ -36,20 +36,40 @@ impl MineQuery {
         let is_grouped = is_list || functions.len() > 1;
         Ok(Self { target: Target::new(kind, expression), functions, is_grouped, excludes_own })
     }
+
+    /// Builds the result of `mine.get` on the minion `own_id`. `found` pairs the name of each
+    /// requested function with a map from minion ids to values.
+    ///
+    /// The result maps minion ids to values. A grouped query returns such a map for each function
+    /// that has values, under the function's name.
+    pub fn result(&self, own_id: &MinionId, found: Vec<(String, Map)>) -> Value {
+        let mut grouped = Map::new();
+        for (function, mut values) in found {
+            if self.excludes_own {
+                values.shift_remove(own_id.as_str());
+            }
+
+            if !self.is_grouped {
+                return values.into();
+            }
+            if !values.is_empty() {
+                grouped.insert(function, values.into());
+            }
+        }
+        grouped.into()
+    }
 }
 
-/// Returns whether this call of `mine.get` has valid arguments and a target that masters accept.
+/// Returns whether this call of `mine.get` has valid arguments and a target that masters are sure
+/// to accept. Masters accept a pillar target only if its keys are in `pillar_target_keys`.
 pub(crate) fn is_valid_get(call: &Invocation) -> bool {
     catalog::find(&call.function)
         .and_then(|entry| Args::bind(entry.parameters, &call.arguments, &call.keywords).ok())
         .and_then(|args| MineQuery::from_args(&args).ok())
-        .is_some_and(|query| check_target(&query.target).is_ok())
+        .is_some_and(|query| needs_pillar(&query.target) == Ok(false))
 }
 
-/// Fails if masters refuse `target` in the mine, whatever their node groups are.
-pub(crate) fn check_target(target: &Target) -> Result<(), TargetError> {
-    if target.precheck(&mut Budget::full())?.needs_pillar() {
-        return Err(TargetError::PillarIsPrivate);
-    }
-    Ok(())
+/// Returns whether `target` has pillar terms outside of node groups. Fails if it is invalid.
+pub(crate) fn needs_pillar(target: &Target) -> Result<bool, TargetError> {
+    Ok(target.precheck(&mut Budget::full())?.needs_pillar())
 }

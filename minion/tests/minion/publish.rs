@@ -1,11 +1,10 @@
 //! Tests of `publish.*` on the calling minion: how it reads its arguments, and how it waits.
 
 use parking_lot::Mutex;
-use saltern_minion::modules::{Context, Invocation};
+use saltern_minion::modules::{Context, FunctionOutput, Invocation};
 use saltern_states::masters::{Masters, Pending, Request, RequestError, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
 use saltern_system::clock::SystemClock;
-use saltern_wire::freeze::RunSource;
 use saltern_wire::peer::{PeerRequest, PeerResponse, PeerReturn};
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{MinionId, Ordinal, Value};
@@ -14,7 +13,7 @@ use std::sync::Arc;
 
 /// A master whose one callee, `db-1`, returns the target and the call that it got. The callee never
 /// lets the job of `test.sleep` finish. The target `busy` is always at a limit, and the target
-/// `huge` has returns without end.
+/// `huge` has returns without end. The function `a.denied` is not allowed.
 #[derive(Default)]
 struct EchoMaster(Mutex<Value>);
 
@@ -22,6 +21,11 @@ impl EchoMaster {
     fn respond(&self, request: PeerRequest) -> PeerResponse {
         let mut seen = self.0.lock();
         match request {
+            PeerRequest::Publish { call, .. } | PeerRequest::Runner(call)
+                if call.function == "a.denied" =>
+            {
+                PeerResponse::Denied("not allowed".into())
+            }
             PeerRequest::Publish { target, .. } if target.expression == "busy" => {
                 PeerResponse::Busy("too many calls".into())
             }
@@ -37,6 +41,7 @@ impl EchoMaster {
                 let returns = vec![PeerReturn { minion, value, retcode: 0, success: true }];
                 PeerResponse::Returns { returns, next: is_huge.then_some(Ordinal(1)) }
             }
+            PeerRequest::Wheel(call) => PeerResponse::Value(call.function.into()),
             PeerRequest::Runner(call) => {
                 PeerResponse::Value(json!([call.arguments, call.keywords]))
             }
@@ -56,21 +61,19 @@ impl Masters for EchoMaster {
 
 /// Calls `function` with the keyword arguments `keywords`, and returns its value or its error.
 fn call(has_masters: bool, function: &str, keywords: &Value) -> Result<Value, String> {
-    call_from(RunSource::Operator, has_masters, function, keywords)
+    output_of(has_masters, function, keywords).map(|returned| returned.value)
 }
 
-/// Does the work of [`call`] for a call from `source`.
-fn call_from(
-    source: RunSource,
+/// Does the work of [`call`], and also returns the return code.
+fn output_of(
     has_masters: bool,
     function: &str,
     keywords: &Value,
-) -> Result<Value, String> {
+) -> Result<FunctionOutput, String> {
     let root = tempfile::tempdir().expect("a directory");
     let masters: Arc<dyn Masters> = Arc::new(EchoMaster::default());
     let location = RunLocation {
         masters: has_masters.then_some(masters),
-        source,
         ..RunLocation::local(root.path().join("data"))
     };
     let context = Context {
@@ -86,7 +89,7 @@ fn call_from(
     let keywords = keywords.as_object().expect("a mapping").clone();
     let call = Invocation { function: function.into(), arguments: Vec::new(), keywords };
     let result = Engine::at(context, settings, location).call(&call);
-    result.map(|returned| returned.value).map_err(|error| error.to_string())
+    result.map_err(|error| error.to_string())
 }
 
 #[test]
@@ -94,6 +97,9 @@ fn arg_is_read_as_in_salt() {
     for (arg, arguments, keywords) in [
         (json!(null), json!([]), json!({})),
         (json!("a,b"), json!(["a,b"]), json!({})),
+        (json!("None"), json!([]), json!({})),
+        (json!("[off, '007']"), json!([false, 7]), json!({})),
+        (json!(["007", "a=off"]), json!([7]), json!({"a": false})),
         (json!("n=1"), json!([]), json!({"n": 1})),
         (json!("[a, n=1]"), json!(["a"]), json!({"n": 1})),
         (json!(["a", {"b": "1"}, false, "n=1"]), json!(["a", {"b": "1"}, false]), json!({"n": 1})),
@@ -109,12 +115,35 @@ fn arg_is_read_as_in_salt() {
 }
 
 #[test]
-fn only_an_arg_that_was_typed_on_the_host_is_read_as_yaml() {
-    let given = json!({"fun": "test.arg", "arg": ["007", "a=off"]});
-    let read = |source| call_from(source, true, "publish.runner", &given);
+fn a_denied_call_is_empty_and_fails_only_if_it_is_direct() {
+    for (function, given) in [
+        ("publish.publish", json!({"tgt": "*", "fun": "a.denied"})),
+        ("publish.runner", json!({"fun": "a.denied"})),
+    ] {
+        let returned = output_of(true, function, &given).expect("a result");
+        assert_eq!((returned.value, returned.retcode), (json!({}), 1));
+    }
 
-    assert_eq!(read(RunSource::Local), Ok(json!([[7], {"a": false}])));
-    assert_eq!(read(RunSource::Operator), Ok(json!([["007"], {"a": "off"}])));
+    let given = json!({"string": "a: {{ salt['publish.publish']('*', 'a.denied') | length }}"});
+    let returned = output_of(true, "slsutil.renderer", &given).expect("a result");
+    assert_eq!((returned.value, returned.retcode), (json!({"a": 0}), 0));
+}
+
+#[test]
+fn saltutil_calls_runners_and_wheel_functions_on_the_masters() {
+    let given = json!({"name": "test.arg", "arg": ["1", "a=off"], "kwarg": {"b": 2}, "test": 3});
+    let expected = json!([[1], {"a": false, "b": 2, "test": 3}]);
+    assert_eq!(call(true, "saltutil.runner", &given), Ok(expected));
+
+    let given = json!({"name": "test.arg", "full_return": true, "saltenv": "dev"});
+    let expected = json!({"fun": "runner.test.arg", "return": [[], {}], "success": true});
+    assert_eq!(call(true, "saltutil.runner", &given), Ok(expected));
+
+    let expected = json!({"fun": "wheel.key.list_all", "return": "key.list_all", "success": true});
+    assert_eq!(call(true, "saltutil.wheel", &json!({"name": "key.list_all"})), Ok(expected));
+
+    let message = call(true, "saltutil.runner", &json!({"name": "a.denied"})).expect_err("denied");
+    assert!(message.contains("not allowed"), "{message}");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! ```text
 //!   convert     the master's keys, and its automations, access rules and secrets
 //!   output      the files that an import writes, and the operator's next steps
+//!   pillar_keys the pillar keys by which templates target, which the operator has to list
 //!   pki         the RSA keys of the master and its minions, for the gateway
 //!   takeover    the options with which the gateway cannot take over the minions
 //!   template    what the source of a Jinja template reads and calls, and its branches
@@ -15,6 +16,7 @@
 
 mod convert;
 mod output;
+mod pillar_keys;
 pub mod pki;
 mod takeover;
 mod template;

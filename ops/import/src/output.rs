@@ -26,10 +26,11 @@ const SENSITIVE_KEYS: [&str; 3] = ["ext_pillar", "master_tops", "salt_options"];
 pub fn prepare_master(options: &ImportOptions, check: Check<'_>) -> Result<Import, ImportError> {
     let salt = options.read(Role::Master)?;
     let mut conversion = convert_master(&salt, check);
+    let pillar_step = crate::pillar_keys::propose(&mut conversion.config);
     crate::trees::check(&salt, &mut conversion.config);
 
     let files = output_files(&salt, &conversion, &options.output_dir);
-    let next_steps = master_steps(&salt, &conversion, &files[0], &options.output_dir);
+    let next_steps = master_steps(&salt, &conversion, &files[0], &options.output_dir, pillar_step);
     Import::new(salt, conversion.config, files, next_steps, options)
 }
 
@@ -81,6 +82,7 @@ fn master_steps(
     conversion: &MasterConversion,
     file: &OutputFile,
     output_dir: &Path,
+    pillar_step: Option<String>,
 ) -> Vec<String> {
     let has = |key: &str| conversion.config.keys.contains_key(key);
     let source = salt.dir.display();
@@ -134,6 +136,7 @@ fn master_steps(
          does not use."
             .into(),
     );
+    steps.extend(pillar_step);
 
     for secret in &conversion.secrets {
         let command = format!("saltern secret set {}", secret.name);

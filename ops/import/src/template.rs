@@ -54,6 +54,8 @@ pub(crate) struct Call<'a> {
     /// The first argument up to its first colon, if it is a string literal. For example,
     /// `salt['config.get']('a:b')` gives `a`.
     pub key: Option<&'a str>,
+    /// The rest of the tag after the function's name.
+    pub rest: &'a str,
     pub line: usize,
 }
 
@@ -102,7 +104,7 @@ pub(crate) fn calls(source: &str) -> Vec<Call<'_>> {
             let Some(name) = found.get(1) else { continue };
             let key = found.get(2).map(|key| key.as_str());
             let line = line_at(source, start + name.start());
-            calls.push(Call { function: name.as_str(), key, line });
+            calls.push(Call { function: name.as_str(), key, rest: &tag[name.end()..], line });
         }
     }
     calls
@@ -186,6 +188,6 @@ fn tags(source: &str) -> impl Iterator<Item = (usize, &str)> {
     tags.filter(|(_, text)| !text.starts_with("{#"))
 }
 
-fn regex(pattern: &str) -> Regex {
+pub(crate) fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the pattern is valid")
 }

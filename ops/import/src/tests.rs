@@ -277,7 +277,7 @@ fn reactions_that_would_not_work_are_reported() {
         ("etc/master", master),
         ("etc/own.sls", ""),
         ("salt/signed.sls", "{% if salt['hashutil.github_signature'](a, b, c) %}{% endif %}"),
-        ("salt/orchestrate.sls", "a: {runner.state.orchestrate: [mods: a]}\nb: runner.survey.diff"),
+        ("salt/orchestrate.sls", "a: {runner.state.orchestrate: [mods: a]}\nb: runner.queue.pop"),
         ("salt/caller.sls", "a: {caller.cmd.run: [args: [cmd: id]]}"),
     ]);
 
@@ -285,7 +285,7 @@ fn reactions_that_would_not_work_are_reported() {
 
     let obstacles: Vec<String> = conversion.config.unsupported().map(ToString::to_string).collect();
     for expected in [
-        "the runner survey.diff is not supported",
+        "the runner queue.pop is not supported",
         "caller.cmd.run is not supported, because masters run no execution functions",
         "the event of a webhook has no signature; remove the check",
         "own.sls`: its directory cannot become a part of the reactor tree",

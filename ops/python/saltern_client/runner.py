@@ -1,4 +1,5 @@
 """`salt.runner.RunnerClient`, which calls runners on the masters."""
+import fnmatch
 import logging
 import time
 import uuid
@@ -36,6 +37,16 @@ class RunnerClient:
         arg = keywords.pop("arg", None)
         keywords.update(keywords.pop("kwarg", None) or {})
         return self._run(_call(fun, arg, keywords), timeout)["return"]
+
+    def get_docs(self, arg=None):
+        """Returns the description of each built-in runner that `arg` selects.
+
+        `arg` is a glob with `*`, the name of a runner or of its module, or None for all runners.
+        """
+        docs = self.cmd("doc.runner")
+        patterns = [arg, f"{arg.rstrip('.')}.*"] if arg else ["*"]
+        names = {name for pattern in patterns for name in fnmatch.filter(docs, pattern)}
+        return {name: docs[name] for name in sorted(names)}
 
     def _run(self, call, timeout):
         # Repeating the request with its id waits for the call that it has started.

@@ -6,8 +6,9 @@
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
+use parking_lot::Mutex;
 use saltern_sls::data::{self, from_json};
-use saltern_sls::{BASE, Document, Minion, Renderer, Tree};
+use saltern_sls::{BASE, Decrypt, DecryptError, Document, Minion, Renderer, Tree};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use saltern_wire::io::{Clock, Entropy, draw};
@@ -31,6 +32,17 @@ pub struct TemplateHost {
     pub entropy: Arc<dyn Entropy>,
     /// A function that sees the path and the text of the template, and of each file it imports.
     pub inspect: fn(&Path, &str),
+    /// The renderers for a file that names none, or `None` for Jinja and YAML.
+    pub renderer: Option<String>,
+    /// The keys for the renderer `gpg`, or `None` if the file may not use it.
+    pub gpg: Option<Arc<GpgKeys>>,
+}
+
+/// The keys with which a template's values are decrypted.
+pub struct GpgKeys {
+    dir: PathBuf,
+    /// Whether the last decryption has succeeded, or `None` if there was none.
+    last_success: Mutex<Option<bool>>,
 }
 
 /// The directories from which a template imports files. The first one that has a file wins.
@@ -64,7 +76,9 @@ pub fn render(
     let noun = host.noun;
     let dirs = path.parent().map(Path::to_path_buf).into_iter().chain(file_roots.iter().cloned());
     let empty = || from_json(&json!({}), false);
-    let minion = Minion { grains: empty(), pillar: empty(), options: empty() };
+    let options =
+        host.renderer.as_ref().map_or_else(|| json!({}), |pipe| json!({"renderer": pipe}));
+    let minion = Minion { grains: empty(), pillar: empty(), options: from_json(&options, false) };
     let imports = ImportDirs { dirs: dirs.collect(), inspect: host.inspect };
     (host.inspect)(path, source);
     let renderer = Renderer::new(Arc::new(imports), Arc::new(host), &minion);
@@ -93,6 +107,30 @@ pub fn origin(path: &Path, location: &saltern_sls::SourceLocation) -> String {
 
 pub(crate) fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+impl GpgKeys {
+    /// Creates a handle to the keys in `dir`.
+    pub(crate) fn new(dir: PathBuf) -> Self {
+        Self { dir, last_success: Mutex::new(None) }
+    }
+
+    /// Returns whether the last decryption has succeeded, or `None` if there was none.
+    pub(crate) fn last_success(&self) -> Option<bool> {
+        *self.last_success.lock()
+    }
+}
+
+impl Decrypt for GpgKeys {
+    fn gpg(&self, message: &str) -> Result<Vec<u8>, DecryptError> {
+        let plain = saltern_system::gpg::decrypt(Some(&self.dir), message);
+        *self.last_success.lock() = Some(plain.is_ok());
+        plain.map_err(|error| DecryptError::Failed(error.to_string()))
+    }
+
+    fn sops(&self, _file: &str) -> Result<Vec<u8>, DecryptError> {
+        Err(DecryptError::Refused("sops files are not decrypted; use the renderer gpg".into()))
+    }
 }
 
 impl Tree for ImportDirs {
@@ -130,6 +168,10 @@ impl saltern_sls::Host for TemplateHost {
 
     fn random(&self) -> u64 {
         u64::from_be_bytes(draw(&*self.entropy))
+    }
+
+    fn decrypter(&self) -> Option<&dyn Decrypt> {
+        Some(self.gpg.as_deref()?)
     }
 
     fn log(&self, level: &str, message: &str) {

@@ -21,11 +21,13 @@
 //! process. Data that modules store in `__context__` is lost when the Python process is replaced.
 //! Numeric map keys reach Python as numbers, but come back as strings.
 
+mod master;
 mod messages;
 mod process;
 mod protocol;
 mod tree;
 
+pub use master::{HostPeer, TopsError, tops};
 pub use messages::{PythonMessage, parse_state_result};
 pub use protocol::{BeaconAction, Request, to_lossless_json};
 pub use saltern_wire::catalog::salt_modules::needs_daemons;

@@ -504,9 +504,9 @@ class Salt:
         return {"value": value, "retcode": self.state.state_con.get("retcode", 0)}
 
     def _call_for_peer(self, function, arguments, keywords):
-        """Calls `function` for another minion. As in Salt, only `**kwargs` gets the caller's id."""
+        """Calls `function` for another minion. As in Salt, only `**kwargs` gets the `__pub_*` keys."""
         if not importlib.import_module("salt.utils.args").get_function_argspec(function).keywords:
-            del keywords[CALLER_KEYWORD]
+            keywords = {name: value for name, value in keywords.items() if not name.startswith("__pub_")}
         return keeping_bytes(function(*arguments, **keywords))
 
     def _filter(self, name, arguments, keywords):

@@ -161,6 +161,20 @@ impl CustomModules {
         Ok(())
     }
 
+    /// Returns whether a sync of the file at `path` must fail without the bridge.
+    ///
+    /// Grains and beacons need the bridge, because the sync itself runs them. So do renderers,
+    /// serializers and functions that may override a built-in one, because jobs would silently use
+    /// the built-in one. For any other module, only the jobs that call it fail.
+    pub fn sync_needs_bridge(&self, path: &str) -> bool {
+        let replaces_built_in = |(name, location): (&String, &SourceLocation)| {
+            location.file == path && saltern_wire::catalog::find(name).is_some()
+        };
+        let dir = path.split('/').next().unwrap_or_default();
+        matches!(dir, "_grains" | "_beacons" | "_renderers" | "_serializers")
+            || self.functions.iter().any(replaces_built_in)
+    }
+
     /// Returns the location of the first module in `_grains`, or `None` if the tree has no custom
     /// grains.
     pub fn grains(&self) -> Option<SourceLocation> {

@@ -15,10 +15,10 @@ macro_rules! pages {
 /// The pages of the execution functions.
 pub static EXECUTION: &[&str] = pages! { "functions":
     agent aliases alternatives archive beacons cmd config cp cron data defaults disk dnsutil environ
-    event file git grains group hashutil hosts http ini key log lxc
+    event file git grains group hashutil hosts http ini jinja key log lxc
     machine match mine mount network pillar pip pkg
     ps publish random saltutil schedule service shadow slsutil ssh state statistics status sys
-    sysctl system test timezone user virt
+    sysctl system temp test timezone user virt
 };
 
 /// The pages of the state functions.

@@ -56,6 +56,11 @@ pub enum ErrorKind {
     /// A template names a method, a filter, a test or a file that does not exist. The message may
     /// quote any value.
     UnknownName,
+    /// An execution function that a template calls has failed. The message is the function's name,
+    /// a colon and the cause, which may quote any value.
+    FunctionFailed,
+    /// An `extend` or a requisite cannot refer to a state. The message may quote any value.
+    InvalidReference,
     /// The tree uses a feature that only stock Salt has.
     NeedsBridge(Feature),
     /// A function failed or was not run during a rendering without a real minion, such as a check
@@ -94,6 +99,11 @@ impl SourceLocation {
     /// Creates an error of the kind [`ErrorKind::Other`] at this location.
     pub fn error(&self, message: impl Into<String>) -> Error {
         Error::other(message.into()).at(self)
+    }
+
+    /// Creates an error of the kind [`ErrorKind::InvalidReference`] at this location.
+    pub(crate) fn invalid_reference(&self, message: String) -> Error {
+        Error::new(ErrorKind::InvalidReference, message).at(self)
     }
 
     /// Creates an error at this location, which reports that `feature` needs stock Salt.
@@ -147,6 +157,42 @@ impl Error {
         matches!(self.kind, ErrorKind::NeedsBridge(_))
     }
 
+    /// Returns the nearest SLS file among the error's locations, with the name of its SLS. Returns
+    /// `None` if there is none but the top file.
+    pub fn sls(&self) -> Option<(&SourceLocation, String)> {
+        let mut locations = std::iter::once(&self.location).chain(&self.via);
+        locations.find_map(|location| {
+            let path = location.file.strip_suffix(".sls").filter(|path| *path != "top")?;
+            Some((location, path.strip_suffix("/init").unwrap_or(path).replace('/', ".")))
+        })
+    }
+
+    /// Returns the error's text. For the kinds of error that scripts around `salt-ssh` recognize by
+    /// their wording, the text begins like Salt's message.
+    pub fn in_salt_words(&self) -> String {
+        let Some((location, sls)) = self.sls() else { return self.to_string() };
+        let environment = location.environment.as_deref().map_or(crate::BASE, String::as_str);
+        let opening = format!("Rendering SLS '{environment}:{sls}' failed:");
+        let place = self.location.qualified();
+
+        if self.kind == ErrorKind::Undefined
+            && let Some(name) = self.message.split('`').nth(1)
+        {
+            format!("{opening} Jinja variable '{name}' is undefined; {self}")
+        } else if self.kind == ErrorKind::FunctionFailed
+            && let Some((function, cause)) = self.message.split_once(": ")
+        {
+            format!(
+                "{opening} Problem running salt function in Jinja template: Error running \
+                 '{function}': {cause} ({place})"
+            )
+        } else if self.kind == ErrorKind::InvalidReference {
+            format!("{} ({place})", self.message)
+        } else {
+            self.to_string()
+        }
+    }
+
     /// Returns the message without its advice.
     pub fn summary(&self) -> &str {
         self.summary.as_deref().unwrap_or(&self.message)
@@ -192,6 +238,8 @@ impl ErrorKind {
             | Self::MissingPillarKey
             | Self::InvalidTarget
             | Self::UnknownName
+            | Self::FunctionFailed
+            | Self::InvalidReference
             | Self::Other => Self::Other,
         }
     }

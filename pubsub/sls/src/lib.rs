@@ -24,6 +24,7 @@ mod controls;
 pub mod data;
 mod error;
 mod exposure;
+pub mod ext_pillar;
 mod guard;
 mod jinja;
 pub mod master_calls;

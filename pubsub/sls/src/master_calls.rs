@@ -1,14 +1,20 @@
 //! The limits of the functions that a master runs for a pillar template. Masters enforce them, and
 //! `saltern assess` predicts them.
+//!
+//! [`InnerCall`] reads the arguments of `saltutil.runner` and `saltutil.wheel`, also for minions.
 
-use crate::Error;
-use saltern_wire::Value;
-use saltern_wire::function::Invocation;
+use crate::{Error, SALT_WORDS};
+use saltern_wire::function::{ArgumentParseError, Invocation};
+use saltern_wire::peer::parse_call;
+use saltern_wire::runner::catalog::Runner;
+use saltern_wire::runner::{Client, RunnerCall};
+use saltern_wire::{Map, Value};
+use serde_json::json;
 
 /// The execution functions through which a pillar template can read the mine.
 pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
 
-/// The execution functions with which a template on a master calls a runner or a wheel function.
+/// The execution functions that call a runner or a wheel function.
 pub const RUNNER_FUNCTIONS: [&str; 2] = ["saltutil.runner", "saltutil.wheel"];
 
 /// The execution functions that a master runs on its host for a pillar template, if it has
@@ -63,6 +69,101 @@ const UNSUPPORTED_ARGUMENTS: &str = "\
 /// The keywords that set a condition, a user or a dry run. They are not safe to ignore, even with a
 /// typing mistake.
 const SAFEGUARDS: [&str; 6] = ["creates", "dry_run", "onlyif", "runas", "test", "unless"];
+
+/// The call that `saltutil.runner` or `saltutil.wheel` makes.
+#[derive(Debug, PartialEq)]
+pub struct InnerCall {
+    /// The runner or wheel function, with its own arguments as the caller has written them.
+    pub call: RunnerCall,
+    /// Whether Salt reads the positional arguments like the words of a command line.
+    has_words: bool,
+    /// Whether the caller gets the result inside a mapping that describes the call.
+    is_wrapped: bool,
+}
+
+/// The error for arguments of `saltutil.runner` or `saltutil.wheel` that describe no call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid arguments; pass the function's name, and then its own arguments by keyword or as \
+     arg=[…] and kwarg={{…}}"
+)]
+pub struct InvalidInnerCall;
+
+impl InnerCall {
+    /// Returns the call that `outer` asks for. Any function but the [`RUNNER_FUNCTIONS`] stands for
+    /// the runner of the same name.
+    ///
+    /// Fails if the name is missing, or if an argument of `saltutil.runner` has the wrong type.
+    pub fn of(outer: Invocation) -> Result<Self, InvalidInnerCall> {
+        let Invocation { function, mut arguments, mut keywords } = outer;
+        if !RUNNER_FUNCTIONS.contains(&function.as_str()) {
+            let call = RunnerCall { client: Client::Runner, function, arguments, keywords };
+            return Ok(Self { call, has_words: false, is_wrapped: false });
+        }
+
+        keywords.retain(|name, _| !name.starts_with("__"));
+        let mut next = |name: &str| {
+            if arguments.is_empty() {
+                keywords.shift_remove(name)
+            } else {
+                Some(arguments.remove(0))
+            }
+        };
+        let Some(Value::String(name)) = next("name") else { return Err(InvalidInnerCall) };
+        if function == "saltutil.wheel" {
+            let call = RunnerCall { client: Client::Wheel, function: name, arguments, keywords };
+            return Ok(Self { call, has_words: true, is_wrapped: true });
+        }
+
+        // Salt uses `jid` only in the tag of an event about the call.
+        let [arg, kwarg, full_return, saltenv, _] =
+            ["arg", "kwarg", "full_return", "saltenv", "jid"].map(next);
+        let (arg, kwarg, full_return): (Option<Vec<Value>>, Option<Map>, Option<bool>) =
+            serde_json::from_value(json!([arg, kwarg, full_return]))
+                .map_err(|_| InvalidInnerCall)?;
+        if !arguments.is_empty() {
+            return Err(InvalidInnerCall);
+        }
+
+        keywords.extend(kwarg.unwrap_or_default());
+        let parameters = Runner::find(&name).map(|runner| runner.parameters).unwrap_or_default();
+        if let Some(saltenv) = saltenv
+            && parameters.iter().any(|parameter| parameter.name == "saltenv")
+        {
+            keywords.insert("saltenv".into(), saltenv);
+        }
+
+        let arguments = arg.unwrap_or_default();
+        let call = RunnerCall { client: Client::Runner, function: name, arguments, keywords };
+        Ok(Self { call, has_words: true, is_wrapped: full_return == Some(true) })
+    }
+
+    /// Returns the call that is to be made. As in Salt, the positional arguments that come from one
+    /// of the [`RUNNER_FUNCTIONS`] are read like the words of a command line.
+    ///
+    /// Fails if a list or a mapping in a word is too complex.
+    pub fn parsed(&self) -> Result<RunnerCall, ArgumentParseError> {
+        let written = self.call.clone();
+        if !self.has_words {
+            return Ok(written);
+        }
+
+        let Invocation { function, arguments, mut keywords } =
+            parse_call(SALT_WORDS, written.function, written.arguments, /* is_runner */ true)?;
+        keywords.extend(written.keywords);
+        Ok(RunnerCall { client: written.client, function, arguments, keywords })
+    }
+
+    /// Returns the call's result `value` as the outer function returns it. For `saltutil.wheel` or
+    /// with `full_return`, that is `{"fun": name, "return": value, "success": true}`, as in Salt.
+    /// Otherwise it is `value` itself.
+    pub fn wrap(&self, value: Value) -> Value {
+        if !self.is_wrapped {
+            return value;
+        }
+        json!({"fun": self.call.name(), "return": value, "success": true})
+    }
+}
 
 /// Returns the error for a template that reads the entry `name` of `salt_options`, but may not.
 pub fn hidden_option(name: &str) -> Error {

@@ -19,7 +19,7 @@ pub const SALT_WORDS: WordRule = WordRule::Salt(read_word);
 /// Returns the value that Salt's `yamlify_arg` gives for `word`.
 ///
 /// Fails if the word uses a YAML alias, nests too deeply or has too many values.
-fn read_word(word: &str) -> Result<Value, TooComplex> {
+pub(crate) fn read_word(word: &str) -> Result<Value, TooComplex> {
     if is_never_parsed(word) {
         return Ok(word.into());
     }

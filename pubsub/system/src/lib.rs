@@ -24,6 +24,7 @@ pub mod clock;
 pub mod curl;
 pub mod disk;
 pub mod exit_code;
+pub mod gpg;
 pub mod lock;
 pub mod panic;
 pub mod program;

@@ -5,7 +5,7 @@
 //!   further streams  caller ◀─ Question ─── host      caller ── Answer ─────▶ host
 //! ```
 //!
-//! No message of the host contains a minion id. The caller takes the id from its roster.
+//! No message of the host says which host it is. The caller takes the id from its roster.
 
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::{ObjectPart, ObjectReadRequest, Revisions};
@@ -13,7 +13,9 @@ use saltern_wire::files::Environment;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Outcome;
 use saltern_wire::limits::{PILLAR_BYTES_MAX, RETURN_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
-use saltern_wire::{Decoder, Map, MinionId};
+use saltern_wire::peer::PeerReturn;
+use saltern_wire::target::Target;
+use saltern_wire::{Decoder, Map, MinionId, Value};
 use serde::{Deserialize, Serialize};
 
 /// The maximum size of an encoded [`CallReport`]. It equals the limit for the return of a job.
@@ -42,6 +44,23 @@ pub struct CallStart {
     pub call: Invocation,
     /// Whether the host removes the program and its data after the call.
     pub wipe: bool,
+    /// The mine functions, if `call` only holds the name of one. The result is then its value for
+    /// the mine.
+    #[serde(default)]
+    pub mine: Option<MineOrder>,
+    /// Whether the result goes to another host instead of the operator. Secrets are then masked,
+    /// and a function that is not among the mine functions has the outcome `Refused`.
+    #[serde(default)]
+    pub is_for_host: bool,
+}
+
+/// The settings of `mine_functions` that a host does not get with its pillar.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct MineOrder {
+    /// The value in the roster, or null. Its entries win over those of the pillar.
+    pub roster: Value,
+    /// The value in the file `master`, or null. The entries of the pillar win over it.
+    pub master: Value,
 }
 
 /// A message of the host on the first stream. Any but `Log` ends the call.
@@ -69,6 +88,20 @@ pub enum Question {
     Read(ObjectReadRequest),
     /// Requests the host's own pillar.
     Pillar(PillarQuestion),
+    /// Requests values from the mine.
+    Mine {
+        /// The hosts of the roster whose values are read.
+        target: Target,
+        /// The mine function or alias.
+        name: String,
+    },
+    /// Requests a call of other hosts.
+    Publish {
+        /// The hosts of the roster that are called.
+        target: Target,
+        /// The function and its arguments.
+        call: Invocation,
+    },
 }
 
 impl Encoded for Question {
@@ -98,6 +131,8 @@ pub enum Answer {
     Pillar(#[serde(with = "serde_bytes")] Vec<u8>),
     /// The caller cannot or will not answer, for this reason.
     Refused(String),
+    /// The values of other hosts.
+    Returns(Vec<PeerReturn>),
 }
 
 impl Encoded for Answer {

@@ -2,13 +2,14 @@
 //! own machine. That process reads one task from standard input and writes one result.
 
 use saltern_wire::codec::Encoded;
+use saltern_wire::ext_pillar::PillarSources;
 use saltern_wire::migration::Roots;
 use saltern_wire::{Map, MinionId};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// The task of rendering the pillar of one host.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct PillarTask {
     /// The host's id in the roster.
     pub id: MinionId,
@@ -24,6 +25,9 @@ pub struct PillarTask {
     pub has_host_access: bool,
     /// The directory with the keys for the renderer `gpg`, or `None` for the user's own keys.
     pub gpg_keydir: Option<PathBuf>,
+    /// The sources besides `roots`.
+    #[serde(default)]
+    pub sources: PillarSources,
 }
 
 impl Encoded for PillarTask {

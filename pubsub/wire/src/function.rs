@@ -150,7 +150,7 @@ impl WordRule {
     /// function declares no parameter for the word.
     ///
     /// Fails if a list or mapping is too complex.
-    fn value(
+    pub(crate) fn value(
         self,
         function: &str,
         parameter: Option<&Parameter>,

@@ -121,6 +121,7 @@ pub mod duration;
 pub mod enrolment;
 pub mod event;
 pub mod excerpt;
+pub mod ext_pillar;
 pub mod failure;
 pub mod fanout;
 pub mod feature_level;

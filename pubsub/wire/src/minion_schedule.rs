@@ -42,7 +42,7 @@ pub struct MinionSchedule {
     pub name: String,
     /// The function that each run calls, with its arguments.
     pub call: Invocation,
-    /// The times at which the schedule is due.
+    /// The times at which the schedule is due. Without any, only `schedule.run_job` runs it.
     pub timing: Timing,
     /// Whether the schedule runs when it is due.
     pub enabled: bool,
@@ -152,7 +152,7 @@ impl MinionSchedule {
         Ok(Self {
             name: name.into(),
             call: call(&entry)?,
-            timing: Timing::parse(&entry)?,
+            timing: Timing::parse_optional(&entry)?,
             enabled: flag(&entry, "enabled")?,
             max_running: max_running(&entry)?,
             return_job,

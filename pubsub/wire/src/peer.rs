@@ -10,15 +10,21 @@
 //! No message has a jid. A master finds the job through the caller's own [`PeerCallId`], so a
 //! minion has no way to name a job that it did not open.
 
+use crate::args::{Args, ArgumentError, PUBLICATION_PREFIX};
 use crate::function::{ArgumentParseError, Invocation, WordRule};
+use crate::job::Job;
 use crate::limits::{MINION_ID_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
 use crate::runner::RunnerCall;
-use crate::target::Target;
-use crate::{Map, MinionId, Ordinal, Value};
+use crate::target::{Target, TargetKind};
+use crate::{Map, MinionId, Ordinal, Value, sensitive};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 /// The keyword argument in which the function of a peer's job gets the caller's id, as in Salt.
 pub const CALLER_KEYWORD: &str = "__pub_id";
+
+/// The function with which a minion deletes its own key.
+pub const REVOKE_AUTH: &str = "saltutil.revoke_auth";
 
 /// The maximum number of open jobs of one calling minion.
 pub const OPEN_JOBS_MAX: u32 = 8;
@@ -44,7 +50,7 @@ const CALLER_PREFIX: &str = "minion ";
 /// The key with which Salt marks a map of keyword arguments in a list of arguments.
 const KEYWORDS_MARKER: &str = "__kwarg__";
 
-/// The random number that a minion draws for one call of `publish.publish` or `publish.full_data`.
+/// The random number that a minion draws for one call that must not take effect twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerCallId(pub [u8; 16]);
 
@@ -74,6 +80,8 @@ pub enum PeerRequest {
     },
     /// Calls a runner that only reads. The response is `Value` or `Busy`.
     Runner(Invocation),
+    /// Calls a wheel function that only reads. The response is `Value` or `Busy`.
+    Wheel(Invocation),
 }
 
 /// A master's response to a [`PeerRequest`].
@@ -97,6 +105,9 @@ pub enum PeerResponse {
     },
     /// The value that a runner returned.
     Value(Value),
+    /// `peer` or `peer_run` does not allow the call, for the reason in the text. Salt's `publish.*`
+    /// returns an empty mapping for such a call. Every other refusal is an error.
+    Denied(String),
 }
 
 /// The return of one called minion.
@@ -110,6 +121,111 @@ pub struct PeerReturn {
     pub retcode: i32,
     /// Whether the function reported success.
     pub success: bool,
+}
+
+/// The arguments with which Salt's `salt-ssh` chooses whom `mine.get` and `publish.*` ask.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SshKeywords {
+    /// Whether the hosts of the roster are asked.
+    pub ssh_minions: bool,
+    /// Whether the minions of a cluster are asked.
+    pub regular_minions: bool,
+}
+
+impl PeerReturn {
+    /// Returns this minion's entry in the result of `function`. For `publish.full_data`, that is a
+    /// map with `ret`, `retcode` and `success`, and with `is_over_ssh` also `return` and `id`. For
+    /// any other function, it is the returned value alone.
+    pub fn into_value(self, function: &str, is_over_ssh: bool) -> Value {
+        let Self { minion, value, retcode, success } = self;
+        if function != "publish.full_data" {
+            return value;
+        }
+
+        let mut entry = json!({"ret": value, "retcode": retcode, "success": success});
+        if is_over_ssh {
+            entry["return"] = value;
+            entry["id"] = minion.as_str().into();
+        }
+        entry
+    }
+}
+
+impl SshKeywords {
+    /// Reads the arguments. Fails if one is invalid, or if `roster` is set to anything but `flat`.
+    pub fn from_args(args: &Args) -> Result<Self, ArgumentError> {
+        if let Some(roster) = args.non_empty_text("roster")?.filter(|roster| roster != "flat") {
+            return Err(ArgumentError(format!(
+                "a function cannot choose the roster {roster:?}; pass --roster to salt-ssh instead"
+            )));
+        }
+        Ok(Self {
+            ssh_minions: args.flag("ssh_minions", true)?,
+            regular_minions: args.flag("regular_minions", false)?,
+        })
+    }
+}
+
+/// Returns `keywords` without the [`SshKeywords`], for a call that a host makes over SSH.
+///
+/// Fails unless they ask only the hosts of the roster.
+pub fn without_ssh_keywords(keywords: &Map) -> Result<Map, ArgumentError> {
+    let mut others = keywords.clone();
+    let mut args = Args::default();
+    for name in ["roster", "ssh_minions", "regular_minions"] {
+        args = args.with(name, others.shift_remove(name).unwrap_or_default());
+    }
+
+    let SshKeywords { ssh_minions, regular_minions } = SshKeywords::from_args(&args)?;
+    if regular_minions || !ssh_minions {
+        let message = "a host can ask only the hosts of the roster; remove regular_minions and \
+                       ssh_minions, or connect the host to the cluster with `saltern ssh attach`";
+        return Err(ArgumentError(message.into()));
+    }
+    Ok(others)
+}
+
+/// Reads the target in the arguments `tgt` and `tgt_type`. Fails if either is invalid.
+pub fn target_of(args: &Args) -> Result<Target, ArgumentError> {
+    let kind = TargetKind::parse(args.text("tgt_type")?.as_deref().unwrap_or("glob"))
+        .map_err(|error| ArgumentError(format!("invalid tgt_type: {error}")))?;
+    let expression = if kind == TargetKind::List && args.get("tgt").is_some_and(Value::is_array) {
+        args.texts("tgt")?.join(",")
+    } else {
+        args.required_text("tgt")?
+    };
+    Ok(Target::new(kind, expression))
+}
+
+/// Builds the call that the arguments `fun` and `arg` describe. `rule` decides how strings in `arg`
+/// are parsed.
+///
+/// As in Salt, `arg` is one argument or a list of them. A string is read as a whole, and then each
+/// argument is read again. Fails if a list or mapping is too complex.
+pub fn remote_call(
+    rule: WordRule,
+    args: &Args,
+    is_runner: bool,
+) -> Result<Invocation, ArgumentError> {
+    let function = args.required_text("fun")?;
+
+    let mut arg = args.get("arg").cloned().unwrap_or_default();
+    if let Some(word) = arg.as_str() {
+        let read = rule.value(&function, None, word);
+        let read = read.map_err(|error| ArgumentError(error.to_string()))?;
+
+        // Any other value is left to the second reading, which knows the parameter that gets it.
+        if read.is_null() || read.is_array() || read.is_string() {
+            arg = read;
+        }
+    }
+    let items = match arg {
+        Value::Null => Vec::new(),
+        Value::Array(items) => items,
+        Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Object(_) => vec![arg],
+    };
+
+    parse_call(rule, function, items, is_runner).map_err(|error| ArgumentError(error.to_string()))
 }
 
 /// Builds a call of `function` from the `items` of Salt's argument `arg`.
@@ -142,6 +258,34 @@ pub fn parse_call(
     };
     call.keywords.extend(marked);
     Ok(call)
+}
+
+/// Returns the `__pub_*` keyword arguments with which Salt describes a peer's `job` to its
+/// function. The map is empty unless a minion has opened the job. Credentials in the copy of the
+/// arguments are masked.
+pub fn publication_keywords(job: &Job) -> Map {
+    let Some(caller) = &job.peer else { return Map::new() };
+
+    let mut arguments = job.arguments.clone();
+    let mut keywords = job.keywords.clone();
+    sensitive::mask(&mut arguments, &mut keywords);
+    if !keywords.is_empty() {
+        let marker = (KEYWORDS_MARKER.to_owned(), Value::from(true));
+        arguments.push(Value::Object([marker].into_iter().chain(keywords).collect()));
+    }
+
+    let described = [
+        ("arg", Value::from(arguments)),
+        ("fun", job.function.as_str().into()),
+        ("id", caller.as_str().into()),
+        ("jid", job.jid.to_string().into()),
+        ("ret", "".into()),
+        ("tgt", job.target.expression.as_str().into()),
+        ("tgt_type", job.target.kind.as_str().into()),
+        ("user", job.user.as_str().into()),
+    ];
+    let prefixed = described.map(|(name, value)| (format!("{PUBLICATION_PREFIX}{name}"), value));
+    Map::from_iter(prefixed)
 }
 
 /// Returns the name under which the jobs of the calling `minion` are listed and audited. No API

@@ -189,6 +189,9 @@ pub struct Pillar {
     pub derived: Vec<String>,
     /// The SLS names that `master_tops` adds to the minion's highstate, by environment.
     pub tops: BTreeMap<String, Vec<String>>,
+    /// The reason why `tops` is not known. A run that needs the top file then fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tops_refusal: Option<String>,
     /// The environments whose files the pillar was rendered from.
     #[serde(default)]
     pub environments: Vec<String>,
@@ -204,6 +207,25 @@ pub struct Pillar {
 
 impl Encoded for Pillar {
     const KIND: u8 = 110;
+}
+
+/// What the rendering of a pillar could use besides its files.
+#[derive(Debug, Clone, Copy)]
+pub struct PillarOrigins {
+    /// Whether a template has asked for a decryption.
+    pub has_decrypted: bool,
+    /// Whether templates may run commands and read files on the machine that renders them.
+    pub has_host_access: bool,
+    /// Whether any external pillar is configured.
+    pub has_external_sources: bool,
+}
+
+impl PillarOrigins {
+    /// Returns whether the pillar may contain confidential data from outside its files, for
+    /// [`Pillar::is_confidential`].
+    pub fn is_confidential(self) -> bool {
+        self.has_decrypted || self.has_host_access || self.has_external_sources
+    }
 }
 
 /// The error for a value that cannot be used as a secret. The message does not repeat the value.

@@ -35,13 +35,10 @@ const PARALLEL_RUNNERS: &[Parameter] = parameters!("name, runners");
 const WAIT_FOR_EVENT: &[Parameter] =
     parameters!("name, id_list, event_id=None, timeout=None, node=None");
 
-const NO_SSH: &str = "masters start no ssh, so make the host a minion with `saltern ssh attach`";
 const SECOND_RETURNER: &str = "define a second returner, and name it with `ret`";
 
 /// Salt's arguments for a job that cannot work here, each with the alternative.
-const UNSUPPORTED: [(&str, &str); 5] = [
-    ("ssh", NO_SSH),
-    ("roster", NO_SSH),
+const UNSUPPORTED: [(&str, &str); 3] = [
     ("ret_config", SECOND_RETURNER),
     ("ret_kwargs", SECOND_RETURNER),
     (
@@ -49,6 +46,13 @@ const UNSUPPORTED: [(&str, &str); 5] = [
         "masters run no execution functions, so make the function itself fail, or check its \
          effect with salt.state",
     ),
+];
+
+/// The arguments that have no meaning with `ssh: True`, each with the alternative.
+const UNSUPPORTED_OVER_SSH: [(&str, &str); 3] = [
+    ("batch", "use one state for each group of hosts, or set `ssh_max_procs` for salt-ssh"),
+    ("subset", "name the hosts in `tgt`"),
+    ("ret", "make the hosts minions with `saltern ssh attach`"),
 ];
 
 /// Returns the parameters of the state function `salt.<name>`. Fails if there is no such function.
@@ -67,8 +71,34 @@ pub fn parameters_of(name: &str) -> Result<&'static [Parameter], ArgumentError> 
     }
 }
 
+/// Returns the flag of `saltern ssh` for the argument `tgt_type`, or `None` for a glob.
+///
+/// Fails if a roster cannot be matched by that kind of target.
+pub fn roster_target_flag(args: &Args) -> Result<Option<&'static str>, ArgumentError> {
+    match args.text("tgt_type")?.as_deref() {
+        None | Some("glob") => Ok(None),
+        Some("pcre") => Ok(Some("--pcre")),
+        Some("list") => Ok(Some("--list")),
+        Some("nodegroup") => Ok(Some("--nodegroup")),
+        Some(other) => Err(ArgumentError(format!(
+            "a roster cannot be matched by the tgt_type {other:?}; use glob, pcre, list or \
+             nodegroup"
+        ))),
+    }
+}
+
 /// Fails if the `args` of `salt.state` or `salt.function` request a feature that only Salt has.
 pub fn refuse_unsupported(args: &Args) -> Result<(), ArgumentError> {
+    if args.flag("ssh", false)? {
+        roster_target_flag(args)?;
+        let given = UNSUPPORTED_OVER_SSH.iter().find(|(name, _)| args.non_empty(name).is_some());
+        if let Some((name, remedy)) = given {
+            return Err(ArgumentError(format!(
+                "argument {name} is not supported with `ssh: True`; {remedy}"
+            )));
+        }
+    }
+
     match UNSUPPORTED.iter().find(|(name, _)| args.non_empty(name).is_some()) {
         Some((name, remedy)) => {
             Err(ArgumentError(format!("argument {name} is not supported; {remedy}")))

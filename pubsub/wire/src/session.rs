@@ -313,6 +313,14 @@ pub enum Call {
     /// Replaces the host's last good revisions. The response is [`CallResponse::LastGood`]. A
     /// minion has only one such call in flight.
     LastGood(Box<crate::last_good::LastGoodReport>),
+    /// Deletes the minion's own key. The response is [`CallResponse::Done`], but the deletion may
+    /// end the session before that.
+    RevokeKey {
+        /// The id of the call. A repetition does not delete a key that was accepted meanwhile.
+        id: crate::peer::PeerCallId,
+        /// Whether the minion only asks if it may delete its key.
+        is_check: bool,
+    },
 }
 
 /// A master's successful response to a minion's [`Call`].

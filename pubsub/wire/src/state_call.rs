@@ -8,13 +8,22 @@ use crate::function::Invocation;
 use crate::plan::{APPLY_PLAN, AT_KEYWORD, DEPLOY, PLAN, STAGED_KEYWORD, name_set};
 use serde::{Deserialize, Serialize};
 
+/// The function that applies one low chunk, and returns its result without a tag.
+pub const LOW: &str = "state.low";
+
 /// The functions that apply the top file if no argument selects other states.
 const HIGHSTATE_FUNCTIONS: [&str; 6] =
     ["state.apply", "state.highstate", "state.test", PLAN, APPLY_PLAN, DEPLOY];
 
 /// The functions whose states are not named by their arguments.
-const AD_HOC_FUNCTIONS: [&str; 5] =
-    ["state.single", "state.high", "state.template", "state.template_str", "state.run_request"];
+const AD_HOC_FUNCTIONS: [&str; 6] = [
+    LOW,
+    "state.single",
+    "state.high",
+    "state.template",
+    "state.template_str",
+    "state.run_request",
+];
 
 /// The parameters that decide which states a call runs.
 const SELECTING_PARAMETERS: [&str; 8] =
@@ -69,9 +78,17 @@ impl StateCall {
         }
         let entry = catalog::find(&call.function).filter(|entry| entry.has(Flag::ReturnsStates))?;
 
+        // The options of `state.low` are in its chunk.
+        let keywords = if entry.name == LOW {
+            call.keywords.get("data").or(call.arguments.first()).and_then(Value::as_object)
+        } else {
+            Some(&call.keywords)
+        };
+
         // A minion accepts `test` in any capitalisation.
         let argument = |name: &str| {
-            let keyword = call.keywords.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+            let mut keywords = keywords.into_iter().flatten();
+            let keyword = keywords.find(|(key, _)| key.eq_ignore_ascii_case(name));
             let position = entry.parameters.iter().position(|parameter| parameter.name == name);
             let value = keyword.map(|(_, value)| value).or_else(|| call.arguments.get(position?));
             value.filter(|value| !value.is_null())
@@ -136,6 +153,10 @@ mod tests {
             ("state.apply web test=True", Some(RunMode::DryRun)),
             ("state.apply web Test=True", Some(RunMode::DryRun)),
             ("state.highstate True", Some(RunMode::DryRun)),
+            (r#"state.low {"state":"test"}"#, Some(RunMode::Apply)),
+            (r#"state.low {"test":true}"#, Some(RunMode::DryRun)),
+            (r#"state.low data={"test":true}"#, Some(RunMode::DryRun)),
+            ("state.low {} test=True", Some(RunMode::Apply)),
             ("state.test", Some(RunMode::DryRun)),
             ("state.plan staged=files/base", None),
             ("state.plan leftovers=True", Some(RunMode::Plan { has_leftovers: true })),
@@ -160,5 +181,6 @@ mod tests {
         assert_ne!(selection("state.apply web"), selection("state.apply db"));
         assert_ne!(selection("state.apply exclude=web"), Selection::Highstate);
         assert_eq!(selection("state.single test.nop x"), Selection::AdHoc);
+        assert_eq!(selection("state.low {}"), Selection::AdHoc);
     }
 }

@@ -30,6 +30,9 @@ pub const HIGHSTATE_DISABLED: &str =
 /// line before it, unless the name comes from the call.
 pub const MISSING_SLS_PREFIX: &str = "No matching sls found for ";
 
+/// The placeholder tag for the result of `state.low`, which Salt returns without a tag.
+const LOW_TAG: &str = "state_|-low_|-low_|-low";
+
 /// The verdict on the return of a state run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StateRunVerdict {
@@ -75,13 +78,13 @@ impl Outcome {
             return StateRunVerdict::Failed;
         }
 
-        let entries = self.value.as_object();
-        if !entries.is_some_and(|entries| entries.values().any(Value::is_object)) {
+        let entries = || tagged_entries(&self.value).into_iter().flatten().map(|(_, entry)| entry);
+        if !entries().any(Value::is_object) {
             StateRunVerdict::NoStates
-        } else if has_no_failed_state(&self.value) {
-            StateRunVerdict::Succeeded
-        } else {
+        } else if entries().any(fails_run) {
             StateRunVerdict::Failed
+        } else {
+            StateRunVerdict::Succeeded
         }
     }
 
@@ -154,7 +157,23 @@ impl Unexpanded<Outcome> {
 /// Returns the outline of each state in the return `value`, or `None` if the value is not a map of
 /// state results.
 pub fn outline(value: &Value) -> Option<Vec<StateOutline<'_>>> {
-    outline_entries(value.as_object()?.iter().map(|(tag, entry)| (tag.as_str(), entry)))
+    outline_entries(tagged_entries(value)?)
+}
+
+/// Returns each entry of the return `value` with its tag, or `None` if the value is not a map. The
+/// result of `state.low` is one entry.
+pub fn tagged_entries(value: &Value) -> Option<impl Iterator<Item = (&str, &Value)>> {
+    let map = value.as_object()?;
+    let single = is_untagged_result(value).then_some((LOW_TAG, value));
+    let tagged = map.iter().take(if single.is_some() { 0 } else { map.len() });
+    Some(single.into_iter().chain(tagged.map(|(tag, entry)| (tag.as_str(), entry))))
+}
+
+/// Returns whether `value` is the result of one state without a tag, as `state.low` returns it.
+pub fn is_untagged_result(value: &Value) -> bool {
+    value.get("result").is_some_and(|result| result.is_boolean() || result.is_null())
+        && value.get("comment").is_some()
+        && value["changes"].is_object()
 }
 
 fn outline_entries<'a>(
@@ -295,6 +314,23 @@ mod tests {
             let kind = OutcomeKind::Finished;
             let outcome = Outcome { kind, success: retcode == 0, retcode, value, duration_ms: 0 };
             assert_eq!(outcome.judge_state_run(), expected, "{outcome:?}");
+        }
+    }
+
+    #[test]
+    fn the_result_of_state_low_counts_as_one_state() {
+        for (result, verdict, status) in [
+            (json!(true), Succeeded, StateStatus::Unchanged),
+            (json!(false), Failed, StateStatus::Failed),
+            (Value::Null, Succeeded, StateStatus::WouldChange),
+        ] {
+            let value = json!({"name": "a", "result": result, "changes": {}, "comment": ""});
+            let kind = OutcomeKind::Finished;
+            let outcome = Outcome { kind, success: true, retcode: 0, value, duration_ms: 0 };
+
+            assert_eq!(outcome.judge_state_run(), verdict);
+            let expected = StateOutline { tag: LOW_TAG, status, is_drift: false };
+            assert_eq!(outline(&outcome.value), Some(vec![expected]));
         }
     }
 }

@@ -57,7 +57,8 @@ const DECIDER: Field = ("user", "The user or token that accepted or rejected the
 
 const RUNNER_FUNCTION: Field = ("fun", "The function, with the prefix `runner.` or `wheel.`.");
 const RUNNER_JID: Field = ("jid", "The id of the call.");
-const RUNNER_USER: Field = ("user", "The user or token that made the call, or `Reactor`.");
+const RUNNER_USER: Field =
+    ("user", "The user, without the provider, or the token that made the call, or `Reactor`.");
 const RUNNER_ARGUMENTS: Field = (
     "fun_args",
     "The positional arguments, followed by a mapping of the keyword arguments if there are any. \

@@ -63,6 +63,11 @@ pub struct KeyRecord {
 }
 
 impl KeyRecord {
+    /// Returns the public key as PEM text: RSA for a stock minion, and Ed25519 for a native one.
+    pub fn public_pem(&self) -> String {
+        self.stock.as_ref().map_or_else(|| self.public_key.to_pem(), |stock| stock.0.clone())
+    }
+
     /// Creates the record of a native minion's key that was `submitted` from an unknown address.
     pub fn pending(minion: MinionId, public_key: PublicKey, submitted: LogicalTime) -> Self {
         Self {

@@ -208,9 +208,9 @@ pub fn mask_reported_call(call: &mut Invocation) {
             continue;
         };
         let value = &mut from_word(text).unwrap_or_else(|_| text.into());
-        if let Some(shown) = shown_with(&Argument::of_function(entry, name.into(), value), MASK) {
-            let shown = shown.as_str().map_or_else(|| shown.to_string(), str::to_owned);
-            *word = format!("{name}={shown}").into();
+        if let Some(shown) = shown_as_word(&Argument::of_function(entry, name.into(), value), MASK)
+        {
+            *word = shown;
         }
     }
 
@@ -225,8 +225,17 @@ pub fn mask_reported_call(call: &mut Invocation) {
 /// is stored about its result.
 pub fn hidden_in_result(call: &RunnerCall) -> Vec<String> {
     let mut call = call.clone();
-    let arguments = runner_arguments_of(&mut call).into_iter().filter(|each| !each.is_pillar());
-    arguments.flat_map(|argument| argument.redacted(MASK).1).collect()
+    let mut hidden = Vec::new();
+    for argument in runner_arguments_of(&mut call) {
+        hidden.extend(credentials_outside_pillar(&argument));
+        hidden
+            .extend(argument.with_written_keyword(credentials_outside_pillar).unwrap_or_default());
+    }
+    hidden
+}
+
+fn credentials_outside_pillar(argument: &Argument<'_>) -> Vec<String> {
+    if argument.is_pillar() { Vec::new() } else { argument.redacted(MASK).1 }
 }
 
 /// Returns `pillar` as a pattern sees it. Anything but a mapping of texts stays under the key of
@@ -265,6 +274,13 @@ fn shown_with(argument: &Argument<'_>, mask: &str) -> Option<Value> {
     if sensitive::is_within(argument.value) {
         return None;
     }
+    if argument.has_nested_arguments {
+        return Some(mask.into());
+    }
+    let as_keyword = argument.with_written_keyword(|keyword| shown_as_word(keyword, mask));
+    if let Some(shown) = as_keyword.flatten() {
+        return Some(shown);
+    }
     if argument.is_pillar() {
         return has_pillar_data(argument.value).then(|| mask.into());
     }
@@ -284,6 +300,13 @@ fn shown_with(argument: &Argument<'_>, mask: &str) -> Option<Value> {
     // An edited mask of a saved command counts too, so that it is refused.
     let (shown, credentials) = argument.redacted(mask);
     (!credentials.is_empty() || has_saved_mask(argument)).then_some(shown)
+}
+
+/// Does the same as [`shown_with`] for a `keyword` argument that is written as `name=value`.
+fn shown_as_word(keyword: &Argument<'_>, mask: &str) -> Option<Value> {
+    let shown = shown_with(keyword, mask)?;
+    let text = shown.as_str().map_or_else(|| shown.to_string(), str::to_owned);
+    Some(format!("{}={text}", keyword.name).into())
 }
 
 /// Fails if the sensitive `argument` is a mask, or has one in place of a credential.
@@ -595,6 +618,35 @@ mod tests {
         seal_runner_call(&mut call, &Grant::admin(), &key()).unwrap();
 
         assert!(call.arguments.iter().chain(call.keywords.values()).all(sensitive::is_within));
+    }
+
+    #[test]
+    fn the_arguments_that_a_runner_passes_on_to_a_job_are_sealed() {
+        for line in [
+            "salt.cmd shadow.set_password ann Zebra7",
+            "survey.hash * shadow.set_password ann Zebra7",
+            "salt.execute * shadow.set_password [\"ann\",\"Zebra7\"]",
+            "salt.execute * custom.run [\"password=Zebra7\"]",
+            "salt.execute * state.apply [\"web\",\"pillar={a:Zebra7}\"]",
+            "salt.execute * state.apply [{\"__kwarg__\":true,\"pillar\":{\"a\":\"Zebra7\"}}]",
+            "salt.execute * fun=state.apply kwarg={\"pillar\":{\"a\":\"Zebra7\"}}",
+            "salt.execute * mine.send [\"shadow.set_password\",\"ann\",\"Zebra7\"]",
+            "salt.execute * schedule.add [\"a\",\"job_kwargs={pillar:{a:Zebra7}}\"]",
+            "salt.execute * schedule.add [\"a\",\"function=shadow.set_password\"] \
+             kwarg={\"job_args\":[\"ann\",\"Zebra7\"]}",
+            "salt.execute * schedule.add [\"a\"] \
+             kwarg={\"function\":\"state.apply\",\"job_kwargs\":{\"pillar\":{\"a\":\"Zebra7\"}}}",
+        ] {
+            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            let plain = RunnerCall::from_words(&words[0], &words[1..]).unwrap();
+            let mut call = plain.clone();
+
+            seal_runner_call(&mut call, &Grant::admin(), &key()).unwrap();
+            assert!(!format!("{call:?}").contains("Zebra"), "{call:?}");
+
+            sensitive::open(&mut call.arguments, &mut call.keywords, &key()).unwrap();
+            assert_eq!(call, plain);
+        }
     }
 
     #[test]

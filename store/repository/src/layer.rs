@@ -154,6 +154,41 @@ pub fn with_previous(
     from_root(&**repository, read_root(&**repository, merged)?)
 }
 
+/// Stores a layer that has the files of the layer `previous`, with `content` as the file at `path`.
+/// Returns its id.
+///
+/// Fails if a directory is at `path` or a file is on the way to it, because the new file would
+/// remove them. Also fails if the path is invalid, or if an object cannot be read or stored.
+pub fn with_file(
+    repository: &Arc<dyn Repository>,
+    previous: Option<ObjectId>,
+    path: &str,
+    content: &[u8],
+) -> Result<ObjectId, RepositoryError> {
+    let names = split_path(path)?;
+    if let Some(previous) = previous {
+        let view = View::open(Arc::clone(repository), previous)?;
+        for count in 1..=names.len() {
+            let prefix = names[..count].join("/");
+            let Some(entry) = view.entry(&prefix)? else { break };
+            let needs_directory = count < names.len();
+            if (entry.kind == EntryKind::Directory) != needs_directory {
+                let found = if needs_directory { "file" } else { "directory" };
+                return Err(RepositoryError::Refused(format!(
+                    "cannot write {path:?}, because {prefix:?} is a {found}; choose another path"
+                )));
+            }
+        }
+    }
+
+    let file = from_files(&**repository, &[(names.join("/").as_str(), content)])?;
+    let layers = Vec::from_iter(std::iter::once(file).chain(previous));
+
+    // Drop the parents, so that the same files give the same layer each time.
+    let merged = overlay(&**repository, &layers)?;
+    from_root(&**repository, read_root(&**repository, merged)?)
+}
+
 /// Adds to `draft` the directories that lead to `entry` at `path`, and returns the top one.
 fn nest(draft: &mut Draft, path: &str, mut entry: Entry) -> Result<Entry, RepositoryError> {
     for name in split_path(path)?.into_iter().rev() {

@@ -13,6 +13,7 @@ use crate::table::overlay::Read;
 use crate::table::{self, gateway, meta};
 use saltern_model::access::Actor;
 use saltern_model::audit::AuditTarget;
+use saltern_model::automation::runner::NewKey;
 use saltern_model::key::{KeyRecord, KeyState};
 use saltern_model::refusal::KeyRefusal;
 use saltern_model::secret::{SecretReaders, SecretRecord};
@@ -130,6 +131,37 @@ pub(super) fn renew_publication_key(tx: &mut Transaction<'_>) -> Result<(), Stor
         gateway::put_key(&mut tx.overlay, &GatewayKey { epoch: tx.time.unix_micros(), ..key });
     }
     Ok(())
+}
+
+/// Checks that the `new` key can be accepted.
+///
+/// Fails if the minion id is not allowed, belongs to a native minion, or has a key other than
+/// `new.replaces`.
+pub(super) fn check_new_key(index: &Index, new: &NewKey) -> Result<(), CommandError> {
+    key::check_spellings(index, [&new.minion])?;
+    let Some(present) = index.keys.get(&new.minion) else { return Ok(()) };
+
+    if new.replaces != Some(present.fingerprint()) {
+        return Err(KeyRefusal::Replaced { minion: new.minion.clone() }.into());
+    }
+    if key::is_claimed_by_native(present) {
+        return Err(KeyRefusal::ReplacesNative { minion: new.minion.clone() }.into());
+    }
+    Ok(())
+}
+
+/// Accepts the `new` key on behalf of `by`, in the place of the key that its id has. The caller has
+/// run [`check_new_key`].
+///
+/// Fails only on a storage error.
+pub(super) fn accept_new_key(
+    tx: &mut Transaction<'_>,
+    new: &NewKey,
+    by: &str,
+) -> Result<(), StoreError> {
+    key::delete_keys_of(tx, &new.minion, |state| state != KeyState::Denied)?;
+    let mut record = new_record(tx, &new.minion, &new.key);
+    key::set_key_state(tx, &mut record, KeyState::Accepted, by)
 }
 
 fn set_key(

@@ -179,12 +179,16 @@ fn would_replace_native(
     minion: &MinionId,
     fingerprint: &Fingerprint,
 ) -> Result<bool, StoreError> {
-    // Anyone can submit a key, so one that was never accepted has no claim to its id.
-    let current = tx.index.keys.get(minion);
-    if current.is_none_or(|current| current.stock.is_some() || current.ordinal.is_none()) {
+    if !tx.index.keys.get(minion).is_some_and(is_claimed_by_native) {
         return Ok(false);
     }
     Ok(key::denied(&tx.overlay, minion, fingerprint)?.is_some_and(|denied| denied.stock.is_some()))
+}
+
+/// Returns whether `record` gives its id to a native minion. Anyone can submit a key, so one that
+/// was never accepted has no claim to its id.
+pub(super) fn is_claimed_by_native(record: &KeyRecord) -> bool {
+    record.stock.is_none() && record.ordinal.is_some()
 }
 
 /// Checks that there is capacity for one more pending minion key from the address `source`.

@@ -55,6 +55,16 @@ pub(crate) fn get(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRow>
     super::get(read, Table::Facts, &key(ordinal))
 }
 
+/// Returns the row of the minion numbered `ordinal` without decoding it.
+///
+/// Fails if the row cannot be read.
+pub(crate) fn get_encoded(
+    read: &impl Read,
+    ordinal: Ordinal,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    read.get(Table::Facts, &key(ordinal))
+}
+
 pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, row: &FactsRow) {
     overlay.put(Table::Facts, key(ordinal), saltern_wire::encode(row));
 }

@@ -18,10 +18,10 @@ use saltern_model::automation::orchestration::{
     OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, OrchestrationSummary,
     OrchestrationTotals, SealedPart, StateEntry, StepRecord,
 };
-use saltern_wire::JobId;
 use saltern_wire::codec::{Encoded, encode_as};
 use saltern_wire::opaque::Opaque;
 use saltern_wire::runner::Form;
+use saltern_wire::{JobId, Value};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -227,22 +227,26 @@ pub(crate) fn return_value(
     read: &impl Read,
     record: &OrchestrationRecord,
 ) -> Result<Opaque, StoreError> {
-    let states = if record.errors.is_empty() {
-        let results = all::<StateEntry>(read, record.summary.jid)?.into_iter();
-        Opaque::mapping(results.map(|result| (result.tag, result.entry)))
-    } else {
+    let jid = record.summary.jid;
+    let results = if !record.errors.is_empty() {
         Opaque::of(&record.errors)
+    } else if record.form == Form::Execute {
+        get::<StateEntry>(read, jid, 0)?.map_or_else(|| Value::Null.into(), |result| result.entry)
+    } else {
+        let results = all::<StateEntry>(read, jid)?.into_iter();
+        Opaque::mapping(results.map(|result| (result.tag, result.entry)))
     };
-    let data = Opaque::mapping([(record.summary.master_id(), states)]);
+    let of_master = |states: Opaque| Opaque::mapping([(record.summary.master_id(), states)]);
 
     let retcode = u8::from(record.summary.status != OrchestrationStatus::Succeeded);
     Ok(match record.form {
         Form::Sls => Opaque::mapping([
-            ("data", data),
+            ("data", of_master(results)),
             ("outputter", Opaque::of(&"highstate")),
             ("retcode", Opaque::of(&retcode)),
         ]),
-        Form::Single | Form::High => data,
+        Form::Single | Form::High => of_master(results),
+        Form::Execute => results,
     })
 }
 

@@ -89,6 +89,11 @@ impl Tables {
         self.live().index.settings.nodegroups.clone()
     }
 
+    /// Returns the pillar keys by which every caller may target.
+    pub fn pillar_target_keys(&self) -> saltern_wire::target::PillarKeys {
+        self.live().index.settings.pillar_target_keys.clone().into()
+    }
+
     /// Returns the minion that runs the ordinary states of orchestrations, if the cluster has one.
     pub fn orchestration_minion(&self) -> Option<MinionId> {
         MinionId::new(self.live().index.settings.orchestration_minion.as_str()).ok()

@@ -7,6 +7,7 @@ use crate::error::StoreError;
 use crate::table::orchestration as table;
 use crate::tables::Tables;
 use saltern_wire::job::Progress;
+use saltern_wire::runner::Form;
 use saltern_wire::state_run::StateRunVerdict;
 use saltern_wire::value::check_depth;
 use saltern_wire::{JobId, OMITTED, Value, has_changed_state, omitted_returns};
@@ -16,13 +17,21 @@ use serde_json::json;
 pub(super) const RESTORED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl Tables {
-    /// Puts what the states in `returned`, the return of an orchestration, have omitted back into
+    /// Puts what the states in `returned`, the return of `orchestration`, have omitted back into
     /// their changes. Adds at most `free_bytes` bytes, and subtracts what it adds.
     pub(super) fn restore_omitted(
         &self,
+        orchestration: JobId,
         returned: &mut Value,
         free_bytes: &mut usize,
     ) -> Result<(), StoreError> {
+        // The value of `salt.execute` comes entirely from minions, which could forge a reference to
+        // any job in it.
+        let record = self.orchestration_record(orchestration)?;
+        if record.is_none_or(|record| record.form == Form::Execute) {
+            return Ok(());
+        }
+
         let data = if returned.get("data").is_some() { &mut returned["data"] } else { returned };
 
         // The only key is the id of the master.
@@ -108,7 +117,7 @@ impl Tables {
 
         if let Some(rest) = free_bytes.checked_sub(child.to_string().len()) {
             *free_bytes = rest;
-            self.restore_omitted(&mut child, free_bytes)?;
+            self.restore_omitted(jid, &mut child, free_bytes)?;
             *changes = json!({ "return": child });
         }
         Ok(())

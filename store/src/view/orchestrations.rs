@@ -17,7 +17,8 @@ use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_model::automation::workflow::{Workflow, WorkflowKind};
 use saltern_model::automation::{Automation, AutomationId};
 use saltern_model::refusal::CommandError;
-use saltern_wire::{JobId, Ordinal, cast};
+use saltern_wire::runner::Form;
+use saltern_wire::{JobId, Ordinal, Value, cast};
 
 /// The number of records that are read at once for a list of orchestrations.
 const PAGE_RECORDS: usize = 256;
@@ -149,7 +150,7 @@ impl Tables {
         let mut response = self.stored_orchestration_result(jid)?;
         if let Some(response) = &mut response {
             let mut free_bytes = RESTORED_BYTES_MAX;
-            self.restore_omitted(&mut response.value, &mut free_bytes)?;
+            self.restore_omitted(jid, &mut response.value, &mut free_bytes)?;
         }
         Ok(response)
     }
@@ -176,6 +177,12 @@ impl Tables {
                 let reason =
                     record.summary.reason.map(|reason| reason.to_string()).unwrap_or_default();
                 response.errors.push(format!("orchestration {jid} {reason}"));
+            } else if record.form == Form::Execute && record.errors.is_empty() {
+                // The returns of a job do not show on which minions it has failed.
+                response.warnings.extend(record.summary.reason.map(|reason| reason.to_string()));
+            } else if record.form == Form::Execute {
+                response.value = Value::Null;
+                response.errors = record.errors;
             }
             Ok(Some(response))
         })

@@ -5,7 +5,7 @@ use crate::machine::peer;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_model::access::ReadScope;
-use saltern_model::automation::peers::{PeerDenied, Peers};
+use saltern_model::automation::peers::{Callees, PeerDenied, Peers};
 use saltern_model::refusal::JobRefusal;
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
@@ -38,13 +38,7 @@ impl Tables {
         call: &Invocation,
         budget: &mut Budget,
     ) -> Result<Result<RoaringBitmap, PeerDenied>, SelectError> {
-        // The patterns are dropped before the target is compiled, so only their steps are charged.
-        let mut own_budget = Budget::full();
-        let calls = DescribedCall::look_up_with_nested(call);
-        let permitted = self.peer_permissions();
-        let permitted = permitted.and_then(|peers| peers.callees(caller, &calls, &mut own_budget));
-        budget.spend(own_budget.steps())?;
-        let callees = match permitted {
+        let callees = match self.callees(caller, call, budget)? {
             Ok(callees) => callees,
             Err(denied) => return Ok(Err(denied)),
         };
@@ -77,5 +71,55 @@ impl Tables {
             targets.extend(is_match.then_some(ordinal.0));
         }
         Ok(Ok(targets))
+    }
+
+    /// Returns the ordinals of all minions on which `caller` may make `call`. A target by pillar is
+    /// matched only among them. This can take long, like [`Tables::select`].
+    ///
+    /// The inner result fails if `peer` does not allow the call. The outer one fails if `budget`
+    /// runs out, or if the tables cannot be read.
+    pub fn peer_callees(
+        &self,
+        caller: &MinionId,
+        call: &Invocation,
+        budget: &mut Budget,
+    ) -> Result<Result<RoaringBitmap, PeerDenied>, SelectError> {
+        let callees = match self.callees(caller, call, budget)? {
+            Ok(callees) => callees,
+            Err(denied) => return Ok(Err(denied)),
+        };
+
+        let accepted = self.live().index.accepted.clone();
+        if callees.is_everyone() {
+            return Ok(Ok(accepted));
+        }
+
+        let mut allowed = RoaringBitmap::new();
+        for ordinal in accepted.iter().map(Ordinal) {
+            let is_allowed = self.read_checked(|live| {
+                peer::is_callee(&live.kv, &live.index, &callees, ordinal, &mut *budget)
+            })?;
+            match is_allowed {
+                Ok(is_allowed) => allowed.extend(is_allowed.then_some(ordinal.0)),
+                Err(denied) => return Ok(Err(denied)),
+            }
+        }
+        Ok(Ok(allowed))
+    }
+
+    /// Returns the patterns of the minions on which `peer` lets `caller` make `call`.
+    fn callees(
+        &self,
+        caller: &MinionId,
+        call: &Invocation,
+        budget: &mut Budget,
+    ) -> Result<Result<Callees, PeerDenied>, SelectError> {
+        // The patterns are dropped before a target is compiled, so only their steps are charged.
+        let mut own_budget = Budget::full();
+        let calls = DescribedCall::look_up_with_nested(call);
+        let permitted = self.peer_permissions();
+        let permitted = permitted.and_then(|peers| peers.callees(caller, &calls, &mut own_budget));
+        budget.spend(own_budget.steps())?;
+        Ok(permitted)
     }
 }

@@ -37,6 +37,17 @@ impl Tables {
         Ok(grains)
     }
 
+    /// Returns a value that changes whenever [`Self::grains`] does, without decoding the grains.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn grains_stamp(&self, minion: &MinionId) -> Result<(blake3::Hash, Labels), StoreError> {
+        let row = match self.ordinal_of(minion) {
+            Some(ordinal) => self.read_checked(|live| facts::get_encoded(&live.kv, ordinal))?,
+            None => None,
+        };
+        Ok((blake3::hash(&row.unwrap_or_default()), self.labels(minion)?))
+    }
+
     /// Returns the grains that `minion` had reported at `time`, without labels.
     ///
     /// Returns `None` if it had reported none by then, or if they have changed so much since that

@@ -6,13 +6,18 @@ use crate::world::{
     TestReplica, TestStorage, bootstrap, job, minion_id, outcome, public_key, record_return,
     report_grains, return_parts, sign, submit_key,
 };
+use saltern_model::access::{Actor, Role};
+use saltern_model::automation::runner::{NewKey, RunnerAction, RunnerWork};
 use saltern_model::key::KeyState::{self, Accepted, Pending, Rejected};
 use saltern_model::stock::StockKey;
-use saltern_store::command::{Command, JobCommand, KeyCommand, RefusalKind, Reply};
+use saltern_store::command::{
+    AutomationCommand, Command, JobCommand, KeyCommand, RefusalKind, Reply,
+};
 use saltern_store::gateway::{Claim, GatewayCommand, RECENT_CLAIMS_MAX};
 use saltern_store::pillar::SealedValue;
 use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Progress};
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::stock::MinionKind;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
@@ -85,6 +90,32 @@ fn only_the_first_claim_and_its_repetitions_win() {
 
     replica.run(record_return(1, return_parts(jid, &outcome("done", true)))).unwrap();
     assert!(!wins(&mut replica, jid, 1));
+}
+
+#[test]
+fn a_generated_key_replaces_only_the_stock_key_that_its_call_has_seen() {
+    for (id, has_seen, is_accepted) in
+        [("new", false, true), ("web", true, true), ("web", false, false), ("db", true, false)]
+    {
+        let mut replica = cluster();
+        let minion = minion_id(id);
+        let key = StockKey("generated".into());
+        let replaces = replica.tables.key(&minion).filter(|_| has_seen);
+        let replaces = replaces.map(|present| present.fingerprint());
+        let new = NewKey { minion: minion.clone(), key: key.clone(), replaces };
+
+        let action = RunnerAction {
+            jid: JobId::mint(replica.now, 1),
+            call: RunnerCall { function: "key.gen_accept".into(), ..RunnerCall::default() },
+            work: RunnerWork::AcceptNewKey(Box::new(new)),
+        };
+        let admin = Actor { name: "ann".into(), role: Role::Admin, token: None };
+        let applied = replica.run_as(admin, Command::Automation(AutomationCommand::Run(action)));
+
+        let stored = replica.tables.key(&minion).unwrap();
+        assert_eq!(applied.is_ok(), is_accepted, "{id}: {applied:?}");
+        assert_eq!((stored.state, stored.stock == Some(key)), (Accepted, is_accepted), "{id}");
+    }
 }
 
 #[test]

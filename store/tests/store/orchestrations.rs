@@ -29,16 +29,19 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub fn start_command(jid: JobId) -> Command {
-    let call = RunnerCall { function: "state.orchestrate".into(), ..RunnerCall::default() };
+pub fn start_work() -> RunnerWork {
     let start = OrchestrationStart {
         form: Form::Sls,
         name: "deploy".into(),
         test: false,
         revisions: Revisions::default(),
     };
-    let work = RunnerWork::Orchestrate(Box::new(start));
-    Command::Automation(AutomationCommand::Run(RunnerAction { jid, call, work }))
+    RunnerWork::Orchestrate(Box::new(start))
+}
+
+pub fn start_command(jid: JobId) -> Command {
+    let call = RunnerCall { function: "state.orchestrate".into(), ..RunnerCall::default() };
+    Command::Automation(AutomationCommand::Run(RunnerAction { jid, call, work: start_work() }))
 }
 
 /// Returns the change that stores the compiled states, and opens `job` for the first step.

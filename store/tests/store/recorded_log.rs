@@ -9,12 +9,13 @@ use crate::world::{
     return_parts, sign, submit_key, test_data_path,
 };
 use saltern_model::access::{AccessRules, Actor, ApiToken, Identity, Provider, Role};
-use saltern_model::automation::orchestration::{OrchestrationChange, StepUpdate};
+use saltern_model::automation::orchestration::{ControlRequest, OrchestrationChange, StepUpdate};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
-use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::automation::runner::{NewKey, RunnerAction, RunnerWork};
 use saltern_model::automation::step::{Action, Decision};
 use saltern_model::automation::{self, AutomationId, Step};
 use saltern_model::rollout::RolloutControl;
+use saltern_model::stock::StockKey;
 use saltern_store::Payload;
 use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, FreezeAction, FreezeCommand, JobCommand,
@@ -25,8 +26,8 @@ use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome};
-use saltern_wire::runner::RunnerCall;
 use saltern_wire::runner::catalog::{RUNNERS, Runner, Work};
+use saltern_wire::runner::{Control, RunnerCall};
 use saltern_wire::testing::rewording;
 use saltern_wire::{JobId, Ordinal};
 use serde_json::json;
@@ -363,20 +364,33 @@ fn one_log_gives_the_same_results_with_another_catalog_and_reworded_messages() {
     assert_eq!(rewording::reworded(|| with_other_catalog(|| replay(&log))), as_released);
 }
 
-/// This call has a log of its own, because the fixture of [`record`] does not contain it.
+/// These calls have a log of their own, because the fixture of [`record`] does not contain them.
 #[test]
-fn clearing_the_mine_gives_the_same_results_with_another_catalog_and_reworded_messages() {
+fn calls_of_one_entry_give_the_same_results_with_another_catalog_and_reworded_messages() {
     let storage = TestStorage::memory();
     let mut recorder = Recorder::new(&storage);
     let ci = recorder.create_token();
     let admin = Actor { name: "ann".into(), role: Role::Admin, token: None };
     recorder.propose(None, report_mine(WEB[0], "net", Some("a".into()), (1, 1))).unwrap();
 
-    for (actor, is_allowed) in [(&ci, false), (&admin, true)] {
-        let call = RunnerCall { function: "cache.clear_mine".into(), ..RunnerCall::default() };
-        let work = RunnerWork::ClearMine { minions: Some(WEB.map(Ordinal).into()), function: None };
-        let run = AutomationCommand::Run(RunnerAction { jid: recorder.new_jid(), call, work });
-        assert_eq!(recorder.automate(Some(actor), run).is_ok(), is_allowed);
+    let jid = recorder.new_jid();
+    recorder.propose(Some(&admin), crate::orchestrations::start_command(jid)).unwrap();
+
+    let clear = RunnerWork::ClearMine { minions: Some(WEB.map(Ordinal).into()), function: None };
+    let new = NewKey { minion: minion_id("new"), key: StockKey("new".into()), replaces: None };
+    let state_id = "a".to_owned();
+    let pause = ControlRequest { jid, control: Control::Pause, state_id, duration_seconds: None };
+    for (function, work) in [
+        ("cache.clear_mine", clear),
+        ("key.gen_accept", RunnerWork::AcceptNewKey(Box::new(new))),
+        ("state.pause", RunnerWork::Control(Box::new(pause))),
+    ] {
+        for (actor, is_allowed) in [(&ci, false), (&admin, true)] {
+            let call = RunnerCall { function: function.into(), ..RunnerCall::default() };
+            let action = RunnerAction { jid: recorder.new_jid(), call, work: work.clone() };
+            let applied = recorder.automate(Some(actor), AutomationCommand::Run(action));
+            assert_eq!(applied.is_ok(), is_allowed, "{function}");
+        }
     }
 
     let as_released = replay(&recorder.log);

@@ -13,14 +13,16 @@ use crate::world::{
 };
 use goldenscript::{ArgumentConsumer, Context};
 use saltern_model::access::{Actor, Role};
+use saltern_model::automation::orchestration::{ALL_STATES, ControlRequest};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
-use saltern_model::automation::runner::{RunnerAction, RunnerWork};
+use saltern_model::automation::runner::{NewKey, RunnerAction, RunnerWork};
 use saltern_model::automation::step::{Action, Decision};
 use saltern_model::automation::{self, AutomationId, Counts, Step};
 use saltern_model::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_model::environment::Advance;
 use saltern_model::freeze::name_some;
 use saltern_model::key::KeyRecord;
+use saltern_model::stock::StockKey;
 use saltern_store::AppliedEntry;
 use saltern_store::command::{
     AutomationCommand, Command, Effect, FilesCommand, FreezeAction, FreezeCommand, JobCommand,
@@ -34,7 +36,7 @@ use saltern_wire::freeze::Freeze;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::master::MasterState;
 use saltern_wire::mine::MineStamp;
-use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::{Control, RunnerCall};
 use saltern_wire::{JobId, LogicalTime, Map, MasterId, Ordinal, RequestId, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -492,8 +494,44 @@ impl ScriptRunner {
                     RunnerCall { function: "cache.clear_mine".into(), ..RunnerCall::default() };
                 AutomationCommand::Run(RunnerAction { jid, call, work })
             }
-            _ => return Ok(None),
+            _ => return Ok(self.parse_runner(verb, args)?.map(AutomationCommand::Run)),
         }))
+    }
+
+    /// Parses a call of the runner function `verb`. Returns `None` if `verb` names no such
+    /// function.
+    fn parse_runner(
+        &mut self,
+        verb: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Fallible<Option<RunnerAction>> {
+        let (module, work) = match verb {
+            // `gen_accept MINION KEY NAME` takes `force=true` to replace the minion's present key.
+            "gen_accept" => {
+                let is_forced = args.take_key("force").is_some();
+                let minion = minion_id(next_arg(args)?);
+                let key = StockKey(next_arg(args)?.into());
+                let present = self.replicas[0].tables.key(&minion).filter(|_| is_forced);
+                let replaces = present.map(|present| present.fingerprint());
+                ("key", RunnerWork::AcceptNewKey(Box::new(NewKey { minion, key, replaces })))
+            }
+            // `orchestrate NAME` starts an orchestration.
+            "orchestrate" => ("state", crate::orchestrations::start_work()),
+            // `soft_kill ORCHESTRATION NAME` ends it before its next state.
+            "soft_kill" => {
+                let request = ControlRequest {
+                    jid: self.named_jid(next_arg(args)?),
+                    control: Control::SoftKill,
+                    state_id: ALL_STATES.into(),
+                    duration_seconds: None,
+                };
+                ("state", RunnerWork::Control(Box::new(request)))
+            }
+            _ => return Ok(None),
+        };
+
+        let call = RunnerCall { function: format!("{module}.{verb}"), ..RunnerCall::default() };
+        Ok(Some(RunnerAction { jid: self.named_jid(next_arg(args)?), call, work }))
     }
 
     /// Parses `RULE event=N JOB MINION…` into a reaction that opens one job.

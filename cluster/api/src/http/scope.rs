@@ -214,7 +214,9 @@ fn has_private_result(event: &Event) -> bool {
         || (event.tag.starts_with("salt/wheel/") && is_of_read(event))
 }
 
-/// Returns whether the function in the event of a runner or wheel call only reads.
+/// Returns whether the function in the event of a runner or wheel call only reads. An event may
+/// lack the arguments, so `manage.down` always counts as a read. That is the safe choice, because
+/// less of a read's event is shown.
 fn is_of_read(event: &Event) -> bool {
     let name = event.data["fun"].as_str().and_then(|name| name.split_once('.'));
     name.and_then(|(_client, function)| Runner::find(function))

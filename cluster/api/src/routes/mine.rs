@@ -8,9 +8,10 @@ use axum::extract::State;
 use saltern_api_types::query::MineQuery;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_delivery::target::selection_api_error;
+use saltern_store::view::SelectError;
 use saltern_wire::limits::FUNCTION_NAME_BYTES_MAX;
 use saltern_wire::mine::MineEntry;
-use saltern_wire::target::Budget;
+use saltern_wire::target::{Budget, TargetError};
 use std::sync::Arc;
 
 /// The maximum total size of the mine values in one response, in bytes. The response is held in
@@ -51,7 +52,11 @@ pub async fn list(
     // Match the target before the read below, because that read may block the applying of log
     // entries.
     let owners = api.jobs.matching().run(&operator.name, select).await.map_err(ApiError::from)?;
-    let owners = owners.map_err(selection_api_error)?;
+    let owners = if matches!(owners, Err(SelectError::Target(TargetError::PillarIsPrivate))) {
+        api.jobs.resolve(Some(&operator.actor()), &query.target()).await?.0
+    } else {
+        owners.map_err(selection_api_error)?
+    };
 
     api.read(move |_, tables| {
         Ok(tables

@@ -3,7 +3,7 @@
 use super::execution::Pending;
 use super::session::Round;
 use super::states::{self, EventWait, Finished, JobResults, Surroundings, Work};
-use crate::context::Blocked;
+use crate::context::{Blocked, Context};
 use crate::filter::TagPattern;
 use crate::kinds::read_page;
 use crate::pillar_values::PillarValues;
@@ -23,7 +23,7 @@ use saltern_wire::event::{Cursor, Origin};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::draw;
 use saltern_wire::runner::RunnerCall;
-use saltern_wire::{JobId, LogicalTime, MinionId, RequestId, Value, cast};
+use saltern_wire::{JobId, LogicalTime, Map, MinionId, RequestId, Value, cast};
 use std::time::Duration;
 
 /// The result of a runner call that was deleted before the leader had read it.
@@ -66,6 +66,44 @@ pub(super) enum Poll {
     Ended(Finished),
     /// The call continues. It must be looked at again at this time at the latest.
     Until(Option<LogicalTime>),
+}
+
+/// The result of preparing a job.
+pub(super) enum Opening {
+    /// The job with this id opens when the action is applied.
+    Ready(JobId, Box<Action>),
+    /// The target matches no minion.
+    NoMinions,
+    /// The job is refused for good, with this message.
+    Refused(String),
+}
+
+/// Resolves the target of a step's job, and signs the job. `pillar` is the `pillar` argument of the
+/// call that started the orchestration.
+///
+/// Fails with `Blocked` on a temporary problem; the caller tries again later.
+pub(super) async fn prepare_job(
+    context: &Context,
+    origin: JobOrigin<'_>,
+    pillar: &Map,
+    request: SubmitJobRequest,
+) -> Result<Opening, Blocked> {
+    let seed = RequestId::from_bytes(draw(&*context.io.entropy));
+    let prepared = match JobSpec::from_request(request, seed) {
+        Ok(spec) => context.jobs.prepare(origin, spec.made_from(pillar)).await,
+        Err(error) => Err(error),
+    };
+
+    match prepared {
+        Ok(prepared) => Ok(Opening::Ready(prepared.job().jid, Box::new(prepared.into_action()))),
+        Err(error) if error.code == ApiErrorCode::NoMatch => Ok(Opening::NoMinions),
+        Err(error) => {
+            // `job_failure` fails for a temporary problem, so only permanent ones become `Refused`.
+            let message = error.message.clone();
+            job_failure(error, "")?;
+            Ok(Opening::Refused(message))
+        }
+    }
 }
 
 /// Returns the facts about the orchestration that `arguments` started.
@@ -204,7 +242,7 @@ impl CallInRound<'_> {
         u64::from_be_bytes(draw(&*self.round.context.io.entropy))
     }
 
-    /// Resolves the job's target and signs the job.
+    /// Starts the call with a job.
     async fn open_job(
         &self,
         request: SubmitJobRequest,
@@ -212,27 +250,16 @@ impl CallInRound<'_> {
         step_name: &str,
     ) -> Result<Start, Blocked> {
         let Round { context, workflow, grant, now, .. } = *self.round;
-        let seed = RequestId::from_bytes(draw(&*context.io.entropy));
         let origin =
             JobOrigin::OrchestrationStep { workflow, step_name, grant, revisions: self.revisions };
-        let prepared = match JobSpec::from_request(request, seed) {
-            Ok(spec) => context.jobs.prepare(origin, spec.made_from(&self.arguments.pillar)).await,
-            Err(error) => Err(error),
-        };
 
-        let finished = match prepared {
-            Ok(prepared) => {
-                let jid = prepared.job().jid;
+        let finished = match prepare_job(context, origin, &self.arguments.pillar, request).await? {
+            Opening::Ready(jid, action) => {
                 let wait = Wait::Job { jid, deadline: deadline.map(|limit| now.plus(limit)) };
-                return Ok(Start::Waiting(wait, vec![(jid, prepared.into_action())]));
+                return Ok(Start::Waiting(wait, vec![(jid, *action)]));
             }
-            Err(error) if error.code == ApiErrorCode::NoMatch => Finished::NoMinions,
-            Err(error) => {
-                // This returns early for a problem that may pass.
-                let message = error.message.clone();
-                job_failure(error, "")?;
-                Finished::Refused(message)
-            }
+            Opening::NoMinions => Finished::NoMinions,
+            Opening::Refused(message) => Finished::Refused(message),
         };
         Ok(Start::Done(self.conclude(finished)))
     }

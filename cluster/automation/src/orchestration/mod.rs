@@ -7,8 +7,10 @@
 //!
 //! ```text
 //!   load        compiles the states, or rebuilds a session from the tables
+//!   questions   the jobs of templates and of `salt.execute`, which need no compiled states
 //!   session     fills one log entry: outcomes, results, and the calls that start next
 //!   execution   the run with its parallel states, and the journal; no I/O
+//!   marks       the pauses and soft kills before states; no I/O
 //!   calls       starts one call, and finds out whether it has ended
 //!   states      Salt's `salt.*` states, as pure functions
 //! ```
@@ -19,11 +21,14 @@
 mod calls;
 mod execution;
 mod load;
+mod marks;
+mod questions;
 mod session;
 mod states;
 
 use crate::context::{Blocked, Context};
 use crate::kinds::{Kind, Next, step_from};
+use load::Loaded;
 use saltern_model::automation::orchestration::{OrchestrationChange, OrchestrationRecord};
 use saltern_model::automation::workflow::{Workflow, WorkflowChange};
 use saltern_model::automation::{Automation, Step};
@@ -64,10 +69,12 @@ impl OrchestrationKind {
         let mut session = match current {
             Some(session) => session,
             None => match load::load(context, workflow, grant).await? {
-                Ok(session) => session,
-                Err(ending) => {
-                    let change = OrchestrationChange { ending: Some(ending), ..Default::default() };
-                    return Ok(Progress::Change(Box::new(change)));
+                Loaded::Session(session) => *session,
+                Loaded::Progress(mut progress) => {
+                    if let Progress::Change(change) = &mut progress {
+                        change.stamp = u64::from_be_bytes(draw(&*context.io.entropy));
+                    }
+                    return Ok(progress);
                 }
             },
         };
@@ -83,7 +90,7 @@ impl OrchestrationKind {
         // After an error, the session may be half updated, so it is dropped.
         let round = Round { context, workflow, record, grant, now, watched_since };
         let mut progress = session.advance(&round).await?;
-        if let Progress::Idle { wake_after: Some(delay) } = &progress {
+        if let Progress::Idle { wake_after: Some(delay), .. } = &progress {
             self.round_due = Some(now.plus(*delay));
         }
         if let Progress::Change(change) = &mut progress {
@@ -121,8 +128,10 @@ impl Kind for OrchestrationKind {
 
         match self.advance(context, workflow, &record, &grant).await? {
             Progress::Change(change) => Ok(step_with(*change)),
-            Progress::Idle { .. } if record.summary.blocked.is_some() => Ok(show_blocked(None)),
-            Progress::Idle { wake_after } => Ok(Next::Idle { wake_after }),
+            Progress::Idle { paused, .. } if record.summary.blocked != paused => {
+                Ok(show_blocked(paused))
+            }
+            Progress::Idle { wake_after, .. } => Ok(Next::Idle { wake_after }),
             Progress::Blocked(blocked) => Err(blocked),
         }
     }

@@ -6,6 +6,7 @@
 
 use super::calls::{CallInRound, Poll, Start};
 use super::execution::{Execution, JournalEntry, Pending};
+use super::marks::{self, Hold, Pauses};
 use super::states::{self, RESULT_BYTES_MAX};
 use crate::context::{Blocked, Context};
 use crate::kinds::WAITING_FOR_SLOTS;
@@ -32,6 +33,7 @@ use saltern_wire::value::{MASK, check_return_depth};
 use saltern_wire::{JobId, LogicalTime, Value, cast};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The size in bytes at which a change takes nothing more. The largest item, a call's actions of
@@ -79,8 +81,9 @@ pub(super) struct Round<'a> {
 pub(super) enum Progress {
     /// The session has moved on, and is valid only if this change is applied.
     Change(Box<OrchestrationChange>),
-    /// Nothing happens until the row is woken, or `wake_after` has passed.
-    Idle { wake_after: Option<Duration> },
+    /// Nothing happens until the orchestration is woken, or `wake_after` has passed. If the run is
+    /// paused before a state, `paused` is a message for operators that names the state.
+    Idle { wake_after: Option<Duration>, paused: Option<String> },
     /// A call cannot start at the moment.
     Blocked(Blocked),
 }
@@ -110,6 +113,7 @@ pub(super) struct Session {
     unconfirmed: Vec<u32>,
     /// The steps that have seen events which the tables do not show yet.
     unsaved: BTreeSet<u32>,
+    pauses: Pauses,
 }
 
 /// A change that is being filled.
@@ -125,6 +129,10 @@ struct Draft {
     /// The time by which the next round is due.
     wake_at: Option<LogicalTime>,
     blocked: Option<Blocked>,
+    /// The pause or soft kill that this round has reached. It also applies to all later states.
+    hold: Option<Hold>,
+    /// The positions of the states that `hold` keeps from beginning.
+    held: BTreeSet<u32>,
 }
 
 impl Draft {
@@ -197,6 +205,7 @@ impl Session {
             reported: stored.record.results as usize,
             unconfirmed: Vec::new(),
             unsaved: BTreeSet::new(),
+            pauses: Pauses::default(),
         }
     }
 
@@ -237,10 +246,12 @@ impl Session {
 
             let outcome = if self.steps[pending.position as usize].wait.is_some() {
                 self.poll(round, &pending, &mut draft)?
-            } else if round.record.summary.paused_by.is_none() {
-                self.start(round, &pending, &mut draft).await
-            } else {
+            } else if self.is_held(round, &pending, &mut draft)
+                || round.record.summary.paused_by.is_some()
+            {
                 None
+            } else {
+                self.start(round, &pending, &mut draft).await
             };
             if let Some(outcome) = outcome {
                 self.handle(round, &pending, outcome, &mut draft)?;
@@ -250,7 +261,10 @@ impl Session {
             }
         }
 
-        if is_caught_up && self.execution.pending().next().is_none() {
+        let is_killed = |pending: &Arc<Pending>| {
+            draft.hold == Some(Hold::Kill) && draft.held.contains(&pending.position)
+        };
+        if is_caught_up && self.execution.pending().all(is_killed) {
             draft.change.ending = Some(self.ending());
         } else if round.record.journal_len >= CALLS_MAX {
             draft.change.ending = Some(Ending::Stopped(format!(
@@ -260,6 +274,37 @@ impl Session {
         }
         self.save_seen_events(round, &mut draft);
         Ok(self.finish(round, draft))
+    }
+
+    /// Returns whether a pause or a soft kill keeps the state of `pending` from beginning, and
+    /// records that in `draft`. A state that has already begun is never held.
+    fn is_held(&mut self, round: &Round<'_>, pending: &Pending, draft: &mut Draft) -> bool {
+        if self.steps[pending.position as usize].step.status != StepStatus::Pending {
+            return false;
+        }
+
+        if draft.hold.is_none() {
+            let all = &round.record.marks;
+            let reached = marks::reached(all, &self.execution, &self.steps, pending);
+            draft.hold = self.pauses.hold(&reached, round.now);
+        }
+        let Some(hold) = draft.hold else { return false };
+
+        if let Hold::Pause { until, .. } = hold {
+            draft.wake_at(until);
+        }
+        draft.held.insert(pending.position);
+        true
+    }
+
+    /// Returns the explanation of `hold` for operators, or `None` if it ends the run.
+    fn explain_pause(&self, round: &Round<'_>, hold: Hold) -> Option<String> {
+        let Hold::Pause { position, .. } = hold else { return None };
+        Some(format!(
+            "state.pause holds the run at {}; to continue, run: saltern orchestration resume {}",
+            self.steps[position as usize].step.place(),
+            round.workflow.jid
+        ))
     }
 
     /// Adds what the execution has and the tables lack: the compiled states, new steps and results.
@@ -553,7 +598,7 @@ impl Session {
 
     /// Turns `draft` into the result of the round.
     fn finish(&self, round: &Round<'_>, draft: Draft) -> Progress {
-        let Draft { mut change, updated, wake_at, blocked, .. } = draft;
+        let Draft { mut change, updated, wake_at, blocked, hold, .. } = draft;
         for (position, actions) in updated {
             let record = self.steps[position as usize].clone();
             change.steps.push(StepUpdate { position, record, actions });
@@ -562,7 +607,10 @@ impl Session {
         match blocked {
             _ if change != OrchestrationChange::default() => Progress::Change(Box::new(change)),
             Some(blocked) => Progress::Blocked(blocked),
-            None => Progress::Idle { wake_after: wake_at.map(|time| time.since(round.now)) },
+            None => Progress::Idle {
+                wake_after: wake_at.map(|time| time.since(round.now)),
+                paused: hold.and_then(|hold| self.explain_pause(round, hold)),
+            },
         }
     }
 }

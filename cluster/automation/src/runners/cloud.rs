@@ -247,7 +247,7 @@ mod tests {
             ("cloud.query list_nodes_full", "specify list_nodes"),
             ("cloud.map_run /etc/salt/a.map", "give its salt:// URL"),
             ("cloud.map_run salt://a.map map_data={}", "needs either path or map_data"),
-            ("cloud.map_run salt://a.map hard=True", "does not accept hard"),
+            ("cloud.map_run salt://a.map hard=True", "unexpected keyword argument 'hard'"),
             ("cloud.list_images", "is not supported"),
         ] {
             let message = request(line).expect_err(line).message;

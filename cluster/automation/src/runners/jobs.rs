@@ -14,6 +14,7 @@ use saltern_store::view::JobSearch;
 use saltern_wire::config::list_items;
 use saltern_wire::decoder::counted_bytes;
 use saltern_wire::job::Progress;
+use saltern_wire::plan::{STARTUP_KEYWORD, STARTUP_USER};
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::runner::catalog::Read;
 use saltern_wire::target::Budget;
@@ -345,7 +346,7 @@ impl Reading<'_> {
             self.arguments.number("after")?.map(|after| Ordinal(cast::saturating::<u32>(after)));
         let returns = match after {
             Some(after) => Returns::After(after),
-            None if self.caller.follows_pages => Returns::After(Ordinal(0)),
+            None if self.caller.kind.follows_pages() => Returns::After(Ordinal(0)),
             None => Returns::All(RESULT_BYTES_MAX),
         };
         let mut view = match job_view(self.tables, &self.runners.presence, jid, &returns) {
@@ -480,7 +481,11 @@ fn orchestrations_warning(
 /// Returns the fields that Salt shows for every job, such as `Function`, `Target` and `StartTime`.
 fn summary_fields(job: &JobSummary) -> Value {
     let mut arguments = job.arguments.clone();
-    if !job.keywords.is_empty() {
+    let is_startup = job.user == STARTUP_USER && job.keywords.contains_key(STARTUP_KEYWORD);
+    if is_startup {
+        // The cluster adds this job's keywords for its own use, so they are not shown.
+        arguments = startup_arguments(&job.function, &job.arguments);
+    } else if !job.keywords.is_empty() {
         // Without Salt's marker, a client that repeats the job would pass the map by position.
         let mut keywords = job.keywords.clone();
         keywords.insert("__kwarg__".into(), true.into());
@@ -495,6 +500,14 @@ fn summary_fields(job: &JobSummary) -> Value {
         "User": job.user,
         "StartTime": job.opened.to_salt_start_time(),
     })
+}
+
+/// Returns the `arguments` of a job of `startup_states` as Salt shows them: `sls_list` is a list.
+fn startup_arguments(function: &str, arguments: &[Value]) -> Vec<Value> {
+    match (function, arguments) {
+        ("state.sls", [Value::String(names)]) => vec![names.split(',').collect()],
+        _ => arguments.to_vec(),
+    }
 }
 
 /// Returns the same fields as [`summary_fields`] for an orchestration.
@@ -532,6 +545,12 @@ fn job_details(view: &JobView) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_sls_names_of_startup_states_are_shown_as_a_list() {
+        assert_eq!(startup_arguments("state.sls", &[json!("a,b")]), [json!(["a", "b"])]);
+        assert_eq!(startup_arguments("state.top", &[json!("a,b.sls")]), [json!("a,b.sls")]);
+    }
 
     #[test]
     fn a_list_that_was_cut_says_where_to_continue() {

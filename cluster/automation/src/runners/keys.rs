@@ -4,11 +4,13 @@
 //! fail because an operator was quicker.
 
 use super::arguments::{Arguments, Globs};
-use super::{Reading, invalid};
-use saltern_api_types::{ApiError, ApiErrorCode};
+use super::{Caller, Reading, invalid};
+use saltern_api_types::{ApiError, ApiErrorCode, Presence};
+use saltern_model::access::Role;
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_model::key::{KeyRecord, KeyState};
-use saltern_salt_protocol::MasterKey;
+use saltern_model::stock::StockKey;
+use saltern_salt_protocol::{MasterKey, MinionKey};
 use saltern_store::Tables;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::runner::KeyChange;
@@ -17,9 +19,14 @@ use saltern_wire::target::Budget;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The maximum number of keys that one call changes. They must fit into one log entry.
 const KEYS_MAX: usize = 1024;
+
+/// The time that minions get to connect after the masters have started or regained contact. During
+/// this time, `manage.down` deletes no key of a minion that no master has seen.
+const CONNECT_TIME: Duration = Duration::from_secs(120);
 
 /// The size of a generated key in bits, unless the call asks for more. The gateway refuses less.
 const KEY_BITS_MIN: u32 = 2048;
@@ -38,6 +45,14 @@ const STATES: [(KeyState, &str, &[&str]); 4] = [
 
 /// Salt's name for the list of the master's own key files.
 const LOCAL: &str = "local";
+
+/// A key pair for a stock minion.
+pub struct GeneratedKey {
+    /// The public half, in the form in which the gateway stores it.
+    pub public: StockKey,
+    /// The response for the caller, with both halves. It must not be stored.
+    pub response: RunnerResponse,
+}
 
 /// The keys that the argument `match` names.
 enum Selection {
@@ -158,17 +173,81 @@ pub(super) fn select(
         }
     }
 
-    if selected.len() > KEYS_MAX {
-        return Err(invalid(format!(
-            "the call matches {} keys, but can change at most {KEYS_MAX}; use `saltern key`",
-            selected.len()
-        )));
-    }
+    check_count(selected.len())?;
     Ok(selected)
 }
 
-/// Runs `key.gen`, which can block for seconds.
-pub(super) fn generate(arguments: &Arguments) -> Result<RunnerResponse, ApiError> {
+/// Fails if `count` exceeds the number of keys that one call may change.
+fn check_count(count: usize) -> Result<(), ApiError> {
+    if count > KEYS_MAX {
+        return Err(invalid(format!(
+            "the call matches {count} keys, but can change at most {KEYS_MAX}; use `saltern key`"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns `presence`, or `Unknown` if a minion that seems disconnected may be healthy. `has_left`
+/// says whether a master has seen the minion disconnect. `complete_for` is the time for which all
+/// masters have been responsive, or `None` if one is silent.
+///
+/// A silent master can have minions that it has never reported, however long it has been silent.
+fn confirmed(presence: Presence, has_left: bool, complete_for: Option<Duration>) -> Presence {
+    let is_certain = complete_for.is_some_and(|time| has_left || time >= CONNECT_TIME);
+    if is_certain || presence == Presence::Connected { presence } else { Presence::Unknown }
+}
+
+/// Returns the keys, in any state, of those of `minions` that are disconnected.
+///
+/// Fails with `Conflict` if the presence of one is unknown. A partition between the masters would
+/// otherwise delete the keys of healthy hosts.
+fn select_down(
+    keys: &[KeyRecord],
+    minions: &[MinionId],
+    presence_of: impl Fn(&MinionId) -> Presence,
+) -> Result<Vec<(MinionId, Fingerprint)>, ApiError> {
+    let mut down = BTreeSet::new();
+    for minion in minions {
+        match presence_of(minion) {
+            Presence::Connected => {}
+            Presence::Disconnected => {
+                down.insert(minion);
+            }
+            Presence::Unknown => {
+                let message = format!(
+                    "no key was deleted, because {minion} may be connected to a master that does \
+                     not respond, or may not have reconnected yet; check `saltern cluster \
+                     status`, and try again once all masters have run for {} seconds",
+                    CONNECT_TIME.as_secs()
+                );
+                return Err(ApiError::new(ApiErrorCode::Conflict, message));
+            }
+        }
+    }
+
+    let of_down = keys.iter().filter(|key| down.contains(&key.minion));
+    let selected: Vec<_> = of_down.map(|key| (key.minion.clone(), key.fingerprint())).collect();
+    check_count(selected.len())?;
+    Ok(selected)
+}
+
+/// Fails with `Forbidden` unless `caller` may change the key of some minion. Generating a key
+/// occupies a core, and other callers could not accept the key.
+pub(super) fn may_generate(caller: &Caller) -> Result<(), ApiError> {
+    let grant = &caller.grant;
+    if grant.role == Role::Admin || (grant.role == Role::Operator && !grant.keys.is_empty()) {
+        return Ok(());
+    }
+
+    let message = format!(
+        "{} is not allowed to generate keys; ask an admin for the permission `keys`",
+        caller.actor.name
+    );
+    Err(ApiError::new(ApiErrorCode::Forbidden, message))
+}
+
+/// Generates the key pair of `key.gen` or `key.gen_accept`, which can block for seconds.
+pub(super) fn generate(arguments: &Arguments) -> Result<GeneratedKey, ApiError> {
     let wanted = arguments.number("keysize")?.unwrap_or(KEY_BITS_MIN.into());
     let Some(wanted) = u32::try_from(wanted).ok().filter(|bits| *bits <= KEY_BITS_MAX) else {
         return Err(arguments.wrong("keysize", &format!("specify at most {KEY_BITS_MAX} bits")));
@@ -176,6 +255,7 @@ pub(super) fn generate(arguments: &Arguments) -> Result<RunnerResponse, ApiError
 
     let key = MasterKey::generate_sized(wanted.max(KEY_BITS_MIN)).map_err(invalid)?;
     let private = key.to_pem().map_err(invalid)?;
+    let public = StockKey(MinionKey::from_pem(&key.public_pem()).map_err(invalid)?.to_pem());
     let value = json!({"priv": private.as_str(), "pub": key.public_pem()});
 
     let usage = "only a stock minion can use this key; for others, use `saltern enrolment`";
@@ -183,10 +263,23 @@ pub(super) fn generate(arguments: &Arguments) -> Result<RunnerResponse, ApiError
     if wanted < KEY_BITS_MIN {
         warnings.push(format!("the key has {KEY_BITS_MIN} bits, because a smaller one is unsafe"));
     }
-    Ok(RunnerResponse { value, warnings, ..RunnerResponse::default() })
+    let response = RunnerResponse { value, warnings, ..RunnerResponse::default() };
+    Ok(GeneratedKey { public, response })
 }
 
 impl Reading<'_> {
+    /// Returns the keys that `manage.down` deletes with `removekeys`.
+    pub(super) fn keys_of_down(&self) -> Result<Vec<(MinionId, Fingerprint)>, ApiError> {
+        // The keys are read first, so that a key that is accepted meanwhile is not among them.
+        let keys = all(self.tables)?;
+        let complete_for = self.runners.presence.complete_for();
+        let presence_of = |minion: &MinionId| {
+            let found = self.runners.presence.where_is(minion);
+            confirmed(found.presence, found.since.is_some(), complete_for)
+        };
+        select_down(&keys, &self.targeted_ids()?, presence_of)
+    }
+
     /// Runs `key.list` or `key.list_all`.
     pub(super) fn keys_by_state(&self) -> Result<RunnerResponse, ApiError> {
         let wanted = self.arguments.text_or("match", "all")?;
@@ -247,6 +340,31 @@ impl Reading<'_> {
             }
         }
         Ok(lists.into())
+    }
+
+    /// Runs `key.print`. As in Salt, an id with several denied keys has a list of them.
+    pub(super) fn public_keys(&self) -> Result<Value, ApiError> {
+        let mut globs = self.arguments.globs("match", Budget::small())?;
+        let keys = self.readable_keys()?;
+
+        let mut lists = json!({});
+        for of_minion in keys.chunk_by(|one, other| one.minion == other.minion) {
+            let id = of_minion[0].minion.as_str();
+            if !globs.matches(id)? {
+                continue;
+            }
+
+            for (state, name, _) in STATES {
+                let in_state = of_minion.iter().filter(|key| key.state == state);
+                let texts: Vec<String> = in_state.map(KeyRecord::public_pem).collect();
+                match texts.as_slice() {
+                    [] => {}
+                    [only] => lists[name][id] = json!(only),
+                    several => lists[name][id] = json!(several),
+                }
+            }
+        }
+        Ok(lists)
     }
 
     /// Runs `key.finger_master`.
@@ -394,11 +512,54 @@ mod tests {
     fn a_generated_key_has_a_safe_and_bounded_size() {
         let with_bits = |bits: u32| generate(&Arguments::of("key.gen", json!({"keysize": bits})));
 
-        let small = with_bits(1024).unwrap();
+        let small = with_bits(1024).unwrap().response;
 
         assert!(small.value["priv"].as_str().unwrap().contains("PRIVATE KEY"));
         assert!(small.warnings.concat().contains("the key has 2048 bits"));
         assert!(with_bits(8192).is_err());
+    }
+
+    #[test]
+    fn only_a_caller_who_may_change_keys_generates_one() {
+        use saltern_model::access::Grant;
+
+        let is_allowed = |role: Role, keys: &[&str]| {
+            let keys = keys.iter().map(ToString::to_string).collect();
+            let grant = Grant { keys, ..Grant::from_role(role) };
+            may_generate(&Caller::internal("ci", grant)).is_ok()
+        };
+
+        assert!(is_allowed(Role::Admin, &[]) && is_allowed(Role::Operator, &["web-*"]));
+        assert!(!is_allowed(Role::Operator, &[]) && !is_allowed(Role::Viewer, &["*"]));
+    }
+
+    #[test]
+    fn no_key_of_a_down_minion_is_selected_while_a_presence_is_unknown() {
+        let keys = [key("db-1", 1, KeyState::Accepted), key("web-1", 2, KeyState::Accepted)];
+        let minions = keys.each_ref().map(|key| key.minion.clone());
+        let with_web = |web: Presence| {
+            let presence_of = |minion: &MinionId| {
+                if minion.as_str() == "web-1" { web } else { Presence::Disconnected }
+            };
+            select_down(&keys, &minions, presence_of)
+        };
+
+        let down = [(minions[0].clone(), keys[0].fingerprint())];
+        assert_eq!(with_web(Presence::Connected).unwrap(), down);
+        assert_eq!(with_web(Presence::Unknown).unwrap_err().code, ApiErrorCode::Conflict);
+    }
+
+    #[test]
+    fn a_minion_is_not_down_beside_a_silent_master_or_before_it_could_reconnect() {
+        for (has_left, complete_for, expected) in [
+            (true, None, Presence::Unknown),
+            (false, Some(Duration::ZERO), Presence::Unknown),
+            (true, Some(Duration::ZERO), Presence::Disconnected),
+            (false, Some(CONNECT_TIME), Presence::Disconnected),
+        ] {
+            assert_eq!(confirmed(Presence::Disconnected, has_left, complete_for), expected);
+        }
+        assert_eq!(confirmed(Presence::Connected, false, None), Presence::Connected);
     }
 
     #[test]

@@ -23,9 +23,6 @@ const RETCODE_NO_MATCH: u8 = 2;
 /// The exit code if the target lists a minion that is not accepted.
 const RETCODE_MISSING: u8 = 3;
 
-/// The maximum number of minions whose mine values one call deletes, in one log entry.
-const CLEARED_MAX: u64 = 10_000;
-
 /// A result with one value for each minion.
 #[derive(Default)]
 struct ByMinion {
@@ -187,50 +184,6 @@ impl Reading<'_> {
         })
     }
 
-    /// Returns the minions whose mine values the call deletes, or `None` if the call lacks `tgt` or
-    /// a required `clear_mine_func_flag`.
-    ///
-    /// Fails if the target is invalid, matches too many minions, or names a minion that the caller
-    /// may not read.
-    pub(super) fn minions_to_clear(&self) -> Result<Option<Vec<Ordinal>>, ApiError> {
-        if self.arguments.value("tgt").is_none() {
-            return Ok(None);
-        }
-
-        // As in Salt, this function deletes nothing unless it is told what to delete.
-        let needs_function = self.arguments.function() == "cache.clear_mine_func";
-        if needs_function && self.arguments.value("clear_mine_func_flag").is_none() {
-            return Ok(None);
-        }
-
-        // Skipping an unreadable minion would falsely tell the caller that its values are gone.
-        if let Some(minion) = self.named_out_of_scope()? {
-            return Err(self.out_of_scope(&format!("the mine of {minion}")));
-        }
-
-        let (ordinals, _) = self.targeted()?;
-        if ordinals.len() > CLEARED_MAX {
-            let advice = format!("target at most {CLEARED_MAX} minions in one call");
-            return Err(self.arguments.wrong("tgt", &advice));
-        }
-        Ok(Some(ordinals.iter().map(Ordinal).collect()))
-    }
-
-    /// Returns an id that the target spells out and that the caller may not read, if there is one.
-    /// The result does not reveal whether that minion exists.
-    fn named_out_of_scope(&self) -> Result<Option<MinionId>, ApiError> {
-        let target = self.arguments.target()?;
-        if target.kind == TargetKind::Glob && !target.expression.contains(['*', '?', '[']) {
-            let named = MinionId::new(target.expression.as_str()).ok();
-            return Ok(named.filter(|minion| !self.scope.contains(minion)));
-        }
-
-        let mut budget = Budget::full();
-        let matcher = target.matcher(&self.tables.nodegroups(), &mut budget).map_err(invalid)?;
-        let listed = matcher.unmatched(|minion| self.scope.contains(minion), &mut budget);
-        Ok(listed.map_err(invalid)?.into_iter().next())
-    }
-
     /// Runs `cache.grains`.
     pub(super) fn grains(&self) -> Result<Value, ApiError> {
         self.by_minion(|minion| {
@@ -256,6 +209,12 @@ impl Reading<'_> {
     /// Runs `match.compound_matches`. The result has the minion's id if the target matches it, and
     /// otherwise `false`. Salt's `x509` module checks the `minions` of a signing policy with it.
     pub(super) fn compound_matches(&self) -> Result<Value, ApiError> {
+        if let Some((matched, _)) = &self.by_pillar {
+            // The target was matched against that one minion only.
+            let minion = self.tables.sorted_names(matched).pop();
+            return Ok(minion.map_or(json!({"res": false}), |minion| json!({"res": minion})));
+        }
+
         let mut budget = Budget::full();
         let target = Target::new(TargetKind::Compound, self.arguments.text_or("expr", "")?);
         let matcher = target.matcher(&self.tables.nodegroups(), &mut budget).map_err(invalid)?;
@@ -295,6 +254,11 @@ impl Reading<'_> {
     /// Returns the ordinals of the targeted minions that the caller may read, and the ids within
     /// its scope that the target lists in vain.
     fn targeted(&self) -> Result<(RoaringBitmap, Vec<MinionId>), ApiError> {
+        if let Some((matched, unmatched)) = &self.by_pillar {
+            let in_scope = unmatched.iter().filter(|id| self.scope.contains(id));
+            return Ok((matched.clone(), in_scope.cloned().collect()));
+        }
+
         let mut budget = Budget::full();
         let target = self.arguments.target()?;
         let matcher = target.matcher(&self.tables.nodegroups(), &mut budget).map_err(invalid)?;

@@ -16,6 +16,8 @@ mod arguments;
 mod caches;
 mod cloud;
 mod cluster;
+mod control;
+mod execute;
 mod files;
 mod http;
 mod jobs;
@@ -28,22 +30,27 @@ mod pillar;
 mod pillar_files;
 mod probes;
 mod python;
+mod targets;
 
 pub(crate) use cloud::MapFileCall;
+pub(crate) use execute::{ExecuteCall, Returns, Shape};
+pub use keys::GeneratedKey;
 pub(crate) use orchestrate::OrchestrateCall;
 pub use outside::{Outside, OutsideFailure};
 pub(crate) use outside::{OutsideCall, Slot};
 pub(crate) use python::PythonSession;
 
 use arguments::Arguments;
+use execute::is_for_orchestration_minion;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
+use saltern_delivery::submit::{Jobs, Resolved};
 use saltern_fileserver::{EditsWaiter, Files};
 use saltern_model::access::{Actor, Grant, ReadScope, Role};
-use saltern_model::automation::runner::RunnerWork;
+use saltern_model::automation::runner::{NewKey, RunnerWork};
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_render::{Pillars, ReadingRunners};
 use saltern_sources::Followers;
@@ -52,9 +59,9 @@ use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::{check_custom_tag, check_event};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::Io;
-use saltern_wire::runner::RunnerCall;
 use saltern_wire::runner::catalog::{Callee, RUNNERS, Read, Runner, Work, classify};
-use saltern_wire::{MinionId, Ordinal, Value};
+use saltern_wire::runner::{KeyChange, RunnerCall};
+use saltern_wire::{MinionId, Value};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
 
@@ -78,6 +85,8 @@ struct Inner {
     key_generation: Arc<Semaphore>,
     slots: outside::Slots,
     services: OnceLock<Services>,
+    /// The service that resolves targets by pillar.
+    jobs: OnceLock<Arc<Jobs>>,
     /// The sources of files. The simulation has none.
     followers: OnceLock<Arc<Followers>>,
     /// The replacement for calls to the outside, if a test has installed one.
@@ -101,9 +110,17 @@ pub struct Caller {
     pub actor: Actor,
     /// The caller's permissions.
     pub grant: Grant,
-    /// Whether the caller follows [`RunnerResponse::next`]. Otherwise a job's returns must fit into
-    /// one result.
-    pub follows_pages: bool,
+    /// The way in which the call has arrived.
+    pub kind: CallerKind,
+}
+
+/// The origin of a call that runs on the master that was asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallerKind {
+    /// An operator's client, which waits for the response.
+    Operator,
+    /// A template, an automation, a Python runner or a minion.
+    Internal,
 }
 
 /// The operator or automation for which a call is planned.
@@ -128,6 +145,8 @@ struct Reading<'a> {
     caller: &'a Caller,
     scope: ReadScope,
     arguments: &'a Arguments,
+    /// The result of the function's target, if that needs pillar.
+    by_pillar: Option<Resolved>,
 }
 
 /// The access of templates or of minions to the reading runners.
@@ -149,7 +168,15 @@ impl Caller {
     /// Creates the caller for a template or an automation that is called `name` in messages.
     pub(crate) fn internal(name: &str, grant: Grant) -> Self {
         let actor = Actor { name: name.into(), role: grant.role, token: None };
-        Self { actor, grant, follows_pages: false }
+        Self { actor, grant, kind: CallerKind::Internal }
+    }
+}
+
+impl CallerKind {
+    /// Returns whether such a caller follows [`RunnerResponse::next`]. Otherwise a job's returns
+    /// must fit into one result.
+    fn follows_pages(self) -> bool {
+        self == Self::Operator
     }
 }
 
@@ -165,6 +192,7 @@ impl Runners {
             io,
             slots: outside::Slots::default(),
             services: OnceLock::new(),
+            jobs: OnceLock::new(),
             followers: OnceLock::new(),
             outside: OnceLock::new(),
         }))
@@ -179,6 +207,11 @@ impl Runners {
     /// Returns a handle to the reading runners, for callers that are called `name` in messages.
     pub fn read_access(&self, name: &'static str) -> Arc<dyn ReadingRunners> {
         Arc::new(ReadAccess { runners: Arc::downgrade(&self.0), name })
+    }
+
+    /// Provides the service that resolves targets by pillar. Until then, they are refused as busy.
+    pub fn attach_jobs(&self, jobs: Arc<Jobs>) {
+        self.0.jobs.get_or_init(|| jobs);
     }
 
     /// Provides the sources of files, for the `fileserver` functions.
@@ -221,13 +254,8 @@ impl Runners {
                 Ok(files::list(self.0.followers()?, tables, list, &arguments, caller).await?.into())
             }
             Work::GenerateKey => {
-                // The thread keeps the permit, even if the caller stops waiting.
-                let permit = Arc::clone(&self.0.key_generation).acquire_owned().await;
-                let generate = move || {
-                    let _permit = permit;
-                    keys::generate(&arguments)
-                };
-                self.0.readers.run(&caller.actor.name, generate).await?
+                keys::may_generate(&caller)?;
+                Ok(self.generate_key(&caller, arguments).await?.response)
             }
             Work::ListModules => modules::list(self, &arguments, caller).await,
             Work::ReadPillarFiles(function) => {
@@ -254,6 +282,10 @@ impl Runners {
             }
             Work::ShowTop => Ok(pillar::top(&self.0.services()?.pillar, &arguments).await?.into()),
             Work::Keys(_)
+            | Work::DeleteDown
+            | Work::AcceptNewKey
+            | Work::WritePillar
+            | Work::Control(_)
             | Work::ClearMine
             | Work::SendEvent
             | Work::UpdateFiles
@@ -266,13 +298,74 @@ impl Runners {
         }
     }
 
-    /// Runs `read` on one of the threads that callers share for reading the tables.
+    /// Runs `pillar_roots.write` for the operator `caller`.
+    ///
+    /// Fails like a push of the pillar tree, and if the arguments are wrong.
+    pub async fn write_pillar(
+        &self,
+        call: &RunnerCall,
+        caller: Caller,
+    ) -> Result<RunnerResponse, ApiError> {
+        pillar_files::write(self.0.followers()?, &arguments_of(call)?, caller).await
+    }
+
+    /// Generates the key that `call`, a call of `key.gen_accept`, asks for. Returns `None` if the
+    /// minion has a key that must not be replaced.
+    ///
+    /// Fails if `caller` may not change that key, or if the cluster has no gateway for stock
+    /// minions.
+    pub(crate) async fn generate_key_to_accept(
+        &self,
+        call: &RunnerCall,
+        caller: &Caller,
+    ) -> Result<Option<(NewKey, GeneratedKey)>, ApiError> {
+        let arguments = arguments_of(call)?;
+        let minion = MinionId::new(arguments.text_or("id_", "")?.as_str())?;
+        let allowed = caller.grant.may_change_key(&caller.actor.name, &minion);
+        allowed.map_err(|denied| ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))?;
+
+        let tables = self.0.replica.tables();
+        let replaces = tables.key(&minion).map(|present| present.fingerprint());
+        if !arguments.flag("force", false)? && replaces.is_some() {
+            return Ok(None);
+        }
+        if tables.gateway_key()?.is_none() {
+            return Err(invalid(
+                "only a stock minion can use a generated key, and the cluster has no gateway for \
+                 those; use `saltern enrolment`, or run `saltern gateway init`",
+            ));
+        }
+
+        let generated = self.generate_key(caller, arguments).await?;
+        let new = NewKey { minion, key: generated.public.clone(), replaces };
+        Ok(Some((new, generated)))
+    }
+
+    /// Generates a key pair on one of the threads for reading, once no other is being generated.
+    async fn generate_key(
+        &self,
+        caller: &Caller,
+        arguments: Arguments,
+    ) -> Result<GeneratedKey, ApiError> {
+        // The thread keeps the permit, even if the caller stops waiting.
+        let permit = Arc::clone(&self.0.key_generation).acquire_owned().await;
+        let generate = move || {
+            let _permit = permit;
+            keys::generate(&arguments)
+        };
+        self.0.readers.run(&caller.actor.name, generate).await?
+    }
+
+    /// Runs `read` on one of the threads that callers share for reading the tables. A target that
+    /// needs pillar is resolved first.
     async fn with_tables<T: Send + 'static>(
         &self,
         caller: Caller,
         arguments: Arguments,
         read: impl FnOnce(&Reading<'_>) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
+        let by_pillar = self.match_pillar(&arguments, &caller).await?;
+
         let runners = Arc::clone(&self.0);
         let name = caller.actor.name.clone();
         let work = move || {
@@ -282,6 +375,7 @@ impl Runners {
                 caller: &caller,
                 scope: caller.grant.read_scope(),
                 arguments: &arguments,
+                by_pillar,
             })
         };
         self.0.readers.run(&name, work).await?
@@ -315,35 +409,29 @@ impl Runners {
         name: &str,
         grant: Grant,
     ) -> Result<RunnerResponse, ApiError> {
-        if let Some(runner) = Runner::find(&call.function)
-            && runner.work.only_reads()
-            && !runner.work.is_for_templates()
-        {
+        if Work::of(call).is_some_and(|work| work.only_reads() && !work.is_for_templates()) {
             return Err(invalid(format!(
                 "{name} cannot call {}, whose result must not be stored; call it with `salt-run` \
                  or through the API",
-                runner.name
+                call.function
             )));
         }
 
         self.read(call, Caller::internal(name, grant)).await
     }
 
-    /// Returns the minions whose mine values `call` deletes for `source`, or `None` if it does not
-    /// say what to delete. A pattern selects only minions that the caller may read.
+    /// Returns the keys that `call`, a call of `manage.down` with `removekeys`, deletes for
+    /// `source`. The target selects only minions that the caller may read.
     ///
-    /// Fails if the target is invalid, matches too many minions, or names one that the caller may
-    /// not read.
-    pub(crate) async fn minions_to_clear(
+    /// Fails if the target is invalid, if too many minions are down, and with `Conflict` if a
+    /// targeted minion may be connected to a master that does not respond.
+    pub(crate) async fn keys_of_down(
         &self,
         call: &RunnerCall,
         source: &CallSource<'_>,
-    ) -> Result<Option<Vec<Ordinal>>, ApiError> {
-        let Callee::Builtin(runner, bound) = classify(call).map_err(invalid)? else {
-            return Ok(None);
-        };
+    ) -> Result<Vec<(MinionId, Fingerprint)>, ApiError> {
         let caller = Caller::internal(&source.name, source.grant.clone());
-        self.with_tables(caller, Arguments::new(runner, bound), |all| all.minions_to_clear()).await
+        self.with_tables(caller, arguments_of(call)?, |all| all.keys_of_down()).await
     }
 
     /// Returns whether this master's configuration lets it run Python runners and returners.
@@ -361,6 +449,7 @@ impl Runners {
     pub fn check_available(&self, call: &RunnerCall) -> Result<(), ApiError> {
         match classify(call).map_err(invalid)? {
             Callee::Builtin(..) => Ok(()),
+            Callee::Python if is_for_orchestration_minion(self.0.replica.tables(), call) => Ok(()),
             Callee::Python => python::check_enabled(&self.0.services()?.config, call),
         }
     }
@@ -368,7 +457,8 @@ impl Runners {
 
 /// Returns the change that `call`, which names no map file, makes to the replicated state. It never
 /// blocks. A call that accepts keys accepts only `pinned_key`, if that is given. A call that clears
-/// the mine gets its minions afterwards, because they depend on the caller.
+/// the mine, or deletes the keys of the disconnected minions, gets its minions afterwards, because
+/// they depend on the caller.
 ///
 /// Fails if the function is refused or its arguments are wrong.
 pub fn plan_call(
@@ -379,6 +469,9 @@ pub fn plan_call(
     if call.function == saltern_render::reactions::PYTHON_REACTION {
         return Ok(RunnerWork::Start);
     }
+    if is_for_orchestration_minion(tables, call) {
+        return plan_orchestration(tables, call);
+    }
     let Callee::Builtin(runner, bound) = classify(call).map_err(invalid)? else {
         return Ok(RunnerWork::Start);
     };
@@ -388,6 +481,23 @@ pub fn plan_call(
         Work::Keys(change) => {
             let keys = keys::select(&keys::all(tables)?, change, &arguments, pinned_key)?;
             Ok(RunnerWork::Keys { change, keys })
+        }
+        Work::DeleteDown => {
+            // `removekeys` is the first parameter. Salt reads a target that is passed there by
+            // mistake as `True`; refuse it instead.
+            arguments.flag("removekeys", false)?;
+
+            // A null counts as absent, so an empty variable in a template would select all minions.
+            if call.keywords.get("tgt").or(call.arguments.get(1)).is_some_and(Value::is_null) {
+                return Err(invalid(
+                    "no key was deleted, because tgt is None; pass a target, or '*' for all",
+                ));
+            }
+            arguments.target()?;
+            Ok(RunnerWork::Keys { change: KeyChange::Delete, keys: Vec::new() })
+        }
+        Work::Control(control) => {
+            Ok(RunnerWork::Control(Box::new(control::plan(control, &arguments)?)))
         }
         Work::ClearMine => {
             arguments.target()?;
@@ -403,22 +513,21 @@ pub fn plan_call(
         }
         // Wrong arguments are refused now, not after the call has been claimed.
         Work::Http | Work::Sleep => OutsideCall::of(call).map(|_| RunnerWork::Start),
-        Work::Read(_)
-        | Work::ListFiles(_)
-        | Work::ListModules
-        | Work::ShowPillar
+        Work::Read(_) | Work::ListFiles(_) | Work::ListModules => Ok(RunnerWork::Read),
+        Work::ShowPillar
         | Work::ShowPillars
-        | Work::ShowTop => Ok(RunnerWork::Read),
-        Work::ReadPillarFiles(_) | Work::GenerateKey => Err(invalid(format!(
-            "{} cannot be an action or a step, or run asynchronously, because its result would be \
-             stored; call it with `salt-run` or through the API, and wait for the result",
+        | Work::ShowTop
+        | Work::ReadPillarFiles(_)
+        | Work::WritePillar
+        | Work::GenerateKey
+        | Work::AcceptNewKey => Err(invalid(format!(
+            "{} cannot be an action or a step, or run asynchronously, because pillar data or a \
+             private key would be stored; call it with `salt-run` or through the API, and wait for \
+             the result",
             runner.name
         ))),
         Work::UpdateFiles => Ok(RunnerWork::UpdateFiles),
-        Work::Orchestrate(_) => {
-            let start = OrchestrateCall::parse(call)?.into_start(tables);
-            Ok(RunnerWork::Orchestrate(Box::new(start)))
-        }
+        Work::Orchestrate(_) => plan_orchestration(tables, call),
         Work::ShowOrchestration => OrchestrateCall::parse(call).map(|_| RunnerWork::Start),
         Work::Cloud(function) => cloud::plan(function, &arguments),
         Work::Stream => Err(invalid(
@@ -426,6 +535,12 @@ pub fn plan_call(
              event watch` or GET /v1/events",
         )),
     }
+}
+
+/// Returns the start of the orchestration that `call` asks for.
+fn plan_orchestration(tables: &Tables, call: &RunnerCall) -> Result<RunnerWork, ApiError> {
+    let start = OrchestrateCall::parse(call)?.into_start(tables);
+    Ok(RunnerWork::Orchestrate(Box::new(start)))
 }
 
 impl Inner {
@@ -460,6 +575,7 @@ impl Reading<'_> {
             Read::JobSuccess => self.job_success(self.jid()?)?.into(),
             Read::Job | Read::JobByJid | Read::Returns => self.job(self.jid()?, read)?,
             Read::Keys | Read::Fingerprints => self.matching_keys(read)?.into(),
+            Read::PublicKeys => self.public_keys()?.into(),
             Read::KeysByState => self.keys_by_state()?,
             Read::MasterFingerprint => self.master_fingerprint()?.into(),
             Read::MasterKey => self.master_key()?.into(),
@@ -495,12 +611,33 @@ impl ReadingRunners for ReadAccess {
             runners.read_value(&call, name, grant).await
         })
     }
+
+    fn read_for_pillar(
+        &self,
+        call: RunnerCall,
+    ) -> futures::future::BoxFuture<'static, Result<Value, ApiError>> {
+        let runners = self.runners.upgrade().map(Runners);
+        let name = self.name;
+        Box::pin(async move {
+            let runners = runners.ok_or_else(starting)?;
+            runners.refuse_pillar_target(&call, name).await?;
+            runners.read_value(&call, name, Grant::viewer()).await
+        })
+    }
 }
 
 /// Runs `doc.runner` or `doc.wheel`, which describe the functions that pass `is_wanted`, by name.
 fn documentation(is_wanted: fn(&Runner) -> bool) -> Value {
     let wanted = RUNNERS.iter().filter(|runner| is_wanted(runner));
     wanted.map(|runner| (runner.name, runner.documentation())).collect()
+}
+
+/// Returns the arguments of `call`. Fails unless they fit a built-in function.
+fn arguments_of(call: &RunnerCall) -> Result<Arguments, ApiError> {
+    match classify(call).map_err(invalid)? {
+        Callee::Builtin(runner, bound) => Ok(Arguments::new(runner, bound)),
+        Callee::Python => Err(invalid(format!("{:.128} is not built in", call.function))),
+    }
 }
 
 fn invalid(message: impl ToString) -> ApiError {

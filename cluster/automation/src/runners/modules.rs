@@ -5,7 +5,7 @@
 
 use super::arguments::Arguments;
 use super::python::MODULE_DIRS;
-use super::{Caller, Runners, files};
+use super::{Caller, CallerKind, Runners, files};
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_fileserver::EditsWaiter;
 use saltern_model::automation::runner_response::RunnerResponse;
@@ -33,8 +33,11 @@ pub(super) async fn list(
     }
 
     // A script may sync right after writing a module into a watched directory, so wait for that
-    // edit. `follows_pages` identifies an operator, because only an operator's client sets it.
-    let waiter = if caller.follows_pages { EditsWaiter::Operator } else { EditsWaiter::Automatic };
+    // edit.
+    let waiter = match caller.kind {
+        CallerKind::Operator => EditsWaiter::Operator,
+        CallerKind::Internal => EditsWaiter::Automatic,
+    };
     runners.0.services()?.files.wait_for_edits(waiter).await;
 
     let browser = Browser {

@@ -1,6 +1,7 @@
 //! The arguments of the runners that start or show an orchestration.
 
 use super::arguments::Arguments;
+use super::execute::ExecuteCall;
 use super::invalid;
 use saltern_api_types::ApiError;
 use saltern_model::access::Grant;
@@ -10,7 +11,7 @@ use saltern_store::Tables;
 use saltern_wire::config::list_items;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
-use saltern_wire::runner::catalog::{Callee, Work, classify};
+use saltern_wire::runner::catalog::{Callee, Work, classify, opens_job};
 use saltern_wire::runner::{Form, RunnerCall};
 use saltern_wire::stale::Staleness;
 use saltern_wire::{Map, Value};
@@ -19,7 +20,7 @@ use serde_json::json;
 /// The arguments of `state.orchestrate_single` that are not passed on to the state.
 const OWN_ARGUMENTS: [&str; 3] = ["fun", "test", "pillar"];
 
-/// A validated call of one of the `state.orchestrate*` runners.
+/// A validated call of one of the `state.orchestrate*` runners, or of a runner that opens a job.
 #[derive(Debug)]
 pub(crate) struct OrchestrateCall {
     form: Form,
@@ -38,6 +39,10 @@ impl OrchestrateCall {
     ///
     /// Fails with `Invalid` if it is a call of another function, or if an argument is wrong.
     pub(crate) fn parse(call: &RunnerCall) -> Result<Self, ApiError> {
+        if opens_job(&call.function) {
+            return ExecuteCall::parse(call).map(|parsed| Self::of_job(&parsed.call.function));
+        }
+
         let other = || {
             invalid(format!(
                 "{:.128} starts no orchestration; use state.orchestrate",
@@ -60,6 +65,7 @@ impl OrchestrateCall {
             Form::Sls => sls_source(&arguments)?,
             Form::Single => single_source(&arguments, &bound)?,
             Form::High => ("(high data)".into(), Source::High(arguments.map("data")?.into())),
+            Form::Execute => return Err(other()),
         };
         Ok(Self {
             form,
@@ -75,6 +81,20 @@ impl OrchestrateCall {
                 .unwrap_or_default(),
             test: arguments.flag("test", false)?,
         })
+    }
+
+    /// Returns an orchestration without states, whose only job runs `function`.
+    fn of_job(function: &str) -> Self {
+        Self {
+            form: Form::Execute,
+            name: format!("({function:.198})"),
+            source: Source::High(Map::new().into()),
+            saltenv: Environment::default(),
+            pillarenv: None,
+            pillar: Map::new(),
+            exclude: Value::Null,
+            test: false,
+        }
     }
 
     /// Returns the start of the orchestration, at the current revisions.

@@ -1,4 +1,4 @@
-//! The `pillar_roots` functions that read the files of the pillar tree.
+//! The `pillar_roots` functions that read and write the files of the pillar tree.
 //!
 //! An environment is a revision and has no directory on a master, so its root is called
 //! `pillar/ENVIRONMENT`. As in Salt, an environment or a file that does not exist gives an empty
@@ -7,10 +7,12 @@
 use super::arguments::Arguments;
 use super::{Caller, files, invalid};
 use saltern_api_types::{ApiError, ApiErrorCode};
+use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_sources::browse::Browser;
+use saltern_sources::upload::{self, FileUpload};
 use saltern_sources::{Followers, Pusher};
 use saltern_store::Tables;
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, TreeKind, split_path};
 use saltern_wire::runner::catalog::PillarFiles;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -56,6 +58,49 @@ pub(super) async fn run(
             Ok(roots.into())
         }
     }
+}
+
+/// Runs `pillar_roots.write`, which publishes a revision and writes to no directory of a master.
+pub(super) async fn write(
+    followers: &Followers,
+    arguments: &Arguments,
+    caller: Caller,
+) -> Result<RunnerResponse, ApiError> {
+    let environment: Environment = arguments.parsed("saltenv")?.unwrap_or_default();
+    let path = arguments.text_or("path", "")?;
+    let index = arguments.number("index")?.unwrap_or(0);
+    let content = arguments.text_or("data", "")?.into_bytes();
+
+    // Scripts look for Salt's texts in the value. Salt returns them as a success.
+    let refuse = |text: String| RunnerResponse {
+        retcode: 1,
+        errors: vec![text.clone()],
+        ..Value::from(text).into()
+    };
+    if index != 0 {
+        let text = format!("Specified index {index} in environment {environment} is not present");
+        return Ok(refuse(text));
+    }
+    if path.starts_with('/') {
+        return Ok(refuse(format!(
+            "The path passed in {path:.200} is not relative to the environment {environment}"
+        )));
+    }
+    let Some(names) = split_path(&path).ok().filter(|names| !names.is_empty()) else {
+        return Ok(refuse("Invalid path".into()));
+    };
+
+    let path = names.join("/");
+    let written = format!("Wrote data to file pillar/{environment}/{path}");
+    let file = FileUpload { tree: TreeKind::Pillar, environment, path, content };
+    let pusher = Pusher { actor: caller.actor, grant: caller.grant };
+    let Some(published) = upload::write_file(&followers.sources, &pusher, &file).await? else {
+        return Ok(refuse(format!("Named environment {} is not present", file.environment)));
+    };
+
+    let staging = published.is_staged.then(|| published.to_string());
+    let warnings = published.warnings.into_iter().chain(staging).collect();
+    Ok(RunnerResponse { warnings, ..Value::from(written).into() })
 }
 
 /// Runs `pillar_roots.find` or `pillar_roots.read`. As in Salt, the latter skips a binary file.

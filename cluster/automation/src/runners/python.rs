@@ -18,7 +18,7 @@ use saltern_sls::{BASE, Minion, Tree};
 use saltern_system::panic;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
-use saltern_wire::runner::catalog::{REFUSED, RUNNERS};
+use saltern_wire::runner::catalog::{REFUSED, RUNNERS, SALT_CMD};
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::value::MASK;
 use saltern_wire::{Map, Value};
@@ -65,6 +65,13 @@ pub(super) fn is_enabled(config: &PillarConfig) -> bool {
 pub(super) fn check_enabled(config: &PillarConfig, call: &RunnerCall) -> Result<(), ApiError> {
     if is_enabled(config) {
         return Ok(());
+    }
+    if call.function == SALT_CMD {
+        return Err(invalid(
+            "'salt.cmd' is not available; name a minion that runs its functions with `saltern \
+             config set orchestration_minion ID`, or set `salt_bridge` and `pillar_host_access` on \
+             all masters",
+        ));
     }
     Err(invalid(format!(
         "'{}' is not available; run `salt-run --help` to list the supported runners, or set \

@@ -16,8 +16,7 @@ use saltern_model::automation::step::{Action, Decision};
 use saltern_model::automation::{AutomationId, Step};
 use saltern_model::event::Event;
 use saltern_model::settings::Settings;
-use saltern_render::orchestrations::{CompileRequest, Rendered, Source};
-use saltern_sls::compile::Low;
+use saltern_render::orchestrations::{CompileRequest, Compiled, Rendered, Source};
 use saltern_store::command::{AccessCommand, Applied, AutomationCommand, Command, JobCommand};
 use saltern_system::lock::Mutex;
 use saltern_wire::crypto::PublicKey;
@@ -59,11 +58,24 @@ impl Renderer for Files {
     async fn compile_orchestration(
         &self,
         request: CompileRequest,
-    ) -> Result<Rendered<Low>, Blocked> {
+    ) -> Result<Rendered<Compiled>, Blocked> {
         if *self.is_unavailable.lock() {
             return Err(Blocked("the revision has not arrived".into()));
         }
-        Ok(self.read(request).and_then(|request| request.compile_without_files()))
+
+        // The entry `questions` lists the calls of the templates. The last answer names the file.
+        let question = self.files.lock()["questions"][request.answers.len()].clone();
+        let source = match request.answers.last().map(|answer| &answer.result) {
+            Some(Err(error)) => return Ok(Err(vec![error.clone()])),
+            _ if !question.is_null() => {
+                return Ok(Ok(Compiled::Question(call("salt.execute", &question))));
+            }
+            Some(Ok(value)) => Source::Sls(vec![value["web-1"].as_str().unwrap().to_owned()]),
+            None => request.source.clone(),
+        };
+
+        let request = self.read(CompileRequest { source, ..request });
+        Ok(request.and_then(|request| request.compile_without_files()).map(Compiled::from))
     }
 
     async fn show_orchestration(
@@ -134,10 +146,18 @@ impl Scene {
 
     fn start_call(&self, actor: Actor, call: RunnerCall) -> JobId {
         let jid = self.world.jobs.new_jid();
+        self.run(actor, jid, call).unwrap();
+        jid
+    }
+
+    fn control(&self, actor: Actor, function: &str, keywords: &Value) -> Applied {
+        self.run(actor, self.world.jobs.new_jid(), call(function, keywords))
+    }
+
+    fn run(&self, actor: Actor, jid: JobId, call: RunnerCall) -> Applied {
         let work = plan_call(self.world.replica.tables(), &call, None).unwrap();
         let run = Command::Automation(AutomationCommand::Run(RunnerAction { jid, call, work }));
-        self.world.replica.apply_as(Some(actor), run, None).applied.unwrap();
-        jid
+        self.world.replica.apply_as(Some(actor), run, None).applied
     }
 
     fn start_as(&self, actor: Actor) -> JobId {
@@ -520,6 +540,119 @@ async fn a_pause_reaches_children_and_starts_no_further_step() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_soft_kill_ends_the_run_before_its_state() {
+    let steps =
+        json!({ "a": ping("web-1", &[]), "b": ping("web-1", &[]), "c": ping("web-1", &[]) });
+    let scene = Scene::new(json!({ "main": steps }));
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+
+    let keywords = json!({ "jid": jid, "state_id": "c" });
+    scene.control(admin("bob"), "state.soft_kill", &keywords).unwrap();
+    scene.answer("a", true.into()).await;
+    scene.answer("b", true.into()).await;
+
+    assert_eq!(scene.started(), ["a", "b"]);
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+    assert_eq!(scene.result(jid)["data"][MASTER_ID].as_object().unwrap().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_soft_kill_at_a_skipped_state_still_ends_the_run() {
+    let onfail = [json!({ "onfail": [{ "salt": "a" }] })];
+    let steps =
+        json!({ "a": ping("web-1", &[]), "b": ping("web-1", &onfail), "c": ping("web-1", &[]) });
+    let scene = Scene::new(json!({ "main": steps }));
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+
+    let keywords = json!({ "jid": jid, "state_id": "b" });
+    scene.control(admin("bob"), "state.soft_kill", &keywords).unwrap();
+    scene.answer("a", true.into()).await;
+
+    assert_eq!(scene.started(), ["a"]);
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_before_a_state_outlasts_its_leader_and_ends_in_time_or_when_resumed() {
+    let steps =
+        json!({ "a": ping("web-1", &[]), "b": ping("web-1", &[]), "c": ping("web-1", &[]) });
+    let scene = Scene::new(json!({ "main": steps }));
+    let first = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+    let at_c = json!({ "jid": jid, "state_id": "c" });
+    let at_b = json!({ "jid": jid, "state_id": "b", "duration": 60 });
+    scene.control(admin("bob"), "state.pause", &at_b).unwrap();
+    scene.control(admin("bob"), "state.pause", &at_c).unwrap();
+    scene.answer("a", true.into()).await;
+
+    drop(first);
+    let _second = scene.lead();
+    pass(50).await;
+    assert_eq!(scene.started(), ["a"]);
+    assert!(scene.view(jid).summary.blocked.unwrap().contains("state.pause holds the run"));
+
+    pass(20).await;
+    scene.answer("b", true.into()).await;
+    pass(600).await;
+    assert_eq!(scene.started(), ["a", "b"]);
+
+    scene.control(admin("bob"), "state.resume", &at_c).unwrap();
+    pass(1).await;
+    assert_eq!(scene.started(), ["a", "b", "c"]);
+    assert_eq!(scene.view(jid).summary.blocked, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_open_orchestration_is_controlled_and_only_with_permission() {
+    let scene = Scene::new(json!({ "main": { "a": ping("web-1", &[]) } }));
+    let jid = scene.start();
+    let future = scene.world.jobs.new_jid();
+
+    let refused = scene.control(admin("bob"), "state.soft_kill", &json!({ "jid": future }));
+    assert!(refused.unwrap_err().to_string().contains("is open; start it first"));
+    assert!(scene.control(scene.token("ci", 1), "state.pause", &json!({ "jid": jid })).is_err());
+
+    scene.control(admin("bob"), "state.pause", &json!({ "jid": jid })).unwrap();
+    assert_eq!(scene.view(jid).summary.status, OrchestrationStatus::Paused);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_variable_does_not_delete_the_keys_of_all_disconnected_minions() {
+    let keywords = json!({ "removekeys": true, "tgt": null });
+    let step = json!({ "salt.runner": [{ "name": "manage.down" }, { "kwarg": keywords }] });
+    let scene = Scene::new(json!({ "main": { "a": step } }));
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+
+    scene.assert_ended(jid, OrchestrationStatus::Failed, "tgt is None");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_step_stores_pillar_data_or_a_private_key() {
+    for (function, keywords) in [
+        ("pillar.show_pillar", json!({ "minion": "web-1" })),
+        ("pillar.show_top", json!({})),
+        ("cache.pillar", json!({})),
+        ("key.gen_accept", json!({ "id_": "web-9" })),
+        ("pillar_roots.write", json!({ "data": "a", "path": "a.sls" })),
+    ] {
+        let step = json!({ "salt.runner": [{ "name": function }, { "kwarg": keywords }] });
+        let scene = Scene::new(json!({ "main": { "a": step } }));
+        let _leader = scene.lead();
+        let jid = scene.start();
+        pass(1).await;
+
+        scene.assert_ended(jid, OrchestrationStatus::Failed, "cannot be an action or a step");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_batch_is_paused_with_its_orchestration_and_ended_at_its_deadline() {
     let batch = [json!({ "batch": 1 }), json!({ "deadline": 120 })];
     let scene = Scene::new(json!({ "main": { "a": ping("web-*", &batch) } }));
@@ -879,4 +1012,150 @@ async fn a_paused_orchestration_stalls_its_schedule_after_three_skipped_occurren
     pass(10).await;
     let found: Vec<_> = stalls().into_iter().map(|each| (each.subject, each.waits_for)).collect();
     assert_eq!(found, [("shop".into(), format!("the paused orchestration {jid}"))]);
+}
+
+/// The ID of the step in which a template's call of `salt.execute` runs.
+const QUESTION: &str = "template: salt.execute";
+
+/// Returns the keywords with which `salt.execute` pings `target`.
+fn pinging(target: &str) -> Value {
+    json!({ "tgt": target, "fun": "test.ping" })
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_jobs_of_templates_choose_the_steps_and_start_once_under_changing_leaders() {
+    let scene = Scene::new(json!({
+        "questions": [pinging("web-*"), pinging("web-1")],
+        "chosen": { "a": ping("web-2", &[]), "b": ping("web-2", &[]) },
+    }));
+    let jid = scene.start();
+
+    for (step, value) in [(QUESTION, "other"), (QUESTION, "chosen"), ("a", "1"), ("b", "2")] {
+        let leaders = [scene.lead(), scene.lead()];
+        pass(1).await;
+        drop(leaders);
+        let _next = scene.lead();
+        pass(1).await;
+        scene.answer(step, value.into()).await;
+    }
+
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+    assert_eq!(scene.started(), [QUESTION, QUESTION, "a", "b"]);
+    let summary = scene.view(jid).summary;
+    assert_eq!([summary.finished_steps, summary.total_steps], [2, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_template_opens_no_job_that_its_starter_may_not_open() {
+    let scene = Scene::new(json!({ "questions": [pinging("web-2")] }));
+    let _leader = scene.lead();
+    let jid = scene.start_as(scene.token("ci", 1));
+    pass(1).await;
+
+    scene.assert_ended(jid, OrchestrationStatus::Failed, "web-2");
+    assert!(scene.started().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_orchestration_opens_no_job_for_a_template() {
+    let scene = Scene::new(json!({ "questions": [pinging("web-1")] }));
+    let jid = scene.start();
+    scene.set_paused(admin("ann"), jid, true).unwrap();
+    let _leader = scene.lead();
+    pass(1).await;
+    assert!(scene.started().is_empty());
+
+    scene.set_paused(admin("ann"), jid, false).unwrap();
+    pass(1).await;
+    assert_eq!(scene.started(), [QUESTION]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn salt_execute_returns_the_value_of_each_minion_or_fails() {
+    let scene = Scene::new(json!({}));
+    let _leader = scene.lead();
+    let execute =
+        |target: &str| scene.start_call(admin("ann"), call("salt.execute", &pinging(target)));
+
+    let small = execute("web-*");
+    pass(1).await;
+    scene.answer("salt.execute", true.into()).await;
+    let large = execute("web-*");
+    pass(1).await;
+    scene.answer("salt.execute", "x".repeat(140_000).into()).await;
+    let unmatched = execute("db-*");
+    pass(1).await;
+
+    scene.assert_ended(small, OrchestrationStatus::Succeeded, "");
+    assert_eq!(scene.result(small), json!({ "web-1": true, "web-2": true }));
+    scene.assert_ended(large, OrchestrationStatus::Failed, "salt-run jobs.lookup_jid");
+    scene.assert_ended(unmatched, OrchestrationStatus::Failed, "no accepted minion matches");
+    assert_eq!(scene.result(unmatched), json!({}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_return_adds_the_retcode_and_the_jid() {
+    let scene = Scene::new(json!({}));
+    let _leader = scene.lead();
+    let keywords = json!({ "tgt": "web-1", "fun": "test.ping", "full_return": true });
+    let jid = scene.start_call(admin("ann"), call("salt.execute", &keywords));
+    pass(1).await;
+    scene.answer("salt.execute", true.into()).await;
+
+    let job = scene.world.opened().remove(0).jid.to_string();
+    assert_eq!(scene.result(jid), json!({ "web-1": { "ret": true, "retcode": 0, "jid": job } }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kill_ends_the_job_of_a_template_or_of_salt_execute() {
+    for started in [
+        call("state.orchestrate", &json!({ "mods": "main" })),
+        call("salt.execute", &pinging("web-1")),
+    ] {
+        let scene = Scene::new(json!({ "questions": [pinging("web-1"), pinging("web-2")] }));
+        let leader = scene.lead();
+        let jid = scene.start_call(admin("ann"), started);
+        pass(1).await;
+        let job = scene.world.opened().remove(0).jid;
+
+        let request = RequestId::from_bytes([2; 16]);
+        let timeout = Duration::from_secs(5);
+        let killed = leader.automations.kill_workflow(jid, admin("bob"), request, timeout).await;
+        pass(1).await;
+
+        assert_eq!(killed.unwrap().targeted, [minion("web-1")]);
+        assert!(scene.world.replica.tables().is_killed(&job));
+        scene.assert_ended(jid, OrchestrationStatus::Killed, "bob killed it");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_template_opens_no_further_job_once_the_starters_token_is_revoked() {
+    let scene = Scene::new(json!({ "questions": [pinging("web-1"), pinging("web-1")] }));
+    let _leader = scene.lead();
+    let starter = scene.token("ci", 1);
+    let jid = scene.start_as(starter.clone());
+    pass(1).await;
+
+    let revoke = Command::Access(AccessCommand::Revoke { id: starter.token.unwrap() });
+    scene.world.replica.apply(revoke, None).applied.unwrap();
+    scene.answer(QUESTION, true.into()).await;
+
+    assert_eq!(scene.started(), [QUESTION]);
+    scene.assert_ended(jid, OrchestrationStatus::Stopped, "has expired or was revoked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn salt_cmd_returns_the_bare_value_of_the_orchestration_minion() {
+    let settings = Settings { orchestration_minion: "web-2".into(), ..Settings::default() };
+    let scene = Scene::in_world(World::with_settings(&json!({}), settings), json!({}));
+    let _leader = scene.lead();
+    let jid = scene.start_call(admin("ann"), call("salt.cmd", &json!({ "fun": "test.version" })));
+    pass(1).await;
+    assert_eq!(scene.waits_for(jid, 0), "1 of 1 minion: web-2");
+
+    scene.answer("salt.cmd", "3008".into()).await;
+
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+    assert_eq!(scene.result(jid), "3008");
 }

@@ -81,6 +81,8 @@ pub struct Presence {
 
 struct PresenceInner {
     table: Mutex<PresenceTable>,
+    /// The monotonic time at which the table was created.
+    created: Duration,
     io: Io,
     replica: Arc<dyn Replica>,
     /// The signal that wakes the background task when there are changes to send.
@@ -101,6 +103,7 @@ impl Presence {
         let presence = Self {
             inner: Arc::new(PresenceInner {
                 table,
+                created: io.clock.monotonic(),
                 io,
                 replica,
                 wake: Notify::new(),
@@ -165,6 +168,14 @@ impl Presence {
     pub fn coverage(&self) -> Coverage {
         let now = self.now();
         self.inner.table.lock().coverage(now)
+    }
+
+    /// Returns for how long this master has known the sessions of all masters, or `None` if one of
+    /// them is silent.
+    pub fn complete_for(&self) -> Option<Duration> {
+        let now = self.now();
+        let of_peers = self.inner.table.lock().complete_for(now)?;
+        Some(of_peers.min(now.saturating_sub(self.inner.created)))
     }
 
     /// Returns the number of sessions that `master` last reported, or `None` if it is not a known

@@ -81,7 +81,7 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
         Call::LastGood(_) => return super::last_good::COST,
         Call::Files(call) => super::files::weight(call),
         Call::Pillar(_) => PILLAR_COST_BYTES,
-        Call::Peer(_) => JOB_BYTES_MAX,
+        Call::Peer(_) | Call::RevokeKey { .. } => JOB_BYTES_MAX,
         Call::Freeze { .. } => return super::states::FREEZE_COST,
         Call::Plan(_) | Call::Startup(..) | Call::TemplateAnswers(_) => return super::states::COST,
         Call::MineGet { target, .. } => target.expression.len() * 16,
@@ -146,6 +146,10 @@ pub(crate) fn cost_of_target(shared: &SessionsState) -> u32 {
 /// The number of target-matching steps that cost one rate-limit unit. A call that uses its whole
 /// matching budget costs more than two seconds of the session's allowance.
 const UNIT_STEPS: u64 = 10_000;
+
+/// The steps that are charged for a target by pillar in addition to its matching. It costs as much
+/// as a pillar request, which limits how fast a minion can guess values.
+pub(super) const PILLAR_TARGET_STEPS: u64 = (PILLAR_COST_BYTES / UNIT_BYTES) as u64 * UNIT_STEPS;
 
 /// Returns the rate-limit units for the target-matching steps in `unpaid_steps`, and resets the
 /// counter. The steps are known only after a call, so they are charged to the next message.
@@ -218,6 +222,10 @@ pub(crate) async fn execute_call(
         Call::Peer(request) => {
             let response = super::peers::serve(shared, caller, *request).await?;
             Ok((CallResponse::Peer(response), shared.replica.revision()))
+        }
+        Call::RevokeKey { id, is_check } => {
+            super::revoke::revoke_key(shared, caller, id, is_check).await?;
+            Ok((CallResponse::Done, shared.replica.revision()))
         }
         Call::Freeze { at_start } => Ok(super::states::freezes(shared, caller, at_start).await),
         // The minion fetches a plan, the stored result of a dry run.

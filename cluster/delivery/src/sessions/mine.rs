@@ -2,10 +2,14 @@
 //!
 //! All targets of one call share one budget of matching steps. They are compiled and matched on a
 //! blocking thread, which minions use in turn. The steps are charged to the session's rate limit.
+//! A target by pillar is matched with a budget of its own, because it waits for renderings.
 
-use super::calls::Caller;
+use super::calls::{Caller, PILLAR_TARGET_STEPS};
 use super::{RETRY_AFTER_MS, SessionsState};
 use crate::inbox::{deadline_expired, unreadable_table_error};
+use crate::submit::PillarQuery;
+use roaring::RoaringBitmap;
+use saltern_api_types::ApiErrorCode;
 use saltern_model::access::ReadScope;
 use saltern_store::Tables;
 use saltern_store::view::{MineReader, SelectError};
@@ -13,7 +17,7 @@ use saltern_wire::MinionId;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use saltern_wire::mine::{ALLOW, MineEntry, MineReport, readers_of};
 use saltern_wire::session::CallError;
-use saltern_wire::target::{Budget, Target};
+use saltern_wire::target::{Budget, Target, TargetError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -34,11 +38,25 @@ pub(super) async fn get(
 ) -> Result<Vec<MineEntry>, CallError> {
     let tables = Arc::clone(shared.replica.tables());
     let minion = caller.minion.clone();
-    let entries = within_budget(shared, caller, move |budget| {
-        read(&tables, &minion, &target, &function, budget)
-    });
+    let own_target = target.clone();
+    let own_function = function.clone();
+    let read = move |budget: &mut Budget| {
+        let matcher = own_target.matcher(&tables.nodegroups(), budget)?;
+        let owners = tables.select(&matcher, &ReadScope::default(), budget)?;
+        gather(&tables, &minion, &owners, &own_function, budget)
+    };
+    let mut entries = within_budget(shared, caller, read).await?;
 
-    entries.await?.map_err(|error| match &error {
+    if matches!(entries, Err(SelectError::Target(TargetError::PillarIsPrivate))) {
+        let is_literal = target.is_literal_in_mine();
+        let owners = match_pillar(shared, caller, target, is_literal, None).await?;
+        let tables = Arc::clone(shared.replica.tables());
+        let minion = caller.minion.clone();
+        let read = move |budget: &mut Budget| gather(&tables, &minion, &owners, &function, budget);
+        entries = within_budget(shared, caller, read).await?;
+    }
+
+    entries.map_err(|error| match &error {
         SelectError::Store(error) => unreadable_table_error(error),
         SelectError::Target(_)
         | SelectError::Grains { .. }
@@ -79,22 +97,44 @@ pub(super) async fn check_readers(
     within_budget(shared, caller, check).await?
 }
 
-/// Reads the mine values of `function` that `minion` may see from the minions that match `target`.
-fn read(
+/// Returns the ordinals of the minions that match the caller's pillar `target`, among `candidates`
+/// if they are given. With `is_literal`, patterns are ordinary text.
+///
+/// Fails with `Invalid` if minions may not use the target, or if a pillar does not render. Fails
+/// with `Busy` if the deadline passes. The next attempt then finds more pillars in the cache.
+pub(super) async fn match_pillar(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    target: Target,
+    is_literal: bool,
+    candidates: Option<RoaringBitmap>,
+) -> Result<RoaringBitmap, CallError> {
+    let busy = || CallError::Busy { retry_after_ms: RETRY_AFTER_MS };
+    let jobs = shared.peers.jobs().ok_or_else(busy)?;
+    let steps = Arc::clone(caller.unpaid_steps);
+    steps.fetch_add(PILLAR_TARGET_STEPS, Ordering::Relaxed);
+
+    let query = PillarQuery { caller: None, target, is_literal, candidates, steps };
+    let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
+    match tokio::time::timeout(time_left, jobs.match_pillar(query, &shared.matching)).await {
+        Ok(Ok((matched, _))) => Ok(matched),
+        Ok(Err(error)) if error.code == ApiErrorCode::Busy => Err(busy()),
+        Ok(Err(error)) => Err(CallError::Invalid(error.message)),
+        Err(_) => Err(deadline_expired(&shared.rejections)),
+    }
+}
+
+/// Reads the mine values of `function` that `minion` may see from the minions `owners`.
+fn gather(
     tables: &Tables,
     minion: &MinionId,
-    target: &Target,
+    owners: &RoaringBitmap,
     function: &str,
     budget: &mut Budget,
 ) -> Result<Vec<MineEntry>, SelectError> {
-    let owners = tables.select(
-        &target.matcher(&tables.nodegroups(), budget)?,
-        &ReadScope::default(),
-        budget,
-    )?;
     let grains = tables.grains(minion)?;
     let reader = MineReader { minion, grains: &grains, budget };
-    tables.gather_mine(&owners, function, Some(reader), REPLY_BYTES_MAX)
+    tables.gather_mine(owners, function, Some(reader), REPLY_BYTES_MAX)
 }
 
 /// Runs `work` on one of the threads that match targets, with a fresh budget of matching steps.

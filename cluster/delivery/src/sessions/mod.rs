@@ -54,6 +54,7 @@ mod peers;
 pub mod promote;
 mod queue;
 mod quota;
+mod revoke;
 pub mod roster;
 mod scheduled_runs;
 pub mod session;

@@ -6,16 +6,17 @@
 //! minion cannot fill the log.
 
 use super::calls::Caller;
-use super::mine::within_budget;
+use super::mine::{match_pillar, within_budget};
 use super::{RETRY_AFTER_MS, Sessions, SessionsState};
 use crate::inbox::{to_call_error, unreadable_table_error};
 use crate::submit::{JobSpec, Jobs, check_call};
+use roaring::RoaringBitmap;
 use saltern_api_types::{ApiError, ApiErrorCode};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_model::access::{Actor, Grant, Role};
 use saltern_model::audit::truncate_audit_text;
-use saltern_model::automation::peers::is_runner_for_peers;
+use saltern_model::automation::peers::{PeerDenied, is_runner_for_peers};
 use saltern_render::ReadingRunners;
 use saltern_store::Tables;
 use saltern_store::command::{AuditCommand, Command, Reply};
@@ -28,9 +29,10 @@ use saltern_wire::peer::{
     PeerCallId, PeerRequest, PeerResponse, PeerReturn, RESPONSE_BYTES_MAX, TIMEOUT_MS_MAX,
     user_name,
 };
+use saltern_wire::runner::catalog::Work;
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::session::CallError;
-use saltern_wire::target::{Budget, Target};
+use saltern_wire::target::{Budget, Target, TargetError};
 use saltern_wire::value::check_depth;
 use saltern_wire::{JobId, Ordinal, RequestId, Value};
 use std::sync::{Arc, OnceLock};
@@ -104,6 +106,13 @@ impl Default for PeerCalls {
     }
 }
 
+impl PeerCalls {
+    /// Returns the service that resolves targets by pillar, once the master has started it.
+    pub(super) fn jobs(&self) -> Option<&Jobs> {
+        self.services.get().map(|(jobs, _)| &**jobs)
+    }
+}
+
 impl Sessions {
     /// Enables `publish.*` by providing the services that open jobs and call runners. Until then,
     /// such requests are refused as busy.
@@ -145,7 +154,8 @@ pub(super) async fn serve(
             within_budget(shared, caller, move |budget| read_page(&tables, jid, after, budget))
                 .await?
         }
-        PeerRequest::Runner(call) => call_runner(shared, caller, call).await,
+        PeerRequest::Runner(call) => call_runner(shared, caller, Client::Runner, call).await,
+        PeerRequest::Wheel(call) => call_runner(shared, caller, Client::Wheel, call).await,
     }
 }
 
@@ -176,18 +186,10 @@ async fn publish(
 
     // Check the permissions, and resolve the target.
     let attempted = format!("{:.128} on {:.80}", call.function, target.expression);
-    let own_tables = Arc::clone(tables);
-    let minion = caller.minion.clone();
-    let own_target = target.clone();
-    let own_call = call.clone();
-    let resolve =
-        move |budget: &mut Budget| own_tables.peer_targets(&minion, &own_target, &own_call, budget);
-    let targets = match within_budget(shared, caller, resolve).await? {
-        Ok(Ok(targets)) if targets.is_empty() => return Ok(PeerResponse::NoMatch),
-        Ok(Ok(targets)) => targets,
-        Ok(Err(denied)) => return Err(refuse(shared, caller, &attempted, denied.to_string()).await),
-        Err(SelectError::Store(error)) => return Err(unreadable_table_error(&error)),
-        Err(error) => return Err(CallError::Invalid(error.to_string())),
+    let targets = match resolve(shared, caller, &target, &call).await? {
+        Ok(targets) if targets.is_empty() => return Ok(PeerResponse::NoMatch),
+        Ok(targets) => targets,
+        Err(denied) => return deny(shared, caller, &attempted, &denied).await,
     };
     if let Err(refusal) = tables.check_peer_slot(caller.minion) {
         return Ok(PeerResponse::Busy(refusal.to_string()));
@@ -204,10 +206,48 @@ async fn publish(
     }
 }
 
-/// Calls a reading runner with the permission to see all minions.
+/// Returns the minions on which the caller makes `call` with `target`, or the reason why `peer`
+/// does not allow that.
+///
+/// Fails with `Invalid` if the target cannot be used, and with `Busy` if the deadline passes.
+async fn resolve(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    target: &Target,
+    call: &Invocation,
+) -> Result<Result<RoaringBitmap, PeerDenied>, CallError> {
+    let tables = Arc::clone(shared.replica.tables());
+    let minion = caller.minion.clone();
+    let own_target = target.clone();
+    let own_call = call.clone();
+
+    // Like a target by grain, one by pillar is matched only among the minions that may be called.
+    let select = move |budget: &mut Budget| {
+        let targets = tables.peer_targets(&minion, &own_target, &own_call, budget);
+        if matches!(targets, Err(SelectError::Target(TargetError::PillarIsPrivate))) {
+            (tables.peer_callees(&minion, &own_call, budget), true)
+        } else {
+            (targets, false)
+        }
+    };
+    let (selected, needs_pillar) = within_budget(shared, caller, select).await?;
+
+    match selected {
+        Ok(Ok(callees)) if needs_pillar => {
+            let is_literal = false;
+            match_pillar(shared, caller, target.clone(), is_literal, Some(callees)).await.map(Ok)
+        }
+        Ok(targets) => Ok(targets),
+        Err(SelectError::Store(error)) => Err(unreadable_table_error(&error)),
+        Err(error) => Err(CallError::Invalid(error.to_string())),
+    }
+}
+
+/// Calls a reading runner or wheel function with the permission to see all minions.
 async fn call_runner(
     shared: &SessionsState,
     caller: &Caller<'_>,
+    client: Client,
     Invocation { function, arguments, keywords }: Invocation,
 ) -> Result<PeerResponse, CallError> {
     let (_, runners) = services(shared)?;
@@ -219,24 +259,30 @@ async fn call_runner(
 
     let tables = Arc::clone(shared.replica.tables());
     let minion = caller.minion.clone();
-    let name = function.clone();
+    let name = match client {
+        Client::Runner => function.clone(),
+        Client::Wheel => format!("wheel.{function}"),
+    };
+    let attempted = format!("the runner {name:.128}");
     let check = move |budget: &mut Budget| {
         tables.peer_permissions()?.may_call_runner(&minion, &name, budget)
     };
-    let attempted = format!("the runner {function:.128}");
     if let Err(denied) = within_budget(shared, caller, check).await? {
-        return Err(refuse(shared, caller, &attempted, denied.to_string()).await);
+        return deny(shared, caller, &attempted, &denied).await;
     }
-    if !is_runner_for_peers(&function) {
+
+    // An argument can turn a read into a change, as `removekeys` of `manage.down` does.
+    let call = RunnerCall { client, function: function.clone(), arguments, keywords };
+    if !is_runner_for_peers(&function) || !Work::of(&call).is_some_and(Work::only_reads) {
         let message = format!(
-            "a minion cannot call the runner {function:.128}, whatever `peer_run` allows; call a \
-             built-in runner that only reads, or send an event to a rule"
+            "a minion cannot call the runner {function:.128} like this, whatever `peer_run` \
+             allows; call a built-in runner that only reads, with no argument that changes \
+             something, or send an event to a rule"
         );
         return Err(refuse(shared, caller, &attempted, message).await);
     }
 
     let subject = format!("the result of {function}");
-    let call = RunnerCall { client: Client::Runner, function, arguments, keywords };
     match runners.read(call, Grant::viewer()).await {
         Ok(value) => measure(&subject, &value).map(|_| PeerResponse::Value(value)),
         Err(error) => respond_to_failure(shared, caller, &attempted, error).await,
@@ -261,7 +307,8 @@ async fn admit(
     catch_up(shared, caller).await.map(|()| None)
 }
 
-async fn catch_up(shared: &SessionsState, caller: &Caller<'_>) -> Result<(), CallError> {
+/// Waits until a majority has confirmed that this master is up to date. Fails if none does in time.
+pub(super) async fn catch_up(shared: &SessionsState, caller: &Caller<'_>) -> Result<(), CallError> {
     let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
     let confirmed = shared.replica.confirm(CONFIRM_TIMEOUT.min(time_left)).await;
     confirmed.map(drop).map_err(|error| to_call_error(&error))
@@ -385,6 +432,21 @@ async fn respond_to_failure(
     } else {
         Err(CallError::Invalid(message))
     }
+}
+
+/// Refuses the call that `attempted` describes. The refusal is a response if Salt would refuse the
+/// call too, and an error otherwise.
+async fn deny(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    attempted: &str,
+    denied: &PeerDenied,
+) -> Result<PeerResponse, CallError> {
+    let error = refuse(shared, caller, attempted, denied.to_string()).await;
+    if !denied.is_empty_in_salt() {
+        return Err(error);
+    }
+    Ok(PeerResponse::Denied(denied.to_string()))
 }
 
 /// Counts, reports and audits the forbidden call that `attempted` describes, and returns its error.

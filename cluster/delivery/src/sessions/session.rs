@@ -930,7 +930,7 @@ pub(super) async fn execute_call_in_order(
     })?;
 
     let _write_permit = match &call {
-        Call::Plan(_) | Call::Startup(..) | Call::Freeze { .. } => None,
+        Call::Plan(_) | Call::Startup(..) | Call::Freeze { .. } | Call::RevokeKey { .. } => None,
         // A pillar request takes the permit too, so that it waits for grains that were sent before
         // it.
         Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) | Call::TemplateAnswers(_) => {

@@ -39,7 +39,9 @@ impl ValueMemory {
         let bytes: usize = if let Call::Facts(grains) = call {
             grains.values().map(|value| VALUE_BYTES + memory_of(value)).sum()
         } else if let Call::Peer(request) = call
-            && let PeerRequest::Publish { call, .. } | PeerRequest::Runner(call) = &**request
+            && let PeerRequest::Publish { call, .. }
+            | PeerRequest::Runner(call)
+            | PeerRequest::Wheel(call) = &**request
         {
             call.arguments.iter().chain(call.keywords.values()).map(memory_of).sum()
         } else if let Call::MineReport(reports) = call {

@@ -212,7 +212,11 @@ impl Jobs {
             None => provenance,
         };
         if targets.is_empty() {
-            return Err(no_match(actor));
+            // A caller who can list all minions may be told plainly that none matches.
+            let token = actor.and_then(|actor| tables.token(actor.token?));
+            let reads_all =
+                token.is_some_and(|token| token.record.grant.read_scope().is_unrestricted());
+            return Err(no_match(actor.filter(|_| !reads_all)));
         }
 
         // Apply the time to live and the batch options.

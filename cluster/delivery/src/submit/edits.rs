@@ -12,7 +12,7 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, STAGED_KEYWORD};
 use saltern_wire::stale::Staleness;
-use saltern_wire::target::{Budget, Target};
+use saltern_wire::target::{Budget, PillarRules, Target};
 
 impl Jobs {
     /// Makes jobs wait for the edits in watched directories.
@@ -36,12 +36,18 @@ impl Jobs {
         provenance: &Provenance<'_>,
         target: &Target,
     ) -> Option<Vec<Staleness>> {
-        if !matches!(provenance.revisions, RevisionSource::Current) || !self.needs_pillar(target) {
+        if !matches!(provenance.revisions, RevisionSource::Current)
+            || !self.needs_pillar(target, PillarRules::ANY)
+        {
             return None;
         }
 
         let Caller { name, grant } = provenance.caller();
-        pillar_scope(&name, &grant).ok()?;
+        let keys = self.replica.tables().pillar_target_keys();
+        let listed = PillarRules { keys: Some(&keys), is_literal: false };
+        if pillar_scope(&name, &grant).is_none() && !self.needs_pillar(target, listed) {
+            return None;
+        }
         Some(self.wait_for_edits(origin.edits_waiter()).await)
     }
 
@@ -68,10 +74,11 @@ impl Jobs {
             && !is_forbidden(self.replica.tables(), actor, &without_staged(), targets)
     }
 
-    /// Returns whether `target` needs the pillar, as far as the budget for inline work can tell.
-    fn needs_pillar(&self, target: &Target) -> bool {
+    /// Returns whether `target` needs the pillar and obeys `rules`, as far as the budget for inline
+    /// work can tell.
+    fn needs_pillar(&self, target: &Target, rules: PillarRules<'_>) -> bool {
         let groups = self.replica.tables().nodegroups();
-        let matcher = target.job_matcher(&groups, &mut Budget::quick());
+        let matcher = target.pillar_matcher(&groups, rules, &mut Budget::quick());
         matcher.is_ok_and(|matcher| matcher.needs_pillar())
     }
 }

@@ -27,6 +27,7 @@ mod tests;
 
 pub use builder::PreparedJob;
 pub use origin::JobOrigin;
+pub use resolve::{PillarQuery, Resolved};
 pub(crate) use spec::check_call;
 pub use spec::{JobSpec, check, invocation};
 

@@ -72,9 +72,7 @@ impl Reports {
             "pub_ret" => peers::read_returns(sender, parse(fields)?).await,
             "minion_runner" => peers::call_runner(sender, parse(fields)?).await,
             "_register_resources" => check_no_resources(&fields).map(done),
-            "revoke_auth" => Err(invalid(
-                "a minion cannot revoke its own key; delete the key with `saltern key delete`",
-            )),
+            "revoke_auth" => peers::revoke_key(sender, parse(fields)?).await.map(done),
             _ => Err(invalid(format!(
                 "the request {cmd:.64} is not supported; use the functions that come with Salt"
             ))),

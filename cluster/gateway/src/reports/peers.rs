@@ -1,4 +1,4 @@
-//! Serves `publish.*` for stock minions.
+//! Serves `publish.*` and `saltutil.revoke_auth` for stock minions.
 //!
 //! Salt's minion opens a job with `minion_pub`, and then polls with `pub_ret`. The "jid" that it
 //! passes from one to the other is the id of the peer call, so it cannot name another minion's job.
@@ -49,6 +49,30 @@ pub(super) struct Publish {
 #[derive(Deserialize)]
 pub(super) struct ReadReturns {
     jid: RequestId,
+}
+
+/// The fields of the request `revoke_auth`.
+#[derive(Deserialize)]
+pub(super) struct Revoke {
+    #[serde(default)]
+    preserve_minion_cache: bool,
+    nonce: Value,
+}
+
+/// Deletes the sender's key.
+pub(super) async fn revoke_key(sender: &Sender<'_>, request: Revoke) -> Result<(), CallError> {
+    // The stock minion would not report a refusal, so the operator would believe that the key is
+    // gone.
+    if request.preserve_minion_cache {
+        tracing::warn!(
+            minion = %sender.minion.id,
+            "ignoring preserve_minion_cache of saltutil.revoke_auth, because a minion's data is \
+             deleted with its key; remove the argument"
+        );
+    }
+
+    let call = Call::RevokeKey { id: PeerCallId(hash(&request.nonce)), is_check: false };
+    sender.context.call(sender.minion, call).await.map(drop)
 }
 
 /// Opens the job of a peer call. Returns the id of the call and the minions that it waits for, or
@@ -140,6 +164,11 @@ async fn ask(
         let CallResponse::Peer(response) = sender.context.call(sender.minion, call).await? else {
             return Err(unexpected_response());
         };
+
+        // An error leaves the reason in the master's log, and fails a direct call.
+        if let PeerResponse::Denied(reason) = response {
+            return Err(CallError::Invalid(reason));
+        }
 
         let PeerResponse::Busy(reason) = response else { return Ok(response) };
         if clock.monotonic() >= deadline {

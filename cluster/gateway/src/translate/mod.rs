@@ -24,17 +24,19 @@ use saltern_wire::catalog::{self, Flag};
 use saltern_wire::freeze::RunSource;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome};
+use saltern_wire::peer::{PeerCallId, REVOKE_AUTH};
 use saltern_wire::plan::{DEPLOY, PLAN, needs_exact_revisions};
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::{Call, CallError, CallResponse};
+use saltern_wire::state_call::LOW;
 use saltern_wire::state_run::{
     REFUSED_PREFIX, RETCODE_LEFT_OUT, StateOutline, StateRunVerdict, StateStatus, can_be_left_out,
-    freeze_refusal, outline,
+    freeze_refusal, is_untagged_result, outline,
 };
 use saltern_wire::{JobId, Map, MinionId, Value};
 
 /// The functions without the flag `ReturnsStates` with which Salt applies states.
-const OTHER_STATE_RUNS: [&str; 3] = ["state.low", "state.orchestrate", "state.pkg"];
+const OTHER_STATE_RUNS: [&str; 2] = ["state.orchestrate", "state.pkg"];
 
 /// The way in which a job is carried out for one stock minion.
 #[derive(Debug, PartialEq)]
@@ -47,8 +49,8 @@ pub(crate) enum Translation {
 
 /// Decides what `minion` gets for `job`.
 ///
-/// Fails if this master cannot tell whether the minion is frozen, or lacks the key for the job's
-/// sealed arguments at the moment.
+/// Fails if this master cannot tell whether the minion is frozen or may delete its key, or lacks
+/// the key for the job's sealed arguments at the moment.
 pub(crate) async fn translate(
     context: &Context,
     minion: &Minion,
@@ -69,6 +71,16 @@ pub(crate) async fn translate(
         if let Some(outcome) = stopped_run(&minion.id, RunSource::of(job), restrictions) {
             return Ok(Translation::Answer(outcome));
         }
+    }
+
+    // Salt reports a success even if the masters refuse to delete the key, so ask them first.
+    if call.function == REVOKE_AUTH {
+        let check = Call::RevokeKey { id: PeerCallId([0; 16]), is_check: true };
+        let checked = context.call(minion, check).await;
+        if let Err(CallError::Invalid(reason)) = &checked {
+            return Ok(Translation::Answer(refusal(reason)));
+        }
+        checked?;
     }
 
     if let Some(outcome) = plans::answer(context, minion, job)? {
@@ -94,8 +106,14 @@ fn with_job_variable(mut call: Invocation, jid: JobId) -> Invocation {
 /// Returns the outcome to record for `job`, which is `None` if it is no longer stored. That is
 /// `returned`, unless Salt reports a success for a state run that has failed, for a disabled
 /// highstate, or for a deployment, an applied plan or a rollback that the minion's test mode has
-/// turned into a dry run.
+/// turned into a dry run. The result of `state.low` decides whether it has succeeded.
 pub(crate) fn check_outcome(job: Option<&Job>, returned: Outcome) -> Outcome {
+    // Salt takes a result without a tag for a failed run, even if its state has succeeded.
+    if job.is_some_and(|job| job.function == LOW) && is_untagged_result(&returned.value) {
+        let success = returned.value["result"] != false;
+        return Outcome { success, retcode: if success { 0 } else { 2 }, ..returned };
+    }
+
     let verdict = returned.judge_state_run();
     if verdict == StateRunVerdict::LeftOut && job.is_none_or(|job| can_be_left_out(&job.function)) {
         return left_out(returned.value);

@@ -119,6 +119,7 @@ fn what_salt_lacks_or_would_ignore_is_refused_by_name() {
         ("state.apply failhard=True", "failhard"),
         ("state.template_str a False True", "argument test"),
         ("state.run_request TEST=True", "argument test"),
+        (r#"state.low {"test":true}"#, "`test` in the data"),
         ("state.apply test=maybe", "true or false"),
         ("state.sls web True test=False", "twice"),
         ("x509.sign_remote_certificate __pub_id=web", "__pub_id"),

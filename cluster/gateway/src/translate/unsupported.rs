@@ -6,6 +6,7 @@
 use saltern_sls::data::from_json;
 use saltern_wire::binary::UPGRADE;
 use saltern_wire::function::Invocation;
+use saltern_wire::state_call::{LOW, RunMode, StateCall};
 
 /// The remedy for a feature that has no counterpart in Salt.
 const ADOPT: &str = "switch the host to the native minion with `saltern minion adopt`";
@@ -40,8 +41,6 @@ pub(super) fn check_function(call: &Invocation) -> Result<(), String> {
         "schedule.job_status" if !has_arguments => {
             ("the status of all schedules", "run schedule.list")
         }
-        // Salt would report a success, although the masters keep the key.
-        "saltutil.revoke_auth" => ("the revocation of its own key", "use `saltern key delete`"),
         _ => return Ok(()),
     };
     Err(format!("a stock minion does not support {feature} ({function}); {remedy}"))
@@ -50,6 +49,15 @@ pub(super) fn check_function(call: &Invocation) -> Result<(), String> {
 /// Fails with the reason if Salt would ignore a keyword of `call`.
 pub(super) fn check_arguments(call: &Invocation) -> Result<(), String> {
     let function = &call.function;
+
+    // Salt would apply the state, and the masters would record a dry run.
+    if function == LOW && StateCall::of(call).is_some_and(|low| low.mode != RunMode::Apply) {
+        return Err(format!(
+            "a stock minion would ignore `test` in the data of {LOW}; use state.single for a dry \
+             run"
+        ));
+    }
+
     for (prefix, name, remedy) in IGNORED_BY_SALT {
         let is_set = call.keywords.get(name).is_some_and(|value| from_json(value, false).is_true());
         if function.starts_with(prefix) && is_set {

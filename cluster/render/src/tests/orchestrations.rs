@@ -2,12 +2,14 @@
 
 use super::Fixture;
 use super::reactions::EchoRunners;
-use crate::orchestrations::{CompileRequest, Rendered, Source};
+use crate::orchestrations::{Answer, CompileRequest, Compiled, Rendered, Source};
 use saltern_model::access::{Grant, Role};
+use saltern_sls::compile::Low;
 use saltern_sls::data::to_json;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
 use saltern_wire::id::MASTER_ID;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 use std::sync::Arc;
@@ -42,8 +44,23 @@ impl Fixture {
 
     /// Returns the low chunks of `request`.
     async fn compile(&self, request: CompileRequest) -> Rendered<Value> {
-        let low = self.pillars.reactions().compile_orchestration(request).await.unwrap()?;
-        Ok(to_json(&low.show()))
+        Ok(to_json(&self.states(request).await?.show()))
+    }
+
+    /// Returns the states of `request`, which must need no further job.
+    async fn states(&self, request: CompileRequest) -> Rendered<Box<Low>> {
+        match self.pillars.reactions().compile_orchestration(request).await.unwrap()? {
+            Compiled::States(low) => Ok(low),
+            Compiled::Question(call) => panic!("a template asks for {call:?}"),
+        }
+    }
+
+    /// Adds `result` to the answers of `request`, for the call at which its templates stop.
+    async fn answer(&self, request: &mut CompileRequest, result: Value) -> RunnerCall {
+        let compiled = self.pillars.reactions().compile_orchestration(request.clone()).await;
+        let Ok(Ok(Compiled::Question(call))) = compiled else { panic!("{compiled:?}") };
+        request.answers.push(Answer { call: call.clone(), result: Ok(result) });
+        call
     }
 
     /// Returns the errors of `request`, one on each line.
@@ -297,10 +314,83 @@ async fn a_tolerated_mistake_is_stored_with_the_states_or_refused_under_strict()
     let source = "a: {test.nop: [], require: [test: b]}\nb: test.nop";
 
     let request = fixture.orchestration(source).await;
-    let low = fixture.pillars.reactions().compile_orchestration(request).await.unwrap().unwrap();
+    let low = fixture.states(request).await.unwrap();
     assert!(low.warnings[0].starts_with("o.sls:1: "), "{:?}", low.warnings);
 
     fixture.set(json!({"strict": true})).await;
     let request = fixture.orchestration(source).await;
     assert!(fixture.errors_of(request).await.starts_with(&low.warnings[0]));
+}
+
+/// Returns a template's expression that runs `test.echo` with the argument `expression`.
+fn echoing(expression: &str) -> String {
+    format!("salt.saltutil.runner('salt.execute', arg=['*', 'test.echo', [{expression}]])")
+}
+
+#[tokio::test(start_paused = true)]
+async fn rendering_stops_at_each_job_until_it_has_the_answer() {
+    let fixture = Fixture::start().await;
+    let nested = echoing(&format!("{}.web", echoing("'one'")));
+    let mut request = fixture.orchestration(&printing(&format!("{{{{ {nested} | json }}}}"))).await;
+
+    let first = fixture.answer(&mut request, json!({"web": "two"})).await;
+    let second = fixture.answer(&mut request, json!({"web": "three"})).await;
+
+    assert_eq!([&first.arguments[2], &second.arguments[2]], [&json!(["one"]), &json!(["two"])]);
+    assert_eq!(fixture.compile(request.clone()).await.unwrap()[0]["value"]["web"], "three");
+    let shown = fixture.pillars.reactions().show_orchestration(request).await.unwrap();
+    assert!(shown.unwrap_err()[0].contains("salt.execute opens a job"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_arg_of_a_runner_is_read_like_a_command_line() {
+    let fixture = Fixture::start().await;
+    let call = "salt.saltutil.runner('salt.execute', arg=['web', 'a.b', 'timeout=9'])";
+    let mut request = fixture.orchestration(&printing(&format!("{{{{ {call} | json }}}}"))).await;
+
+    let asked = fixture.answer(&mut request, json!({})).await;
+
+    assert_eq!(json!([asked.arguments, asked.keywords]), json!([["web", "a.b"], {"timeout": 9}]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_template_that_asks_differently_each_time_gets_no_second_job() {
+    let fixture = Fixture::start().await;
+    let source = printing(&format!("{{{{ {} | json }}}}", echoing("pillar.word")));
+    let mut request = with_pillar(fixture.orchestration(&source).await, &json!({"word": "a"}));
+    fixture.answer(&mut request, json!({})).await;
+
+    let errors = fixture.errors_of(with_pillar(request, &json!({"word": "b"}))).await;
+
+    assert!(errors.contains("call salt.execute differently each time"), "{errors}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_job_gets_a_secret_or_the_default_for_a_withheld_key() {
+    let fixture = Fixture::start().await;
+    fixture.set_secret("correct-horse", "*").await;
+    fixture.push_app("password: {{ secret('db') }}").await;
+    let call = echoing("pillar.get('password', 'none') | upper");
+    let request = fixture.orchestration(&printing(&format!("{{{{ {call} | json }}}}"))).await;
+
+    let of_admin = fixture.errors_of(request.clone()).await;
+    let of_viewer = fixture.errors_of(CompileRequest { grant: Grant::viewer(), ..request }).await;
+
+    assert!(of_admin.contains("salt.execute contains a secret"), "{of_admin}");
+    assert!(of_viewer.contains("which its starter may not see"), "{of_viewer}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn show_pillar_without_a_minion_needs_only_the_permission_for_the_masters_pillar() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("size: 3").await;
+    let source = printing("{{ salt.saltutil.runner('pillar.show_pillar') | json }}");
+    let request = fixture.orchestration(&source).await;
+    let grant = Grant { targets: vec![MASTER_ID.into()], ..Grant::viewer() };
+
+    let chunks = fixture.compile(CompileRequest { grant, ..request.clone() }).await.unwrap();
+    let errors = fixture.errors_of(CompileRequest { grant: Grant::viewer(), ..request }).await;
+
+    assert_eq!(chunks[0]["value"]["size"], 3);
+    assert!(errors.contains("which its starter may not see"), "{errors}");
 }

@@ -19,6 +19,10 @@ use std::sync::Arc;
 pub(super) struct EchoRunners;
 
 impl ReadingRunners for EchoRunners {
+    fn read_for_pillar(&self, call: RunnerCall) -> BoxFuture<'static, Result<Value, ApiError>> {
+        self.read(call, Grant::viewer())
+    }
+
     fn read(&self, call: RunnerCall, grant: Grant) -> BoxFuture<'static, Result<Value, ApiError>> {
         if call.function == "test.busy" {
             return std::future::ready(Err(ApiError::new(ApiErrorCode::Busy, "starting"))).boxed();

@@ -1,11 +1,12 @@
 //! Tests of which minions get a secret and where it is masked.
 
 use super::*;
+use crate::PillarSearch;
 use saltern_api_types::ApiError;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_model::access::ReadScope;
 use saltern_wire::pillar::MASK;
-use saltern_wire::target::{Budget, Target, TargetKind};
+use saltern_wire::target::{Budget, PillarKeys, Target, TargetKind};
 
 const PASSWORD: &str = "correct-horse-battery";
 
@@ -19,13 +20,28 @@ async fn with_password() -> Fixture {
 
 /// Returns how many minions the compound target `expression` matches.
 async fn count_matches(fixture: &Fixture, expression: &str) -> Result<u64, ApiError> {
+    count_matches_in(fixture, expression, None).await
+}
+
+/// Counts like [`count_matches`], for a target that sees only `keys` if they are given.
+async fn count_matches_in(
+    fixture: &Fixture,
+    expression: &str,
+    keys: Option<&PillarKeys>,
+) -> Result<u64, ApiError> {
     let target = Target::new(TargetKind::Compound, expression);
     let mut budget = Budget::default();
     let matcher = target.job_matcher(&Default::default(), &mut budget).unwrap();
 
-    let scope = ReadScope::default();
-    let workers = FairWorkers::new(None);
-    let matched = fixture.pillars.resolve(matcher, budget, &scope, &workers, "ada").await?;
+    let search = PillarSearch {
+        scope: &ReadScope::default(),
+        candidates: None,
+        keys,
+        workers: &FairWorkers::new(None),
+        caller: "ada",
+        steps: &Arc::default(),
+    };
+    let matched = fixture.pillars.resolve(matcher, budget, &search).await?;
     Ok(matched.len())
 }
 
@@ -84,4 +100,33 @@ async fn an_error_is_masked_before_it_is_shortened() {
     let leaks = |word: &str| PASSWORD.starts_with(word) || PASSWORD.ends_with(word);
     assert!(error.message.contains('…'), "{error}");
     assert!(!error.message.split_whitespace().any(leaks), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secret_under_a_listed_key_cannot_be_matched_and_other_keys_are_not_seen() {
+    let fixture = with_password().await;
+    let keys = PillarKeys::from(vec!["password".to_owned()]);
+
+    let guess = format!("I@password:{PASSWORD}");
+    let error = count_matches_in(&fixture, &guess, Some(&keys)).await.unwrap_err();
+
+    assert!(error.message.contains("the pillar value contains a secret"), "{error}");
+    assert_eq!(count_matches_in(&fixture, "I@role:web", Some(&keys)).await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_by_a_listed_key_follows_a_push_a_grain_and_the_list() {
+    let fixture = Fixture::start().await;
+    let role = PillarKeys::from(vec!["role".to_owned()]);
+    let tier = PillarKeys::from(vec!["tier".to_owned()]);
+
+    fixture.push_app("role: web").await;
+    assert_eq!(count_matches_in(&fixture, "I@role:web", Some(&role)).await.unwrap(), 1);
+
+    fixture.push_app("role: {{ grains.os }}\ntier: front").await;
+    assert_eq!(count_matches_in(&fixture, "I@role:Debian", Some(&role)).await.unwrap(), 1);
+
+    fixture.report_grains(json!({"os": "Arch"})).await;
+    assert_eq!(count_matches_in(&fixture, "I@role:Arch", Some(&role)).await.unwrap(), 1);
+    assert_eq!(count_matches_in(&fixture, "I@tier:front", Some(&tier)).await.unwrap(), 1);
 }

@@ -22,7 +22,7 @@ mod reactions;
 mod remote;
 mod templates;
 
-pub(crate) use orchestrations::{OrchestrationTask, Stage, has_secret};
+pub(crate) use orchestrations::{OrchestrationFailure, OrchestrationTask, Stage, has_secret};
 pub use program::run_worker_if_asked;
 pub(crate) use protocol::{
     MasterAccess, MasterResponse, TaskInputs, TaskOutput, WorkerRequest, WorkerTask,

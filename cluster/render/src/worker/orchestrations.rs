@@ -44,11 +44,33 @@ pub(crate) enum Stage {
     Low,
 }
 
-/// Returns the orchestration of `task` as JSON text, or the messages of its errors.
+/// The reason why a worker returns no orchestration.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum OrchestrationFailure {
+    /// The files have errors with these messages.
+    Errors(Vec<String>),
+    /// A template has looked at a part of the masters' pillar that is withheld from it.
+    WithheldPillar,
+}
+
+impl OrchestrationFailure {
+    /// Returns the messages for the starter of the orchestration.
+    pub(crate) fn into_messages(self) -> Vec<String> {
+        match self {
+            Self::Errors(messages) => messages,
+            Self::WithheldPillar => vec![format!(
+                "a template reads the pillar of {MASTER_ID}, which its starter may not see; ask an \
+                 admin to add {MASTER_ID} to the targets of the token or rule"
+            )],
+        }
+    }
+}
+
+/// Returns the orchestration of `task` as JSON text.
 pub(super) fn perform(
     master: Arc<dyn MasterAccess>,
     task: OrchestrationTask,
-) -> Result<String, Vec<String>> {
+) -> Result<String, OrchestrationFailure> {
     let OrchestrationTask { inputs, source, environment, exclude, hidden, withheld_keys, stage } =
         task;
     let files = Arc::new(CachedFiles::new(master, inputs.revisions.clone()));
@@ -65,7 +87,8 @@ pub(super) fn perform(
         let map = refuse_withheld_keys(&renderer, &withheld_keys, render)?;
         let map = map.and_then(|map| take_warnings(&renderer).map(|_| map));
         let encoded = map.and_then(|map| encode_map(path, &map, &proxy.secrets));
-        return encoded.map_err(|error| messages(&[error], &proxy.secrets));
+        return encoded
+            .map_err(|error| OrchestrationFailure::Errors(messages(&[error], &proxy.secrets)));
     }
 
     let gather = || orchestration::gather(&renderer, &environment, &source);
@@ -74,7 +97,7 @@ pub(super) fn perform(
         high.exclude_argument(&exclude);
         encode(&renderer, high, stage, &minion.pillar, &proxy.secrets)
     });
-    encoded.map_err(|errors| messages(&errors, &proxy.secrets))
+    encoded.map_err(|errors| OrchestrationFailure::Errors(messages(&errors, &proxy.secrets)))
 }
 
 /// Returns the result of `render`, which uses `renderer`.
@@ -85,17 +108,14 @@ fn refuse_withheld_keys<T>(
     renderer: &Renderer,
     withheld_keys: &[String],
     render: impl FnOnce() -> T,
-) -> Result<T, Vec<String>> {
+) -> Result<T, OrchestrationFailure> {
     if withheld_keys.is_empty() {
         return Ok(render());
     }
 
     let (rendered, reads) = renderer.watch_reads(render);
     if reads.has_pillar_key(|key| withheld_keys.iter().any(|withheld| withheld == key)) {
-        return Err(vec![format!(
-            "a template reads the pillar of {MASTER_ID}, which its starter may not see; ask an \
-             admin to add {MASTER_ID} to the targets of the token or rule"
-        )]);
+        return Err(OrchestrationFailure::WithheldPillar);
     }
     Ok(rendered)
 }

@@ -1,7 +1,7 @@
 //! The messages between a master and its worker processes. Both run the same executable, so the
 //! messages need no versioning.
 
-use super::orchestrations::OrchestrationTask;
+use super::orchestrations::{OrchestrationFailure, OrchestrationTask};
 use super::preview::{PreviewRequest, PreviewTask, Verdict};
 use super::reactions::{Calls, ReactionTask};
 use crate::error::RenderError;
@@ -89,8 +89,8 @@ pub(crate) struct TaskOutput {
     pub reactions: Vec<Vec<Calls>>,
     /// Whether each condition is true, or its error message.
     pub conditions: Vec<Result<bool, String>>,
-    /// The orchestration as JSON text, or the messages of its errors.
-    pub orchestration: Option<Result<String, Vec<String>>>,
+    /// The orchestration as JSON text, or the reason why there is none.
+    pub orchestration: Option<Result<String, OrchestrationFailure>>,
     /// The effect of a previewed branch on the minion.
     pub verdict: Option<Box<Verdict>>,
     /// The permit that the master took from its limit on concurrent large pillars before it decoded

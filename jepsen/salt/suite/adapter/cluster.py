@@ -1,4 +1,4 @@
-"""Replaces the daemons, the command lines and the Python client of Salt's integration tests.
+"""Replaces the daemons and the command lines of Salt's integration tests.
 
 Each master of a test becomes a Saltern cluster with one master, on a loopback address of its own.
 """
@@ -10,30 +10,23 @@ import os
 import pathlib
 import re
 import subprocess
+import sys
 import tempfile
 import time
 
 import pytest
 
-from . import programs, record
+from . import configuration, events, identity, programs, record
+from .configuration import directory_of
 
-START_TIMEOUT_SECONDS = 90
+START_TIMEOUT_SECONDS = 240
+COMMAND_TIMEOUT_SECONDS = 150
 
-# The directories of a state tree that hold Python modules. The masters do not serve them, because
-# a minion without the bridge refuses a tree that needs it.
-PYTHON_DIRECTORIES = """
-    _beacons _engines _executors _grains _modules _output _proxy _renderers _returners _sdb
-    _serializers _states _utils
-""".split()
+# The setting `salt_api` of a master, until a test asks for other clients.
+API_DEFAULT = {"port": 8000, "disable_ssl": True, "cors_origins": ["https://domain.com"]}
 
-TARGET_FLAGS = {
-    "compound": ["-C"],
-    "glob": [],
-    "grain": ["-G"],
-    "list": ["-L"],
-    "pcre": ["-E"],
-    "pillar": ["-I"],
-}
+# The flags with which a command names an identity provider.
+EAUTH_FLAGS = ["-a", "--auth", "--eauth", "--external-auth"]
 
 
 @dataclasses.dataclass
@@ -45,9 +38,61 @@ class Master:
     # The directories of states and pillar, and the files that they had at the last update.
     roots: list = dataclasses.field(default_factory=list)
     files: list = dataclasses.field(default_factory=list)
+    # The test's fixture for this master, and the ids of its running minions.
+    factory: object = None
+    minions: list = dataclasses.field(default_factory=list)
+    # The setting `salt_api`, and the directory of the access rules that were pushed last.
+    api: dict = dataclasses.field(default_factory=API_DEFAULT.copy)
+    access: pathlib.Path | None = None
+    # The process that watches the events, and the queues that get them.
+    watcher: subprocess.Popen | None = None
+    subscribers: set = dataclasses.field(default_factory=set)
+
+    @property
+    def environment(self):
+        return {"SALTERN_SERVER": f"unix://{self.socket}"}
 
     def run(self, *words):
-        return programs.run(words, {"SALTERN_SERVER": f"unix://{self.socket}"}, recorded=False)
+        return programs.quietly(words, self.environment)
+
+    def configure(self, setting, value):
+        result = self.run("saltern", "config", "set", setting, value)
+        assert result.returncode == 0, result.stderr
+
+    def has_connected(self, *minions):
+        up = json.loads(self.run("salt-run", "manage.up", "--out=json").stdout or "[]")
+        return all(minion in up for minion in minions)
+
+    def set_api(self, api):
+        """Changes the setting `salt_api`, which needs a restart."""
+        if api != self.api:
+            self.api = api
+            stop(self.factory)
+            self.factory.start()
+            wait_until(lambda: self.has_connected(*self.minions), "the minions are back")
+
+    def use_provider(self, config, provider):
+        """Makes one provider of the test's `external_auth` the provider `pam` of the cluster."""
+        identity.accepts_everything = provider == "auto"
+        users = config.get("external_auth", {}).get(provider, {})
+        if provider == "auto":
+            # This provider knows no groups.
+            users = {name: rules for name, rules in users.items() if not name.endswith("%")}
+        directory = configuration.imported_options({"external_auth": {"pam": users}})
+        if directory != self.access:
+            self.access = directory
+            rules = directory / "access.yaml"
+            # `saltern import` writes no file if it has left out every rule.
+            if not rules.exists():
+                rules.write_text("rules: []")
+            self.run("saltern", "access", "push", rules)
+
+    def set_minions(self, minions):
+        """Notes the running minions. The first one runs what Salt would run on its master."""
+        has_changed = minions[:1] != self.minions[:1]
+        if configuration.is_imported and has_changed and self.factory.is_running():
+            self.configure("orchestration_minion", minions[0] if minions else '""')
+        self.minions = minions
 
     def update_files(self):
         """Publishes what the test has written, instead of waiting until the master notices it."""
@@ -66,63 +111,28 @@ processes = {}
 
 def master_of(config):
     """Returns the master that a daemon or a command with this configuration talks to, or None."""
-    port = config.get("master_port" if config.get("__role") == "minion" else "ret_port")
-    return masters.get(port) or next(iter(masters.values()), None)
+    running = (master for master in masters.values() if master.factory.is_running())
+    return masters.get(configuration.port_of(config)) or next(running, None)
 
 
-def directory_of(config):
-    directory = pathlib.Path("/var/lib/suite", config["id"])
-    directory.mkdir(parents=True, exist_ok=True)
-    return directory
-
-
-def write_minion_config(config):
-    directory = directory_of(config)
-    settings = programs.minion_settings(config, directory / "data")
-    if master := master_of(config):
-        settings.update(master=f"{master.address}:{master.port}", ca_fingerprint=master.fingerprint)
-    return programs.write_config(directory / "minion.yaml", settings)
-
-
-def write_master_config(config, master):
-    directory = directory_of(config)
-    ignored = [
-        f"{parent}{name}{content}"
-        for name in PYTHON_DIRECTORIES
-        for parent in ("", "*/")
-        for content in ("", "/*")
-    ]
-    # A master does not start with node groups that refer to each other, which no judged test uses.
-    groups = config.get("nodegroups") or {}
-    nodegroups = {name: group for name, group in groups.items() if "_loop_" not in name}
-
-    # The tests compare the values of external pillar in returns, so they must not be masked.
-    sources = [source for source in config.get("ext_pillar", []) if "cmd_yaml" in source]
-
-    settings = {
-        "id": "m1",
-        "interface": master.address,
-        "ret_port": master.port,
-        "data_dir": directory / "data",
-        "socket": master.socket,
-        "file_roots": config["file_roots"],
-        "pillar_roots": config["pillar_roots"],
-        "ext_pillar": [{**source, "secret": False} for source in sources],
-        "nodegroups": nodegroups,
-        "file_ignore_glob": ignored,
-        # The tests publish broken SLS files on purpose.
-        "sls_check_ignore": ["*"],
-    }
-    return programs.write_config(directory / "master.yaml", settings)
+@pytest.fixture(autouse=True)
+def minions_without_history():
+    yield
+    for data_dir in pathlib.Path("/var/lib/suite").glob("*/data"):
+        programs.forget_owed_reactions(data_dir)
 
 
 def prepare_command(config, program):
     """Publishes new files, and returns the `--config-dir` of a command with this configuration."""
+    if program == "salt-ssh":
+        # It reads Salt's own configuration, and the files in its roots.
+        return os.path.dirname(config["conf_file"])
+
     master = master_of(config)
     if master:
         master.update_files()
     if program == "salt-call":
-        return os.path.dirname(write_minion_config(config))
+        return os.path.dirname(configuration.write_minion_config(config, master))
     if master:
         return os.path.dirname(master.socket)
 
@@ -180,6 +190,10 @@ def spawn(daemon, program, config_path):
 def stop(daemon):
     """Stops the daemon's process. Returns whether it had one."""
     process = processes.pop(id(daemon), None)
+    for master in masters.values():
+        if master.factory is daemon and master.watcher:
+            master.watcher.terminate()
+            master.watcher.wait()
     if process:
         process.terminate()
         process.wait()
@@ -194,14 +208,17 @@ def start_master(self, *_, **__):
     port = self.config["ret_port"]
     new_master = Master(f"127.0.0.{len(masters) + 1}", port, f"{directory}/socket")
     master = masters.setdefault(port, new_master)
+    master.factory = self
     trees = [self.config["file_roots"], self.config["pillar_roots"]]
     master.roots = [root for tree in trees for roots in tree.values() for root in roots]
     # A master takes a root that has become empty for a lost volume, and keeps its old files.
     for root in master.roots:
+        os.makedirs(root, exist_ok=True)
         pathlib.Path(root, ".keep").touch()
-    config_path = write_master_config(self.config, master)
+    config_path = configuration.write_master_config(self.config, master)
 
-    if not master.fingerprint:
+    is_new = not master.fingerprint
+    if is_new:
         words = ["saltern-master", "init", "-c", config_path, "--root-key", f"{directory}/root.key"]
         init = programs.run(words, {}, recorded=False, stdin="a throwaway passphrase\n")
         assert init.returncode == 0, init.stderr
@@ -209,10 +226,30 @@ def start_master(self, *_, **__):
 
     spawn(self, "saltern-master", config_path)
     status = ["saltern", "cluster", "status", "-o", "table"]
-    wait_until(lambda: "quorum: yes" in master.run(*status).stdout, "the master has a quorum")
-    # The masters of Salt's tests have `file_recv` switched on.
-    master.run("saltern", "config", "set", "file_recv_bytes_max", "100000000")
+    wait_for(self, lambda: "quorum: yes" in master.run(*status).stdout, "the master has a quorum")
+    master.watcher = events.watch(self, master)
+    if is_new:
+        set_up_cluster(master, self.config)
     return True
+
+
+def set_up_cluster(master, config):
+    """Takes the steps that are left to an admin after `saltern import`."""
+    # The masters of Salt's tests have `file_recv` switched on.
+    master.configure("file_recv_bytes_max", "100000000")
+    if not configuration.is_imported:
+        return
+
+    master.configure("salt_master_id", config["id"])
+    master.configure("minion_event_tags", '["salt/test/*"]')
+    master.configure("pillar_target_keys", '["monty", "name"]')
+    master.update_files()
+    automation = configuration.imported_directory(config, "master") / "automation.yaml"
+    master.run("saltern", "automation", "push", automation, "--yes", "--force")
+
+    # The tests of this master call `salt.cmd`, which needs a minion, but start none.
+    if config["id"] == "runner-master":
+        master.factory.salt_minion_daemon("runner-minion").start()
 
 
 def start_minion(self, *_, **__):
@@ -220,18 +257,44 @@ def start_minion(self, *_, **__):
         return True
 
     master = master_of(self.config)
-    spawn(self, "saltern-minion", write_minion_config(self.config))
+    master.update_files()
+    spawn(self, "saltern-minion", configuration.write_minion_config(self.config, master))
     keys = ["salt-key", "-L", "--out=json"]
-    wait_until(lambda: f'"{self.id}"' in master.run(*keys).stdout, "the minion has sent its key")
+    wait_for(self, lambda: f'"{self.id}"' in master.run(*keys).stdout, "the minion has sent its key")
     master.run("salt-key", "-y", "-a", self.id)
-    ping = ["salt", "-t", "2", self.id, "test.ping"]
-    wait_until(lambda: master.run(*ping).returncode == 0, "the minion responds")
+    # A ping would be a job, and some tests count the jobs of a new minion.
+    wait_for(self, lambda: master.has_connected(self.id), "the minion is connected")
+    master.set_minions([*(one for one in master.minions if one != self.id), self.id])
     return True
+
+
+def wait_for(daemon, condition, description):
+    """Waits like `wait_until`, but fails at once if the daemon exits."""
+    wait_until(lambda: not daemon.is_running() or condition(), description)
+    assert daemon.is_running(), f"{daemon.id} has exited; see {os.environ['DAEMON_LOG']}"
 
 
 def terminate_minion(self):
     if stop(self):
-        master_of(self.config).run("salt-key", "-y", "-d", self.id)
+        master = master_of(self.config)
+        master.set_minions([minion for minion in master.minions if minion != self.id])
+        master.run("salt-key", "-y", "-d", self.id)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_fixture_setup(fixturedef, request):
+    """Stops a real minion for the fixture that would make one up by copying a key file."""
+    if fixturedef.argname != "fake_down_minion":
+        return None
+
+    factory = request.getfixturevalue("salt_master")
+    minion = factory.salt_minion_daemon(request.module.FAKE_DOWN_MINION_ID)
+    contexts = contextlib.ExitStack()
+    request.addfinalizer(contexts.close)
+    contexts.enter_context(minion.started())
+    contexts.enter_context(minion.stopped())
+    fixturedef.cached_result = (minion.id, fixturedef.cache_key(request), None)
+    return minion.id
 
 
 def replace_daemons():
@@ -252,21 +315,33 @@ def replace_daemons():
 # --- Command lines ---
 
 
+def program_of(script):
+    return pathlib.Path(script).stem.removeprefix("cli_").replace("_", "-")
+
+
 def replace_command_lines():
     from saltfactories.bases import SaltCli
     from tests.support.cli_scripts import ScriptPathMixin
 
     stock_cmdline = SaltCli.cmdline
+    stock_get_script_path = SaltCli.get_script_path
     stock_run = SaltCli.run
 
     def cmdline(self, *args, **kwargs):
         # The fixture builds `python cli_salt_call.py ARGUMENT…`.
         words = list(stock_cmdline(self, *args, **kwargs))
         script = next(word for word in words if word.endswith(".py"))
-        program = pathlib.Path(script).stem.removeprefix("cli_").replace("_", "-")
+        program = program_of(script)
         if not os.path.exists(f"{programs.DIRECTORY}/{program}"):
             pytest.skip(f"Saltern has no {program}")
         config_dir = prepare_command(self.config, program)
+        if program == "salt-ssh" and master_of(self.config):
+            self.environ.update(master_of(self.config).environment)
+        if any(word.partition("=")[0] in EAUTH_FLAGS for word in words) and "pam" in str(words):
+            master_of(self.config).use_provider(self.config, "pam")
+        if configuration.is_imported:
+            timeout = self.impl._terminal_timeout or 0
+            self.impl._terminal_timeout = max(timeout, COMMAND_TIMEOUT_SECONDS)
 
         command = [f"{programs.DIRECTORY}/{program}"]
         for word in words[words.index(script) + 1 :]:
@@ -281,7 +356,18 @@ def replace_command_lines():
         record.add_call(words, result.returncode, result.stdout, result.stderr, started)
         return result
 
+    def get_script_path(self):
+        # The fixture's own call has to name Salt's script, which `cmdline` replaces.
+        path = stock_get_script_path(self)
+        if "/test_" not in sys._getframe(1).f_code.co_filename:
+            return path
+        program = program_of(path)
+        translated = f"--config-dir={prepare_command(self.config, program)}"
+        words = {f"--config-dir={self.config_dir}": translated}
+        return write_launcher(program, f"[{words!r}.get(word, word) for word in sys.argv[1:]]")
+
     SaltCli.cmdline = cmdline
+    SaltCli.get_script_path = get_script_path
     SaltCli.run = run
     ScriptPathMixin.get_script_path = write_script
 
@@ -295,56 +381,18 @@ def write_script(_, program):
 
     default = translate("minion" if program == "salt-call" else "master")
     others = {f"--config-dir={RUNTIME_VARS.TMP_SUB_MINION_CONF_DIR}": translate("sub_minion")}
-    record.add_call([program], None, "", "", time.monotonic())
+    return write_launcher(program, f"[{others!r}.get(sys.argv[1], {default!r}), *sys.argv[2:]]")
 
+
+def write_launcher(program, arguments):
+    """Writes a script that runs the program. `arguments` is a Python expression of `sys.argv`."""
+    record.add_call([program], None, "", "", time.monotonic())
     script = pathlib.Path(tempfile.mkdtemp(), program)
     path = f"{programs.DIRECTORY}/{program}"
-    words = f"[{program!r}, {others!r}.get(sys.argv[1], {default!r}), *sys.argv[2:]]"
-    script.write_text(f"import os, sys\nos.execv({path!r}, {words})\n")
+    script.write_text(f"import os, sys\nos.execv({path!r}, [{program!r}, *{arguments}])\n")
     return str(script)
 
 
-# --- The Python client ---
-
-
-class LocalClient:
-    """The replacement for Salt's class of the same name. It runs the command `salt`."""
-
-    def __init__(self, *_, **__):
-        self.opts = {}
-
-    def cmd(self, tgt, fun, arg=(), timeout=None, tgt_type="glob", kwarg=None, **_):
-        import salt.utils.args
-
-        # Salt's minion parses the strings in `arg` as if they came from a command line.
-        arg = [arg] if isinstance(arg, str) else list(arg)
-        args, kwargs = salt.utils.args.parse_input(arg, condition=False, no_parse=["name"])
-        if fun.startswith("cmd."):
-            args = [one for one in arg if not (isinstance(one, str) and one.split("=")[0] in kwargs)]
-        kwargs.update(kwarg or {})
-
-        target = tgt if isinstance(tgt, str) else ",".join(tgt)
-        words = ["salt", "-c", prepare_command({}, "salt"), "--out=json", "-t", "60"]
-        words += [*TARGET_FLAGS[tgt_type], "--", target, fun, *programs.to_words(fun, args, kwargs)]
-        process = programs.run(words, {})
-        return json.loads(process.stdout or "{}")
-
-    def destroy(self):
-        pass
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        pass
-
-    def __getattr__(self, name):
-        pytest.skip(f"the test uses LocalClient.{name}")
-
-
 def install():
-    import salt.client
-
     replace_daemons()
     replace_command_lines()
-    salt.client.get_local_client = LocalClient

@@ -82,6 +82,7 @@ class Loaders:
         shutil.rmtree("/var/cache/saltern-minion", ignore_errors=True)
         shutil.rmtree(self.opts["cachedir"], ignore_errors=True)
         os.makedirs(self.opts["cachedir"], exist_ok=True)
+        programs.forget_owed_reactions(f"{self._directory}/data")
         if "_stock" in vars(self):
             self._stock.reset_state()
 

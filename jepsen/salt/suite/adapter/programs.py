@@ -14,7 +14,8 @@ import pytest
 from . import record
 
 DIRECTORY = "/opt/saltern"
-TIMEOUT_SECONDS = 120
+TIMEOUT_SECONDS = 240
+LOGGED_CHARS_MAX = 3000
 
 # The options of Salt's minion that are also keys of Saltern's minion.
 MINION_KEYS = """
@@ -57,6 +58,27 @@ def run(words, environment, recorded=True, stdin=""):
     if recorded:
         record.add_call(words, process.returncode, process.stdout, process.stderr, started)
     return process
+
+
+def quietly(words, environment=None):
+    """Runs a program that only the adapter needs, and logs its output if it fails."""
+    process = run([str(word) for word in words], environment or {}, recorded=False)
+    if process.returncode != 0:
+        # The report of `saltern import` ends with the keys that it has left out.
+        output = (process.stdout + process.stderr)[-LOGGED_CHARS_MAX:]
+        log(f"{process.args} exited with {process.returncode}: {output}")
+    return process
+
+
+def log(text):
+    """Adds a message to the log of the daemons."""
+    with open(os.environ["DAEMON_LOG"], "a") as file:
+        print(f"adapter: {text}", file=file)
+
+
+def forget_owed_reactions(data_dir):
+    """Keeps the next test from making up for a reaction that an earlier one has left undone."""
+    pathlib.Path(data_dir, "states.owed").unlink(missing_ok=True)
 
 
 @functools.cache
@@ -112,8 +134,6 @@ def minion_settings(opts, data_dir):
     """Translates the options of a test's minion into the settings of Saltern's minion."""
     settings = {key: opts[key] for key in MINION_KEYS if opts.get(key)}
     options = {key: value for key, value in opts.items() if "." in key or key in SALT_OPTIONS}
-    # Salt's tests share a minion, and expect no run to make up for a reaction of an earlier one.
-    settings["state_remember_reactions"] = False
     minion_id = opts.get("id") or "minion"
     return {"id": minion_id, "data_dir": str(data_dir), "salt_options": options, **settings}
 

@@ -50,7 +50,14 @@ def add_failure(line, error_class, message):
 
 
 def pytest_addoption(parser):
-    parser.addoption("--record", required=True, help="the file to which results are appended")
+    parser.addoption("--record", help="the file to which results are appended")
+    parser.addoption("--record-collected", help="the file for the ids of the collected tests")
+
+
+def pytest_collection_finish(session):
+    if path := session.config.getoption("--record-collected"):
+        with open(path, "w") as file:
+            file.writelines(f"{item.nodeid.removeprefix('tests/')}\n" for item in session.items)
 
 
 @pytest.hookimpl(tryfirst=True)

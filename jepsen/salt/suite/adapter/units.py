@@ -12,6 +12,11 @@ import pytest
 
 from . import programs
 
+pytest_plugins = ["adapter.definitions"]
+
+# The tests of schedules and beacons, which definitions.py adapts.
+DEFINITION_TESTS = r"(?<=unit/)(beacons/test_\w+|(modules|states)/test_(schedule|beacons?)\b)"
+
 # --- Jinja ---
 
 
@@ -149,7 +154,7 @@ def use_real_crontab(monkeypatch, test_class):
 @pytest.fixture(autouse=True)
 def saltern_functions(request, monkeypatch):
     test = request.node.nodeid
-    if not re.search("unit/(states|modules)/", test):
+    if not re.search("unit/(states|modules)/", test) or re.search(DEFINITION_TESTS, test):
         return
     if re.search('mock_open|os.path.(isfile|exists)"|fopen"', inspect.getsource(request.function)):
         pytest.skip("the test replaces the file system")

@@ -117,6 +117,7 @@ pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
         | Call::CheckEventTag(_)
         | Call::TemplateAnswers(_)
         | Call::LastGood(_)
+        | Call::RevokeKey { .. }
         | Call::ScheduledRun { .. }
         | Call::Statistics(_)
         | Call::Startup(..) => None,

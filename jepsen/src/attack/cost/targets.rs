@@ -124,8 +124,8 @@ async fn send_target(
     post(attack, SubmitJob::ROUTE, description, expected, &serde_json::to_string(&job)?).await?;
 
     let runner = json!({
-        "function": "mine.get",
-        "arguments": [target.expression, "f", target.kind.as_str()],
+        "function": "cache.mine",
+        "arguments": [target.expression, target.kind.as_str()],
     });
     post(attack, CallRunner::ROUTE, description, expected, &runner.to_string()).await?;
 

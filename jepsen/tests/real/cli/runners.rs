@@ -129,6 +129,66 @@ async fn runners_show_pillar_files_and_the_chosen_id_of_the_master() -> anyhow::
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn runners_change_keys_and_pillar_files() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start(1, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    a_pillar_file_is_written_as_a_revision(&shell)?;
+
+    let process = test_cluster.cluster.fleet.minions[1].process.take();
+    process.context("the minion is not running")?.kill();
+    shell.retry("salt-run manage.down | grep minion-2")?;
+    let keyless =
+        token(&shell, "keyless --role operator --target '*' --function a.b --runner '*'")?;
+    let remove = "salt-run manage.down removekeys=True";
+    shell.check_output(&format!("{keyless} {remove}"), 77, &["change the key of minion-2"])?;
+    ensure!(run_json(&shell, remove)? == json!(["minion-2"]));
+    ensure!(run_json(&shell, "salt-run key.list accepted")? == json!({"minions": ["minion-1"]}));
+
+    shell.check_output(&format!("{keyless} salt-run key.gen"), 77, &["permission `keys`"])?;
+    shell.check_output(&format!("{keyless} salt-run key.gen_accept a"), 77, &["key of a"])?;
+    a_generated_key_is_accepted_and_its_private_half_is_not_stored(&shell)
+}
+
+fn a_pillar_file_is_written_as_a_revision(shell: &Shell) -> anyhow::Result<()> {
+    let write = "salt-run pillar_roots.write";
+    shell.check_output(&format!("{write} one sub/a.txt"), 0, &["file pillar/base/sub/a.txt"])?;
+    shell.run(&format!("{write} two sub/b.txt"))?;
+    let first = run_json(shell, "salt-run pillar_roots.read sub/a.txt")?;
+    ensure!(first == json!([{"pillar/base/sub/a.txt": "one"}]), "{first}");
+
+    for (arguments, code, message) in [
+        ("a ../a.txt", 1, "Invalid path"),
+        ("a /a.txt", 1, "is not relative"),
+        ("a a.txt absent", 1, "Named environment absent is not present"),
+        ("a a.txt index=1", 1, "Specified index 1"),
+        ("a sub", 64, "is a directory"),
+    ] {
+        shell.check_output(&format!("{write} {arguments}"), code, &[message])?;
+    }
+    let runner = token(shell, "runner --role operator --runner '*'")?;
+    shell.check_output(&format!("{runner} {write} a a.txt"), 77, &["push"]).map(drop)
+}
+
+fn a_generated_key_is_accepted_and_its_private_half_is_not_stored(
+    shell: &Shell,
+) -> anyhow::Result<()> {
+    shell.run("saltern gateway init")?;
+    let generate = "salt-run key.gen_accept new";
+    let first = run_json(shell, generate)?;
+    ensure!(first["priv"].as_str().is_some_and(|pem| pem.contains("PRIVATE KEY")), "{first}");
+    shell.check_output("salt-run key.list accepted", 0, &["new"])?;
+
+    ensure!(run_json(shell, generate)? == json!({}));
+    let second = run_json(shell, &format!("{generate} force=True"))?;
+    ensure!(second["pub"].is_string() && second["pub"] != first["pub"], "{second}");
+
+    let stored = shell.run("saltern event list --tag 'salt/run/*' -o json && saltern audit")?;
+    ensure!(stored.contains("PUBLIC KEY") && !stored.contains("PRIVATE KEY"), "{stored}");
+    Ok(())
+}
+
 fn reads_have_salts_shapes(shell: &Shell) -> anyhow::Result<()> {
     shell.run("salt minion-2 grains.setval role db && salt minion-2 mine.send test.ping")?;
     shell.retry("salt-run manage.up role:db tgt_type=grain | grep minion-2")?;
@@ -165,6 +225,20 @@ fn reads_have_salts_shapes(shell: &Shell) -> anyhow::Result<()> {
 
     let expected = json!({"minions": run_json(shell, "salt-key -f minion-1")?["minions"]});
     ensure!(run_json(shell, "salt-run key.finger minion-1")? == expected, "{expected}");
+    shell.check_output("salt-key -P", 0, &["Accepted Keys:\nminion-1:  -----BEGIN PUBLIC KEY"])?;
+    let printed = run_json(shell, "salt-key -p minion-2")?;
+    ensure!(printed == run_json(shell, "salt-run key.print minion-2")?, "{printed}");
+    ensure!(printed["minions"]["minion-2"].is_string(), "{printed}");
+    ensure!(run_json(shell, "salt-key -p absent")? == json!({}));
+
+    // The second command keeps the pair of the first.
+    let generate = "salt-key --gen-keys web --gen-keys-dir $LAB/pairs";
+    ensure!(run_json(shell, generate)? == run_json(shell, generate)?);
+    ensure!(shell.run("stat -c %a $LAB/pairs/web.pem")? == "400");
+    shell.run("grep 'PRIVATE KEY' $LAB/pairs/web.pem && grep 'PUBLIC KEY' $LAB/pairs/web.pub")?;
+    let too_small = "error: The minimum value for keysize is 2048";
+    shell.check_output(&format!("{generate} --keysize 1024"), 64, &[too_small])?;
+
     let addresses = run_json(shell, "salt-run manage.present show_ip=True")?;
     ensure!(addresses["minion-1"].is_string(), "{addresses}");
     shell.check_output("salt-run key.list some", 0, &["specify accepted, unaccepted, rejected"])?;
@@ -207,10 +281,10 @@ fn a_cleared_mine_value_stays_away_until_it_is_published_again(
     let unlisted = token(shell, &format!("unlisted {operator} --target '*'"))?;
 
     shell.check_output(&format!("{unlisted} salt-run cache.clear_mine '*'"), 77, &["runner"])?;
-    shell.run(&format!("{other} salt-run cache.clear_mine '*'"))?;
-    for target in ["minion-2", "minion-1,minion-2 list"] {
+    shell.run(&format!("{other} salt-run cache.clear_mine minion-1"))?;
+    for target in ["minion-2", "minion-1,minion-2 list", "'minion-1 or minion-2' compound", "'*'"] {
         let line = format!("{other} salt-run cache.clear_mine {target}");
-        shell.check_output(&line, 77, &["the mine of minion-2"])?;
+        shell.check_output(&line, 77, &["is not allowed to access minion-2"])?;
     }
     shell.run("salt-run cache.clear_mine_func '*' && salt-run cache.clear_all")?;
     shell.run(get)?;
@@ -227,7 +301,7 @@ fn wrong_calls_are_refused(shell: &Shell) -> anyhow::Result<()> {
     for (line, message) in [
         ("salt-run jobs.lookup_jid 12", "20 digits"),
         ("salt-run jobs.list_jobs count=many", "invalid argument count=many"),
-        ("salt-run manage.down removekeys=True", "does not support the argument removekeys"),
+        ("salt-run manage.down 'web-*'", "invalid argument removekeys=web-*"),
         ("salt-run saltutil.sync_all dev", "masters load modules only from base"),
         ("salt-run test.sleep 601", "specify 0 to 600 seconds"),
         ("salt-run event.send salt/auth", "salt/auth"),
@@ -359,6 +433,48 @@ async fn a_request_whose_master_dies_is_unknown_and_is_not_repeated() -> anyhow:
     let expected = ["the master that made the call has not reported back", "may have received"];
     ensure!(expected.iter().any(|message| printed.contains(message)), "{printed}");
     ensure!(server.requests_to("/hang").len() == 1, "{:?}", server.requests.lock());
+    Ok(())
+}
+
+const ASKING_ORCHESTRATION: &str = "\
+{% set ids = salt.saltutil.runner('salt.execute', arg=['minion-2', 'grains.get', ['id']]) %}
+{% set word = salt.saltutil.runner('salt.cmd', arg=['test.echo', 'hello']) %}
+{% set own = salt.saltutil.runner('pillar.show_pillar') %}
+greet:
+  salt.function:
+    - name: test.echo
+    - tgt: {{ ids['minion-2'] | json }}
+    - arg: {{ [word] | json }}
+";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn runners_and_the_templates_of_orchestrations_open_jobs() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let everyone = json!({"minion-1": true, "minion-2": true});
+
+    ensure!(run_json(&shell, "salt-run salt.execute '*' test.ping")? == everyone);
+    let pools = run_json(&shell, "salt-run survey.hash '*' test.ping")?;
+    ensure!(pools == json!([{"pool": ["minion-1", "minion-2"], "result": "True"}]), "{pools}");
+    shell.check_output("salt-run survey.diff '*' grains.get id", 0, &["+minion-2"])?;
+    shell.check_output("salt-run mine.update '*'", 0, &["minion-2"])?;
+    shell.check_output("salt-run survey.hash '*' cmd.run 'exit 3'", 1, &["has failed on"])?;
+
+    // The runner and its job each need their own permission.
+    for (name, grant) in [("one", "--function test.ping"), ("two", "--function a.b --runner '*'")] {
+        let caller = token(&shell, &format!("{name} --role operator --target '*' {grant}"))?;
+        let call = format!("{caller} salt-run salt.execute '*' test.ping");
+        shell.run(&format!("! {call}"))?;
+    }
+
+    shell.check_output("salt-run salt.cmd test.ping", 64, &["orchestration_minion"])?;
+    shell.run("saltern config set orchestration_minion minion-1")?;
+    ensure!(run_json(&shell, "salt-run salt.cmd grains.get id")? == "minion-1");
+
+    shell.run("mkdir -p $LAB/tree")?;
+    std::fs::write(test_cluster.dir.path().join("tree/asks.sls"), ASKING_ORCHESTRATION)?;
+    shell.run("saltern files push $LAB/tree")?;
+    shell.check_output("salt-run state.orchestrate asks", 0, &["ran on minion-2", "hello"])?;
     Ok(())
 }
 

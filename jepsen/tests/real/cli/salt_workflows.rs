@@ -123,6 +123,10 @@ async fn a_runner_call_gets_the_chosen_jid_if_that_is_recent_and_unused() -> any
     let jid = shell.run("date -u +%Y%m%d%H%M%S123456")?;
     shell.check_output(&call(&jid), 0, &[&format!("jid: {jid}")])?;
 
+    // A function that only reads gets an id when one is asked for.
+    let shown = shell.run("salt-run --show-jid --out=json manage.up | sed -n 's/^jid: //p'")?;
+    shell.retry(&format!("salt-run jobs.lookup_jid {shown} | grep minion-1"))?;
+
     // A function that only reads is stored under the id too.
     let of_read = shell.run("date -u +%Y%m%d%H%M%S654321")?;
     shell.check_output(&format!("salt-run --jid {of_read} manage.up"), 0, &["minion-1"])?;
@@ -145,6 +149,8 @@ async fn a_runner_call_gets_the_chosen_jid_if_that_is_recent_and_unused() -> any
         shell.check_output(&format!("! {}", call(&taken)), 0, &["is already in use"])?;
     }
     shell.check_output(&call("20010101000000000000"), 64, &["24 hours"])?;
+    let in_an_hour = shell.run("date -u -d '1 hour' +%Y%m%d%H%M%S000000")?;
+    shell.check_output(&call(&in_an_hour), 64, &["minutes ahead"])?;
     Ok(())
 }
 
@@ -449,7 +455,7 @@ async fn scripts_get_one_json_document_correct_exit_codes_and_job_filters() -> a
     let run_json = |line: &str| {
         anyhow::Ok(serde_json::from_str::<Value>(&shell.run(line)?).context(line.to_owned())?)
     };
-    for flags in ["", "--static --show-jid", "-v --summary", "-b 1 --static"] {
+    for flags in ["", "--static --show-jid", "-v -t 20 -t 30 --summary", "-b 1 --static"] {
         assert_eq!(
             run_json(&format!("salt --out=json {flags} '*' test.ping"))?,
             json!({"minion-1": true, "minion-2": true})
@@ -458,7 +464,7 @@ async fn scripts_get_one_json_document_correct_exit_codes_and_job_filters() -> a
 
     // A target that matches no minion gives an empty document and exit code 2.
     assert_eq!(run_json("salt --out=json none test.ping; test $? = 2")?, json!({}));
-    let echo_jid = run_json("salt --out=json --async minion-2 test.echo a")?["jid"].clone();
+    let announcement = shell.run("salt --out=json --async minion-2 test.echo a")?;
     shell.check_output(
         "salt minion-1 mine.update",
         1,
@@ -474,7 +480,8 @@ async fn scripts_get_one_json_document_correct_exit_codes_and_job_filters() -> a
 
     // Six jobs have run by now. Each filter must list the expected number of them. The time filters
     // use the start of the `test.echo` job, which was the fifth.
-    let jid = echo_jid.as_str().context("a jid")?;
+    let jid =
+        announcement.trim().strip_prefix("Executed command with job ID: ").context("a jid")?;
     let echo_time =
         run_json(&format!("salt-run jobs.list_job {jid} --out=json"))?["StartTime"].to_string();
     for (filter, count) in [

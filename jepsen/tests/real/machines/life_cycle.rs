@@ -100,6 +100,13 @@ async fn salt_cloud_takes_salts_flags_and_prints_salts_shapes() -> anyhow::Resul
 
     salt_cloud("-a stop b -y")?;
     assert_eq!(salt_cloud("-Q")?["lab"]["program"]["b"]["state"], "stopped");
+    cloud.write("part", "bare: [x, v, {w: {requires: [v]}}]")?;
+    cloud.check("salt-cloud -m part w -y", 64, &["w requires v; name it too"])?;
+    cloud.check("salt-cloud -m part -d x -y", 64, &["either a map or names"])?;
+    salt_cloud("-m part x -y")?;
+    assert_eq!(cloud.instances()?, ["b", "c", "x", "z"]);
+    salt_cloud("-d x -y")?;
+
     cloud.write("foreign", "web: [z]")?;
     cloud.check("salt-cloud -m foreign -d -y", 64, &["machine z has the profile"])?;
     salt_cloud("-m map -d -y")?;

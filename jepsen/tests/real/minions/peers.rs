@@ -98,6 +98,31 @@ async fn a_state_waits_for_another_minion_and_no_secret_is_published() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_peers_job_has_salts_keywords_and_a_denied_call_fails() -> anyhow::Result<()> {
+    let (test_cluster, shell) = start(String::new()).await?;
+    write(&test_cluster, "peers.yaml", "peer: {minion-1: [test.kwarg]}")?;
+    shell.run("saltern automation push $LAB/peers.yaml --yes")?;
+
+    let allowed = "saltern run minion-1 publish.publish minion-2 test.kwarg arg=a=b timeout=60";
+    shell.check_output(allowed, 0, &["__pub_arg", "__pub_jid", "__pub_tgt_type"])?;
+    shell.run("! saltern run minion-2 test.kwarg __pub_jid=forged | grep -x ' *forged'")?;
+    shell.check_output("saltern run minion-1 publish.publish minion-2 test.ping", 1, &[]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_returns_before_its_minion_deletes_its_key() -> anyhow::Result<()> {
+    let (_test_cluster, shell) = start(String::new()).await?;
+    let revoke = "saltern run minion-2 saltutil.revoke_auth";
+
+    shell.run("saltern config set allow_minion_key_revoke false")?;
+    shell.check_output(revoke, 1, &["allow_minion_key_revoke"])?;
+
+    shell.run("saltern config set allow_minion_key_revoke true")?;
+    shell.check_output(revoke, 0, &["minion-2"])?;
+    shell.retry("saltern audit -o table | grep key.delete | grep 'minion minion-2'").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn salts_x509_module_gets_a_certificate_from_another_minion() -> anyhow::Result<()> {
     let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
     let installed = std::process::Command::new(setup).output()?;

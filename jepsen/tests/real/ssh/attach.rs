@@ -131,6 +131,15 @@ async fn a_password_that_sudo_refuses_ends_the_logins_to_its_host() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_password_that_sshd_refuses_ends_the_logins_to_its_host() -> anyhow::Result<()> {
+    let lab = Lab::start(1, json!({"user": "plain", "priv": null, "passwd": "sprats"})).await?;
+
+    let parts = ["authentication failed", "could lock the account"];
+    lab.shell.check_output(&format!("timeout 120 {ATTACH}"), 78, &parts)?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_attached_host_is_an_ordinary_minion_that_fails_over() -> anyhow::Result<()> {
     let mut lab = Lab::start(3, json!({"grains": {"role": "web"}})).await?;
     lab.push_trees()?;

@@ -163,9 +163,9 @@ fn functions_that_need_a_cluster_fail_and_say_so() -> anyhow::Result<()> {
     let (_host, caller) = start(json!({}))?;
 
     for words in [
-        "mine.get '*' test.ping",
+        "mine.send test.ping",
         "event.send deployed",
-        "publish.publish '*' test.ping",
+        "publish.runner manage.up",
         "cp.push /etc/passwd",
         "schedule.list",
     ] {

@@ -24,6 +24,8 @@ fn a_host_that_is_down_fails_the_command_and_the_others_return() -> anyhow::Resu
     let (_host, caller) = start(&["web1"])?;
 
     assert_eq!(caller.run("salt-ssh web1 test.ping")?, "web1:\n    True");
+    let error = ["stderr:", "Error running 'file.touch': No such file or directory"];
+    caller.check_output("salt-ssh web1 file.touch /absent/file", 20, &error)?;
 
     let summary = ["1 of 2 hosts failed: down"];
     let salt = parse(&caller.check_output("salt-ssh --out json '*' test.ping", 20, &summary)?)?;

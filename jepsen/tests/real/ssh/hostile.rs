@@ -13,7 +13,9 @@ use saltern_tunnel::call::{
 use saltern_tunnel::{End, GREETING, START_BYTES_MAX, Start, Stream, Tunnel};
 use saltern_wire::fetch::{ObjectName, ObjectReadRequest};
 use saltern_wire::files::{Environment, ObjectId, ObjectKind};
+use saltern_wire::function::Invocation;
 use saltern_wire::job::{Outcome, OutcomeKind};
+use saltern_wire::target::Target;
 use saltern_wire::value::is_hidden;
 use serde_json::{Value, json};
 use std::process::Stdio;
@@ -38,10 +40,12 @@ struct Attacker {
 impl Attacker {
     /// Takes over a host, and waits for a call from a caller that has `files`. The roster gives the
     /// host the grain `role: web`, and the configuration names the pillar environment `prod` too.
+    /// The roster's host `db1` has an honest program.
     async fn start(files: &[(&str, &str)]) -> anyhow::Result<Self> {
         let host = ssh_host::start("web1", System::Debian)?;
         let roster = host.access.roster_with("web1", json!({"grains": {"role": "web"}}));
-        let caller = Caller::new(&roster)?;
+        let other = host.access.roster_with("db1", json!({"thin_dir": "/var/lib/db1"}));
+        let caller = Caller::new(&(roster + &other))?;
         caller.run(r#"echo "  prod: [$PWD/prod]" >> etc/master; mkdir prod"#)?;
         for (name, content) in files {
             caller.write(name, content)?;
@@ -174,6 +178,57 @@ async fn a_hostile_host_cannot_read_the_files_of_the_caller() -> anyhow::Result<
 
     let pillar = attacker.pillar(json!({"path": key}), None).await?;
     assert!(pillar.contains("of salt-ssh)") && !pillar.contains(SECRET), "{pillar}");
+    attacker.report(true.into()).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_hostile_host_cannot_make_other_hosts_run_what_it_likes() -> anyhow::Result<()> {
+    let nested = "{mine_function: slsutil.renderer, path: 'salt://nested.sls'}";
+    let settings = format!("peer: {{web1: ['.*']}}\nmine_functions: {{nested: {nested}}}\n");
+    let attacker = Attacker::start(&[
+        ("etc/master.d/peer.conf", settings.as_str()),
+        ("salt/nested.sls", "a: {{ salt['mine.get']('db1', 'nested') | json }}"),
+    ])
+    .await?;
+    let mine = |target: &str, name: &str| {
+        attacker.ask(Question::Mine { target: Target::glob(target), name: name.into() })
+    };
+    let publish = |target: &str, function: &str| {
+        let call = Invocation { function: function.into(), ..Invocation::default() };
+        attacker.ask(Question::Publish { target: Target::glob(target), call })
+    };
+    let is_empty = |answer: Answer| matches!(answer, Answer::Returns(all) if all.is_empty());
+
+    assert!(text_of(&mine("db1", "cmd.run").await?).contains("add cmd.run to `mine_functions`"));
+    assert!(is_empty(mine("db1", "nested").await?));
+    assert!(text_of(&publish("db1", "publish.publish").await?).contains("cannot publish"));
+
+    // A target outside the roster matches nothing, but each call counts.
+    for _ in 1..100 {
+        assert!(is_empty(publish("root@127.0.0.1", "test.ping").await?));
+    }
+    assert!(text_of(&publish("db1", "test.ping").await?).contains("more than 100 calls"));
+
+    let (_, printed) = attacker.report(true.into()).await?;
+    assert!(printed.contains("cannot ask further hosts"), "{printed}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_hostile_host_does_not_learn_why_another_host_fails() -> anyhow::Result<()> {
+    let broken = format!("{{{{ raise('{SECRET}') }}}}");
+    let attacker = Attacker::start(&[
+        ("etc/master.d/peer.conf", "peer: {web1: ['.*']}"),
+        ("pillar/top.sls", "base: {db1: [broken]}"),
+        ("pillar/broken.sls", broken.as_str()),
+    ])
+    .await?;
+
+    let call = Invocation { function: "pillar.items".into(), ..Invocation::default() };
+    let answer = attacker.ask(Question::Publish { target: Target::glob("db1"), call }).await?;
+
+    let text = text_of(&answer);
+    assert!(text.contains("of salt-ssh)") && !text.contains(SECRET), "{text}");
     attacker.report(true.into()).await.map(drop)
 }
 

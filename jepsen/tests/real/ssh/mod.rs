@@ -10,5 +10,8 @@ mod hostile;
 mod install;
 mod login;
 mod login_failures;
+mod neighbours;
+mod orchestration;
 mod saltify;
+mod sources;
 mod static_minion;

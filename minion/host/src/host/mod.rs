@@ -192,7 +192,7 @@ impl Host {
     /// sets its own, and with the environment variables of the run.
     pub fn with_login(&self, program: Program) -> Program {
         let (runas, umask) = self.login.borrow().clone();
-        let umask = umask.map(|bits| format!("{bits:03o}"));
+        let umask = umask.or_else(process::roster_umask).map(|bits| format!("{bits:03o}"));
         let run_env = self.run_env().into_iter().collect();
         Program {
             runas: program.runas.or(runas),
@@ -205,7 +205,11 @@ impl Host {
     /// Returns the environment variables that this run has set for its programs. `None` means that
     /// the run has removed the variable.
     pub fn run_env(&self) -> BTreeMap<String, Option<String>> {
-        self.run_data::<RunEnvironment>().0.borrow().clone()
+        let mut variables = self.run_data::<RunEnvironment>().0.borrow().clone();
+        if let Some(path) = process::roster_path() {
+            variables.entry("PATH".into()).or_insert(Some(path));
+        }
+        variables
     }
 
     /// Returns the directories in which programs are looked up, separated by colons.
@@ -216,7 +220,7 @@ impl Host {
     /// Returns the umask for new files and directories: the current state's `umask`, or 022 by
     /// default.
     pub fn umask(&self) -> u32 {
-        self.login.borrow().1.unwrap_or(0o022)
+        self.login.borrow().1.or_else(process::roster_umask).unwrap_or(0o022)
     }
 
     /// Runs the future `work` to completion on this handle's own runtime. The caller's runtime

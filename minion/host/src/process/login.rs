@@ -58,6 +58,18 @@ struct User {
     shell: String,
 }
 
+/// Returns the search path that the roster's `set_path` has chosen for a minion that was started
+/// over SSH. The standard directories follow it, because built-in functions need their programs.
+pub(crate) fn roster_path() -> Option<String> {
+    let path = std::env::var("SALTERN_SSH_PATH").ok().filter(|path| !path.is_empty())?;
+    Some(format!("{path}:{PATH}"))
+}
+
+/// Returns the roster's `cmd_umask`, for a minion that was started over SSH.
+pub(crate) fn roster_umask() -> Option<u32> {
+    parse_umask(&std::env::var("SALTERN_SSH_UMASK").ok()?)
+}
+
 impl Login {
     /// Builds the login from the program's `runas`, `group`, `cwd`, `umask`, `env` and `clean_env`.
     ///

@@ -13,6 +13,7 @@ mod terminal;
 
 pub use live::{LiveEntry, LiveQueue, LiveTarget};
 pub use login::{PATH, account_entry, is_variable_name};
+pub(crate) use login::{roster_path, roster_umask};
 pub use output::OutputBuffer;
 pub use paths::{Access, PathUse, check_program};
 pub use program::{Program, ProgramOutput};

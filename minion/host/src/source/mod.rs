@@ -346,6 +346,17 @@ impl ContentSource {
     }
 }
 
+/// Returns whether the tree or the host has the file `url`. A remote URL is assumed to exist.
+///
+/// Fails if `url` is invalid, or if the tree or the host cannot be read.
+pub fn exists(host: &Host, args: &Args, url: &str) -> Result<bool, FunctionError> {
+    Ok(match Source::parse(url, args.saltenv())? {
+        Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
+        Source::Local(path) => host.metadata(path)?.is_some_and(|metadata| metadata.is_file()),
+        Source::Remote => true,
+    })
+}
+
 /// Renders `text` with the engine in the argument `template`. `path` is the template's path in the
 /// state tree, if any. The state's `defaults` and `context` override `variables`.
 ///

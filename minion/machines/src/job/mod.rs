@@ -5,6 +5,7 @@
 
 mod provider;
 
+use crate::config::provider_of;
 use crate::driver::DriverError;
 use crate::lock::MachineLock;
 use crate::settings::ConfigError;
@@ -86,13 +87,14 @@ impl CloudMinion {
         let mut used = BTreeSet::new();
         for (id, spec) in &request.machines {
             let Some(profile) = self.config.profiles.get(&spec.profile) else { continue };
-            let result = match self.config.provider_of(profile).map(|name| providers.get(name)) {
+            let name = provider_of(&self.config, profile, spec);
+            let result = match name.clone().map(|name| providers.get(name)) {
                 Ok(None) => continue,
                 Ok(Some(Ok(provider))) => provider.validate(host, *id, spec),
                 Ok(Some(Err(error))) => Err(error.clone()),
                 Err(error) => Err(error),
             };
-            used.extend(self.config.provider_of(profile).ok());
+            used.extend(name.ok());
             reply.machines.insert(*id, result.map_err(|error| job.message(error)));
         }
 

@@ -113,7 +113,7 @@ impl<D: Configure> Configured<'_, D> {
 
         // The profile may have changed since the machine was validated.
         let definition = config.profiles.get(&spec.profile).filter(|profile| {
-            config.provider_of(profile).is_ok_and(|provider| provider == self.name)
+            crate::config::provider_of(config, profile, spec).is_ok_and(|name| name == self.name)
         });
         let Some(definition) = definition else {
             let problem = format!("it no longer has the profile {}; restore it", spec.profile);

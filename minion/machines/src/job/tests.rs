@@ -205,9 +205,24 @@ fn a_wrong_profile_is_refused_with_its_place_and_leaves_the_others_working() {
 }
 
 #[test]
-fn a_map_cannot_name_files_commands_or_providers() {
+fn a_map_can_choose_another_provider_with_the_same_driver() {
+    let site = Site::new(&[("cloud.providers.d/more.conf", "boxes: {driver: lxc}")]);
+    let in_lab = json!({"provider": "lab:program"});
+    let error = |name: &str| site.validate("scripted", json!({"provider": name})).unwrap_err();
+
+    assert_eq!(site.validate("scripted", in_lab.clone()).unwrap().provider, "lab");
+    assert_contains(&error("absent"), "machine a in the map: its `provider` is not defined");
+    assert_contains(&error("boxes"), "provider boxes has another driver than scripted");
+
+    let profile = "web: {provider: scripted, image: debian}";
+    let site = Site::new(&[("cloud.profiles.d/web.conf", profile)]);
+    only_instance(site.change("lab", [site.creation("a", "web", in_lab)]));
+}
+
+#[test]
+fn a_map_cannot_name_files_or_commands() {
     let site = Site::new(&[]);
-    let keys = "program options credentials driver target provider extends userdata userdata_file";
+    let keys = "program options credentials driver target extends userdata userdata_file";
     let overrides = keys.split(' ').map(|key| json!({key: "/etc/shadow"}));
 
     for overrides in overrides.chain([json!({"minion": {"schedule": {}}})]) {

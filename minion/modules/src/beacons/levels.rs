@@ -83,10 +83,6 @@ pub(super) fn parse_diskusage(options: &mut Options) -> ParseResult {
         let threshold = percentage(&pattern, &value)?;
         mounts.push(MountThreshold { regex: regex(&format!("{pattern}$"))?, pattern, threshold });
     }
-
-    if mounts.is_empty() {
-        return Err("no mount point is listed; add one with its threshold, as in `- /: 90%`".into());
-    }
     Ok(Some(Box::new(Disks(mounts))))
 }
 
@@ -151,6 +147,10 @@ impl Monitor for Memory {
 
 impl Monitor for Disks {
     fn check(&mut self, host: &HostMut, report: &mut Report) -> Result<(), FunctionError> {
+        if self.0.is_empty() {
+            report.fail("no mount point is listed; add one with its threshold, as in `- /: 90%`");
+        }
+
         let mount_points: BTreeSet<String> =
             crate::status::mounts()?.into_iter().map(|(path, _)| path).collect();
 

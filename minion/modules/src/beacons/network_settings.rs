@@ -68,7 +68,7 @@ struct Selection {
 
 pub(super) fn parse(options: &mut Options) -> ParseResult {
     let listed: BTreeMap<String, Map> =
-        options.require("interfaces", "a mapping such as {eth0: {ipaddr: null}}")?;
+        options.take("interfaces", "a mapping such as {eth0: {ipaddr: null}}")?.unwrap_or_default();
     let coalesces = options.flag("coalesce", false)?;
     options.take_implied_on_change_only()?;
 
@@ -95,6 +95,10 @@ pub(super) fn parse(options: &mut Options) -> ParseResult {
 
 impl Monitor for NetworkSettings {
     fn check(&mut self, host: &HostMut, report: &mut Report) -> Result<(), FunctionError> {
+        if self.selections.is_empty() {
+            report.fail("no interface is listed; add one, as in `- interfaces: {eth0: {mtu: {}}}`");
+        }
+
         let interfaces = interfaces();
         let mut current: BTreeMap<String, Map> = BTreeMap::new();
         let mut changes: BTreeMap<String, Map> = BTreeMap::new();

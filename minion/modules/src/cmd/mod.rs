@@ -344,6 +344,16 @@ fn run_script(host: &HostMut, args: &Args) -> FunctionResult {
     let program = build_program(host, args, vec![shell, "-c".into()])?;
     let arguments = script::arguments(args)?;
 
+    // Salt's result for a missing script, which templates test for.
+    if let Some(url) = args.get("source").and_then(Value::as_str)
+        && !source::exists(host, args, url)?
+    {
+        tracing::warn!("cmd.script cannot find the script {url}");
+        let value =
+            json!({"pid": 0, "retcode": 1, "stdout": "", "stderr": "", "cache_error": true});
+        return Ok(FunctionOutput { value, retcode: 1 });
+    }
+
     let content = script::fetch_content(host, args)?;
     let file = script::write(host, &program, &script::suffix(args), &content)?;
     let program = script::command(program, &file, &content, arguments)?;

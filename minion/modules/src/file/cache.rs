@@ -32,16 +32,34 @@ pub(crate) fn cache_path(url: &str, args: &Args) -> Result<PathBuf, FunctionErro
     })
 }
 
+/// Returns the path at which the result of rendering the template `url` is cached.
+///
+/// Fails if the URL or the name of its environment is invalid.
+pub(crate) fn rendered_path(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
+    Ok(match Source::parse(url, args.saltenv())? {
+        Source::Tree { saltenv, path } => environment_dir_in("extrn_files", saltenv)?.join(path),
+        Source::Local(_) | Source::Remote => {
+            let key = blake3::hash(format!("{} {url}", args.saltenv()).as_bytes());
+            format!("{}/rendered/{key}", cache_dir()).into()
+        }
+    })
+}
+
 /// Returns the directory in which the files of the environment `saltenv` are cached.
 ///
 /// Fails if `saltenv` is not a valid name.
 pub(crate) fn environment_dir(saltenv: &str) -> Result<PathBuf, ArgumentError> {
+    environment_dir_in("files", saltenv)
+}
+
+/// Returns the directory of the environment `saltenv` in the directory `parent` of the cache.
+fn environment_dir_in(parent: &str, saltenv: &str) -> Result<PathBuf, ArgumentError> {
     let environment =
         Environment::new(saltenv).map_err(|error| ArgumentError(error.to_string()))?;
 
     // Keep the environment `a/b` apart from the directory `b` of the environment `a`.
     let name = environment.as_str().replace('/', "+");
-    Ok(format!("{}/files/{name}", cache_dir()).into())
+    Ok(format!("{}/{parent}/{name}", cache_dir()).into())
 }
 
 /// Returns the directory in which copies of the host's own files are cached.

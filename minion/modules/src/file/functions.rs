@@ -88,6 +88,16 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::writes("file.symlink", link),
     Function::writes("file.touch", |host, args| {
+        // The state's error message would suggest `makedirs`, which this function does not accept.
+        let path = host.follow(absolute_path_arg(host, args, "name")?)?;
+        if let Some(parent) = path.parent()
+            && host.metadata(parent)?.is_none()
+        {
+            return Err(FunctionError::Failed(format!(
+                "No such file or directory: {}; create it with file.mkdir",
+                parent.display()
+            )));
+        }
         paths::touch(host, args)?.apply(host).and(return_value(true))
     }),
     Function::writes("file.truncate", |host, args| {

@@ -21,7 +21,7 @@ const FIBONACCI_POSITION_MAX: u32 = 93;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::immediate("test.arg", arg),
-    Function::immediate("test.arg_clean", arg),
+    Function::immediate("test.arg_clean", arg_clean),
     Function::immediate("test.arg_type", arg_type),
     Function::immediate("test.collatz", collatz),
     Function::reads("test.conf_test", |host, _| {
@@ -37,7 +37,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::immediate("test.false", always_false),
     Function::immediate("test.fib", fib),
     Function::writes("test.get_opts", |host, _| Ok(options(host)?.into())),
-    Function::immediate("test.kwarg", |_, args| Ok(json!(args.keywords()).into())),
+    Function::immediate("test.kwarg", |_, args| Ok(json!(args.keywords_with_publication()).into())),
     Function::immediate("test.outputter", |_, args| Ok(json!(args.get("data")).into())),
     Function::immediate("test.ping", ping),
     Function::reads("test.provider", provider),
@@ -54,6 +54,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 fn arg(_: &Context, args: &Args) -> FunctionResult {
+    Ok(json!({"args": args.rest(), "kwargs": args.keywords_with_publication()}).into())
+}
+
+fn arg_clean(_: &Context, args: &Args) -> FunctionResult {
     Ok(json!({"args": args.rest(), "kwargs": args.keywords()}).into())
 }
 

@@ -135,6 +135,31 @@ impl CloudConfig {
         Err(ConfigError::new(&profile.place, problem))
     }
 
+    /// Returns the name of the provider of a machine that has `profile`, and `overrides` in the map
+    /// at `place`. A map may choose another provider than the profile's, but not another driver,
+    /// for which the profile's keys would have other meanings.
+    ///
+    /// Fails if the provider is not defined or has another driver, and as [`Self::provider_of`].
+    pub fn provider_of_machine<'a>(
+        &'a self,
+        profile: &'a Definition,
+        overrides: &Map,
+        place: &str,
+    ) -> Result<&'a str, ConfigError> {
+        let usual = self.provider_of(profile)?;
+        let Some(wanted) = overrides.get("provider") else { return Ok(usual) };
+
+        let driver = |name: &str| self.providers.get(name).map(|found| self.driver_of(found).ok());
+        let problem = match wanted.as_str().and_then(|name| self.providers.find(name)) {
+            Some((name, _)) if driver(name) == driver(usual) => return Ok(name),
+            Some((name, _)) => format!(
+                "provider {name} has another driver than {usual}; give the machine another profile"
+            ),
+            None => "its `provider` is not defined; check the name".into(),
+        };
+        Err(ConfigError::new(place, problem))
+    }
+
     /// Returns the name of the driver of `provider`, which is one of [`DRIVERS`].
     ///
     /// Fails if the provider's `extends` is wrong, or if it names no such driver.

@@ -7,6 +7,7 @@
 //! The lock of the data directory lets one agent work at a time. A second login waits for the lock.
 
 use super::log::{self, shorten};
+use super::program_dir::ProgramDir;
 use crate::agent::{AgentHandle, Status};
 use crate::cli::{MinionCliError, start_agent};
 use crate::config::keys::OneOrMany;
@@ -26,6 +27,8 @@ use saltern_tunnel::{Stream, Tunnel};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::enrolment::EnrolmentSecret;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -78,6 +81,7 @@ async fn attach(
     let mut config = Config { reference, ..configure(&start)? };
     let log = log::start(&config, LOG_LINES_MAX)?;
 
+    create_if_beside_program(&config.data_dir)?;
     claim_private(&config.data_dir).map_err(MinionCliError::config)?;
     let Some(_lock) = wait_for_lock(&config.data_dir, stream).await? else {
         return send(stream, HostMessage::HasAgent).await;
@@ -137,6 +141,21 @@ fn configure(start: &AttachStart) -> Result<Config, MinionCliError> {
         config.states.cache_dir = Some(config.data_dir.join("cache"));
     }
     Ok(config)
+}
+
+/// Creates `data_dir` if it is in the program's directory. Once `data_dir` exists, `--wipe` cannot
+/// remove the program's directory.
+///
+/// Fails if the program's directory is no longer private, or is not writable.
+fn create_if_beside_program(data_dir: &Path) -> Result<(), MinionCliError> {
+    if !std::env::current_exe().is_ok_and(|program| program.parent() == data_dir.parent()) {
+        return Ok(());
+    }
+
+    let _held = ProgramDir::hold_own().map_err(MinionCliError::other)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(|error| {
+        MinionCliError::other(format!("cannot create {}: {error}", data_dir.display()))
+    })
 }
 
 /// Locks `data_dir`, and waits while another login holds the lock. Returns `None` if the host has

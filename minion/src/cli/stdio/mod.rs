@@ -7,6 +7,7 @@ mod attach;
 mod call;
 mod install;
 mod log;
+mod program_dir;
 
 pub(super) use install::{adopt, unattended};
 

@@ -38,7 +38,7 @@ pub use grains::salt_release;
 pub use layout::Layout;
 pub use offline::OfflineHost;
 pub use salt_failures::failure_only_in_salt;
-pub(crate) use subject::add_to_pillar;
+pub(crate) use subject::{add_to_pillar, merge_passes};
 pub use template::FileTemplate;
 
 use crate::definitions::obstacles;

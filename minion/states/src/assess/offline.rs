@@ -10,6 +10,10 @@ use saltern_wire::target::{Target, TargetError, TargetKind};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// The reason why masters never answer a minion's `mine.get` with the target type `pillar_pcre`.
+const PILLAR_REGEX_REFUSAL: &str = "a minion cannot match pillar with a regular expression; give \
+                                    the whole value with the target type pillar";
+
 /// A wrapper around the provider of execution functions for templates (a `Host`), used when
 /// templates are rendered only to be checked. It discards log messages and runs only permitted
 /// functions.
@@ -19,7 +23,7 @@ pub struct OfflineHost {
     /// A function that returns whether the execution function with the given name may run. With
     /// `None`, all functions and renderers may.
     may_run: Option<fn(&str) -> bool>,
-    /// Whether `mine.get` refuses a target by pillar, as masters do.
+    /// Whether masters answer `mine.get`, so that their rules for targets by pillar apply.
     checks_mine: bool,
     pub(super) observations: Mutex<Observations>,
 }
@@ -37,6 +41,9 @@ pub(super) struct Observations {
     pub placeholders: usize,
     /// The number of reads of the time or of a random number.
     pub draws: usize,
+    /// The pillar targets that were passed to `mine.get`. Masters accept them only if their keys
+    /// are in `pillar_target_keys`.
+    pub pillar_targets: BTreeSet<String>,
 }
 
 impl OfflineHost {
@@ -50,7 +57,7 @@ impl OfflineHost {
         Self { host, may_run: None, checks_mine: false, observations: Mutex::default() }
     }
 
-    /// Sets whether `mine.get` refuses a target by pillar, as masters do.
+    /// Sets whether the masters' rules for targets by pillar apply to `mine.get`.
     pub(super) fn with_mine_check(self, checks_mine: bool) -> Self {
         Self { checks_mine, ..self }
     }
@@ -72,8 +79,13 @@ impl Host for OfflineHost {
 
     fn call(&self, call: Invocation) -> Result<Value, Error> {
         if call.function == "mine.get" {
-            if self.checks_mine {
-                refuse_pillar_target(&call, 0)?;
+            if self.checks_mine
+                && let Some(target) = pillar_target(&call, 0)
+            {
+                if target.kind == TargetKind::PillarRegex {
+                    return Err(Error::other(PILLAR_REGEX_REFUSAL));
+                }
+                self.observations.lock().pillar_targets.insert(target.expression);
             }
             self.observations.lock().placeholders += 1;
         } else {
@@ -136,9 +148,18 @@ impl Host for OfflineHost {
     }
 }
 
-/// Fails if `call` reads the mine with a target by pillar, which Salt allows and masters do not.
-/// `first` is the index of the first positional argument of `mine.get`.
+/// Fails if a pillar template's `call` reads the mine with a target by pillar, which Salt allows
+/// and masters do not. `first` is the index of the first positional argument of `mine.get`.
 pub(super) fn refuse_pillar_target(call: &Invocation, first: usize) -> Result<(), Error> {
+    match pillar_target(call, first) {
+        Some(_) => Err(Error::other(TargetError::PillarIsPrivate.to_string())),
+        None => Ok(()),
+    }
+}
+
+/// Returns the target of a `call` of `mine.get`, if it is by pillar. `first` is the index of the
+/// first positional argument of `mine.get`.
+fn pillar_target(call: &Invocation, first: usize) -> Option<Target> {
     let text = |index: usize, name: &str| {
         call.arguments.get(first + index).or(call.keywords.get(name)).and_then(Value::as_str)
     };
@@ -146,14 +167,12 @@ pub(super) fn refuse_pillar_target(call: &Invocation, first: usize) -> Result<()
     // `expr_form` is the name of `tgt_type` in older releases of Salt.
     let kind = text(2, "tgt_type").or_else(|| text(2, "expr_form")).and_then(TargetKind::from_name);
     let target = Target::new(kind.unwrap_or_default(), text(0, "tgt").unwrap_or_default());
-    if mine::check_target(&target) == Err(TargetError::PillarIsPrivate) {
-        return Err(Error::other(TargetError::PillarIsPrivate.to_string()));
-    }
-    Ok(())
+    (mine::needs_pillar(&target) == Ok(true)).then_some(target)
 }
 
-/// Returns whether `error` comes from [`refuse_pillar_target`]. Only the message can tell, because
+/// Returns whether `error` is the refusal of a target by pillar. Only the message can tell, because
 /// a template turns the kind of such an error into `Other`.
 pub(super) fn is_pillar_target_refusal(error: &Error) -> bool {
     error.message.contains(&TargetError::PillarIsPrivate.to_string())
+        || error.message.contains(PILLAR_REGEX_REFUSAL)
 }

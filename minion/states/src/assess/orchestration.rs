@@ -11,12 +11,16 @@ use saltern_sls::pillar::RUNNER_FUNCTIONS;
 use saltern_sls::run::{COMMAND_OPTIONS, called_functions};
 use saltern_wire::args::{Args, ArgumentError};
 use saltern_wire::migration::FindingKind::{Differs, Refused};
-use saltern_wire::runner::catalog::{CallError, Callee, Runner, classify};
+use saltern_wire::runner::catalog::{CallError, Callee, SALT_CMD, Work, classify, opens_job};
 use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::salt_states::{self, MODULE};
 
 /// The global arguments that make a run call a command or look at a file.
 const CONDITIONS: [&str; 4] = ["onlyif", "unless", "check_cmd", "creates"];
+
+/// The finding for a call of the runner `salt.cmd`.
+const CMD_NEEDS_MINION: &str = "masters run no execution functions for salt.cmd; name the minion \
+                                that does with `saltern config set orchestration_minion ID`";
 
 /// Returns whether the text of an SLS appears to have a `salt.*` state.
 pub(super) fn has_salt_states(source: &str) -> bool {
@@ -42,7 +46,10 @@ pub(super) fn is_salt_state(function: &str) -> bool {
 pub(super) fn report_delegation(state: &State, findings: &mut Findings) {
     let has_conditions = CONDITIONS.iter().any(|name| !state.list(name).is_empty());
     let runs_on_masters = [MODULE, "test"].contains(&state.module.as_str());
-    if !runs_on_masters || has_conditions || !called_functions(state).is_empty() {
+    let uses_ssh = state.module == MODULE
+        && ["state", "function"].contains(&state.function.as_str())
+        && state.arguments().get("ssh").is_some_and(|ssh| ssh.as_bool() == Some(true));
+    if !runs_on_masters || has_conditions || uses_ssh || !called_functions(state).is_empty() {
         let message = "masters run no states or commands for an orchestration; name the minion \
                        that does with `saltern config set orchestration_minion ID`";
         findings.add(Differs, STATE_TREE, &state.location, message);
@@ -54,6 +61,9 @@ pub(super) fn assess_salt_state(state: &State, findings: &mut Findings) {
     let function = state.full_function();
     match python_runner_of(state) {
         Ok(None) => {}
+        Ok(Some(name)) if name == SALT_CMD => {
+            findings.add(Differs, STATE_TREE, &state.location, CMD_NEEDS_MINION);
+        }
         Ok(Some(name)) => {
             let message = format!(
                 "the runner {name} is not built in; masters run it in Python if they have \
@@ -74,14 +84,24 @@ pub(super) fn scan_runner_calls(tag: &JinjaTag<'_>, file: &str, findings: &mut F
     for after_function in calls {
         let arguments = after_function.split_once('(').map_or("", |(_, rest)| rest.trim_start());
         let literal = arguments.strip_prefix(['\'', '"']);
-        let Some((name, _)) = literal.and_then(|rest| rest.split_once(['\'', '"'])) else {
+        let Some((name, rest)) = literal.and_then(|rest| rest.split_once(['\'', '"'])) else {
             continue;
         };
 
-        if !Runner::find(name).is_some_and(|runner| runner.work.is_for_templates()) {
+        // The other arguments are Jinja expressions, of which only this literal is recognized.
+        let mut call = RunnerCall { function: name.into(), ..RunnerCall::default() };
+        let others = rest.split(')').next().unwrap_or_default().replace(' ', "");
+        if others.to_lowercase().contains("removekeys=true") {
+            call.keywords.insert("removekeys".into(), true.into());
+        }
+
+        if name == SALT_CMD {
+            let location = SourceLocation::new(file.into(), tag.line);
+            findings.add(Differs, STATE_TREE, &location, CMD_NEEDS_MINION);
+        } else if !Work::of(&call).is_some_and(Work::is_for_templates) && !opens_job(name) {
             let message = format!(
-                "a template can call only the built-in runners that read, and not {name}; call it \
-                 with salt.runner, or pass its result as pillar"
+                "a template can call only the built-in runners that read or open a job, and not \
+                 {name}; call it with salt.runner, or pass its result as pillar"
             );
             findings.add(Refused, STATE_TREE, &SourceLocation::new(file.into(), tag.line), message);
         }

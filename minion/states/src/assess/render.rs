@@ -341,8 +341,8 @@ impl<'a> RenderPass<'a> {
         // An error of the kind `Other` may mean that Saltern lacks a feature of Jinja, so only
         // stock Salt can tell whether the template is broken. If Salt is used and renders the
         // template, the comparison adds a `Mismatch`, which replaces the warning.
-        let may_be_limit =
-            !is_compared && error.kind == ErrorKind::Other && !template.has_syntax_error();
+        let is_other = matches!(error.kind, ErrorKind::Other | ErrorKind::FunctionFailed);
+        let may_be_limit = !is_compared && is_other && !template.has_syntax_error();
 
         // The error may not occur on the real host, which has other data. Do not report it. Search
         // the template's text for functions and filters that are not built in instead.

@@ -139,28 +139,24 @@ impl<'a> Subject<'a> {
         let empty = || map_of::<&str>([]);
         let mut minion =
             Minion { grains: grains.clone(), pillar: empty(), options: self.pillar_options() };
-        let mut warnings = Vec::new();
+        let warnings = std::cell::RefCell::new(Vec::new());
 
-        for (pass, tree) in site.pillar_passes.iter().zip(&self.pillar_trees) {
-            if pass.is_local && site.served.repositories_first {
-                self.add_external_pillar(&mut minion, &mut warnings)?;
-            }
-
-            let pillar = if pass.is_local { minion.pillar.clone() } else { empty() };
-            let seen = Minion { pillar, ..minion.clone() };
-            let renderer = Renderer::new(tree.clone(), self.pillar_functions(), &seen);
+        let render = |index: usize, seen: &Minion| -> Result<data::Value, Error> {
+            let tree = self.pillar_trees[index].clone();
+            let renderer = Renderer::new(tree, self.pillar_functions(), seen);
             let part = pillar::gather(&renderer, site.pillar_environment)?.data;
-            warnings.extend(renderer.warnings().take());
-            add_to_pillar(&mut minion, part)?;
-        }
+            warnings.borrow_mut().extend(renderer.warnings().take());
+            Ok(part)
+        };
+        let add_external =
+            |minion: &mut Minion| self.add_external_pillar(minion, &mut warnings.borrow_mut());
+        let external_first = site.served.repositories_first;
+        merge_passes(site.pillar_passes, &mut minion, external_first, render, add_external)?;
 
-        if !site.served.repositories_first {
-            self.add_external_pillar(&mut minion, &mut warnings)?;
-        }
         let is_sent = site.has_masters;
         let pillar =
             if is_sent { data::unpack(&data::pack(&minion.pillar)) } else { minion.pillar };
-        Ok((pillar, warnings))
+        Ok((pillar, warnings.into_inner()))
     }
 
     /// Asks the master's stock Salt for the data that `source`, an `ext_pillar` or `master_tops`
@@ -344,6 +340,31 @@ pub(super) fn with_entries<'a>(
         .into_iter()
         .map(|(name, value)| (data::Value::from(name), from_json(&value, false)));
     map_of(pairs(map).into_iter().chain(entries))
+}
+
+/// Merges the `passes` over the pillar tree, and the external sources, into the pillar of `minion`.
+/// `render` takes the index of a pass and the minion as that pass's templates see it, and returns
+/// the rendered data.
+///
+/// Fails with the first error.
+pub(crate) fn merge_passes(
+    passes: &[super::PillarPass],
+    minion: &mut Minion,
+    external_first: bool,
+    render: impl Fn(usize, &Minion) -> Result<data::Value, Error>,
+    add_external: impl Fn(&mut Minion) -> Result<(), Error>,
+) -> Result<(), Error> {
+    for (index, pass) in passes.iter().enumerate() {
+        if pass.is_local && external_first {
+            add_external(minion)?;
+        }
+
+        let pillar = if pass.is_local { minion.pillar.clone() } else { map_of::<&str>([]) };
+        let part = render(index, &Minion { pillar, ..minion.clone() })?;
+        add_to_pillar(minion, part)?;
+    }
+
+    if external_first { Ok(()) } else { add_external(minion) }
 }
 
 /// Merges `part` over the pillar of `minion`.

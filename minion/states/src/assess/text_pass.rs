@@ -10,6 +10,7 @@ use super::{grains, orchestration, template};
 use saltern_bridge::needs_daemons;
 use saltern_modules::find_state;
 use saltern_sls::{BASE, Host, SourceLocation, pillar};
+use saltern_wire::migration::Finding;
 use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unknown};
 use saltern_wire::reaction::{REMOVE_SIGNATURE_CHECK, SIGNATURE_FUNCTION};
 use std::io;
@@ -26,9 +27,24 @@ const UNUSED_MODULE_DIRS: [&str; 4] = ["_auth", "_engines", "_output", "_wheel"]
 /// The directories of custom Python modules that only masters load.
 const MASTER_MODULE_DIRS: [&str; 2] = ["_returners", "_runners"];
 
+/// Reports the targets by pillar with which the states of one host read the mine.
+fn report_pillar_targets(subject: &Subject<'_>, findings: &mut Findings) {
+    findings.extend(subject.host.observed().pillar_targets.iter().map(|target| Finding {
+        kind: Differs,
+        file: "pillar_target_keys".into(),
+        line: 0,
+        message: format!(
+            "mine.get with the target {target:?} fails until this setting lists its pillar keys; \
+             see how-to/mine.md"
+        ),
+    }));
+}
+
 /// Scans the files that the renderings for one host have read. Reports tests for functions that
 /// only Salt has, and reads of grains whose values cannot be compared.
 pub(super) fn scan_files_of_host(subject: &Subject<'_>, findings: &mut Findings) {
+    report_pillar_targets(subject, findings);
+
     let unchecked_grains = grains::unchecked_grains(subject);
     for (prefix, trees, host) in [
         (STATE_TREE, std::slice::from_ref(&subject.files), &subject.host),

@@ -14,6 +14,26 @@ use serde_json::json;
 
 const KIND: Kind = Kind::Beacon;
 
+/// The beacons that require an option, that option, and Salt's comment if it is missing.
+const MISSING_COMMENTS: [(&str, &str, &str); 9] = [
+    ("cert_info", "files", "Configuration for cert_info beacon must contain files option."),
+    ("inotify", "files", "Configuration for inotify beacon must include files."),
+    ("load", "averages", "Averages configuration is required for load beacon."),
+    ("log", "file", "Configuration for log beacon must contain file option."),
+    ("memusage", "percent", "Configuration for memusage beacon requires percent."),
+    ("pkg", "pkgs", "Configuration for pkg beacon requires list of pkgs."),
+    ("ps", "processes", "Configuration for ps beacon requires processes."),
+    ("service", "services", "Configuration for service beacon requires services."),
+    ("swapusage", "percent", "Configuration for swapusage beacon requires percent."),
+];
+
+/// The beacons whose required option is a mapping, and Salt's comment if it has another type.
+const NOT_MAPPING_COMMENTS: [(&str, &str); 3] = [
+    ("inotify", "Configuration for inotify beacon invalid, files must be a dict."),
+    ("ps", "Processes for ps beacon must be a dictionary."),
+    ("service", "Services configuration item for service beacon must be a dictionary."),
+];
+
 /// Runs `beacons.<verb>`. `has_agent` is whether the store belongs to a running agent.
 pub(super) fn call(store: &mut DefinitionStore, verb: &str, args: &Args, has_agent: bool) -> Reply {
     let is_test = args.flag("test", false)?;
@@ -42,12 +62,30 @@ pub fn available_beacons_reply(names: Vec<String>, args: &Args) -> Reply {
     if args.flag("return_yaml", true)? { as_yaml(KIND, names.into()) } else { Ok(names.into()) }
 }
 
-/// Returns the result of `beacons.add` or `beacons.modify` for a configuration of the beacon `name`
-/// that is invalid for `reason`.
+/// Returns the result of `beacons.add` or `beacons.modify` for a `config` of the beacon `name` that
+/// is invalid for `reason`. Salt's words replace the reason for the commonest mistakes.
 ///
 /// Never fails.
-pub fn invalid_beacon_reply(name: &str, reason: &str) -> Reply {
+pub fn invalid_beacon_reply(name: &str, config: &Value, reason: &str) -> Reply {
+    let reason = salt_comment(name, config).unwrap_or_else(|| reason.to_owned());
     refused(format!("Beacon {name} configuration invalid, so nothing was changed.\n{reason}"))
+}
+
+/// Returns Salt's comment on the invalid `config` of a built-in beacon, if it is not a list or if
+/// its required option is missing or not a mapping.
+fn salt_comment(name: &str, config: &Value) -> Option<String> {
+    let Some(items) = config.as_array() else {
+        let is_built_in = saltern_modules::beacons::available().contains(&name);
+        return is_built_in.then(|| format!("Configuration for {name} beacon must be a list."));
+    };
+
+    let option = |key: &str| items.iter().rev().find_map(|item| item.get(key));
+    let module = option("beacon_module").and_then(Value::as_str).unwrap_or(name);
+    let (_, key, missing) = MISSING_COMMENTS.into_iter().find(|row| row.0 == module)?;
+    let Some(value) = option(key) else { return Some(missing.to_owned()) };
+
+    let (_, not_mapping) = NOT_MAPPING_COMMENTS.into_iter().find(|row| row.0 == module)?;
+    (!value.is_object()).then(|| not_mapping.to_owned())
 }
 
 fn list(store: &DefinitionStore, args: &Args) -> Reply {
@@ -96,7 +134,7 @@ impl Editor<'_> {
             return done(format!("Beacon {name} is already configured."));
         }
         if let Err(reason) = self.store.check(KIND, name, &config) {
-            return invalid_beacon_reply(name, &reason);
+            return invalid_beacon_reply(name, &config, &reason);
         }
 
         if self.is_test {
@@ -115,7 +153,7 @@ impl Editor<'_> {
             return refused(comment);
         }
         if let Err(reason) = self.store.check(KIND, name, &config) {
-            return invalid_beacon_reply(name, &reason);
+            return invalid_beacon_reply(name, &config, &reason);
         }
 
         let old_lines = as_lines(&old.unwrap_or_default());

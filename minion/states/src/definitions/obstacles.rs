@@ -4,7 +4,7 @@ use super::schedule_functions::build;
 use super::sources::{Kind, Sources};
 use super::{ignored, resolve};
 use saltern_bridge::CustomModules;
-use saltern_modules::Args;
+use saltern_modules::{Args, schedule_keywords_of_state};
 use saltern_sls::{Error, SourceLocation};
 use saltern_wire::pillar::PillarDefinitions;
 use saltern_wire::{Map, Value, catalog};
@@ -31,10 +31,17 @@ pub(crate) fn of_state(function: &str, args: &Args, location: &SourceLocation) -
     let name = args.required_text("name").unwrap_or_default();
     match function {
         "schedule.present" => {
-            match build(&name, &saltern_modules::schedule_keywords_of_state(args)) {
-                Ok(entry) => of_entries(Kind::Schedule, json!({name: entry}), location),
-                Err(comment) => vec![location.error(comment)],
-            }
+            let entries = match build("add", &name, &schedule_keywords_of_state(args)) {
+                Ok(entry) => json!({name: entry}),
+                Err(comment) => return vec![location.error(comment)],
+            };
+
+            // `schedule.add` refuses some entries that would only cause a warning in the pillar.
+            let sources = Sources::new(Map::new(), &Value::Null, entries.clone());
+            let warnings = ignored::warnings(Kind::Schedule, &sources);
+            let mut errors = of_entries(Kind::Schedule, entries, location);
+            errors.extend(warnings.into_iter().map(|warning| location.error(warning)));
+            errors
         }
         "beacon.present" => {
             let config = saltern_modules::beacon_config_of_state(args);

@@ -17,9 +17,6 @@ const KIND: Kind = Kind::Schedule;
 /// The keywords of `schedule.add` and `schedule.modify` that are not part of the schedule.
 const OPTIONS: [&str; 3] = ["test", "persist", "offline"];
 
-/// The keys that say when a schedule runs.
-const TIME_KEYS: [&str; 7] = ["seconds", "minutes", "hours", "days", "when", "cron", "once"];
-
 /// The keys of a schedule that the functions take under other names, and those names.
 pub(crate) const RENAMED_KEYS: [(&str, &str); 2] = [("args", "job_args"), ("kwargs", "job_kwargs")];
 
@@ -42,7 +39,7 @@ pub(super) fn call(store: &mut DefinitionStore, verb: &str, args: &Args, has_age
     match verb {
         "list" => list(editor.store, args),
         "is_enabled" | "job_status" => describe(editor.store, verb, args),
-        "build_schedule_item" => build_item(&name()?, args),
+        "build_schedule_item" => Ok(build_item(&name()?, args)),
         "add" => editor.add(&name()?, args),
         "modify" => editor.modify(&name()?, args),
         "delete" => editor.delete(&name()?),
@@ -114,32 +111,43 @@ fn describe(store: &DefinitionStore, verb: &str, args: &Args) -> Reply {
     })
 }
 
-fn build_item(name: &str, args: &Args) -> Reply {
-    let entry = build(name, args.keywords()).and_then(|entry| {
-        // As in Salt, a schedule may omit its time. Add a placeholder to validate the other keys.
-        let mut timed = entry.clone();
-        if TIME_KEYS.iter().all(|key| entry.get(key).is_none()) {
-            timed["hours"] = 1.into();
-        }
-
-        MinionSchedule::parse(name, &timed).map_err(|error| invalid(name, &error.to_string()))?;
+fn build_item(name: &str, args: &Args) -> Value {
+    let entry = build("build_schedule_item", name, args.keywords()).and_then(|entry| {
+        MinionSchedule::parse(name, &entry).map_err(|error| invalid(name, &error.to_string()))?;
         Ok(entry)
     });
-    entry.or_else(refused)
+    entry.unwrap_or_else(|comment| json!({"comment": comment, "result": false}))
 }
 
-/// Builds the entry of the schedule `name` from the `keywords` of a function, with Salt's defaults.
+/// Builds the entry of the schedule `name` from the `keywords` of `schedule.<verb>`, with Salt's
+/// defaults.
 ///
 /// Fails with a comment for the mistakes that Salt's functions report too.
-pub(super) fn build(name: &str, keywords: &Map) -> Result<Value, String> {
+pub(super) fn build(verb: &str, name: &str, keywords: &Map) -> Result<Value, String> {
     let mut entry = keywords.clone();
     entry.retain(|key, value| !OPTIONS.contains(&key.as_str()) && !value.is_null());
+    if name.is_empty() {
+        return Err("Job name is required.".into());
+    }
 
     let has_any = |keys: &[&str]| keys.iter().any(|key| entry.contains_key(*key));
     if has_any(&["seconds", "minutes", "hours", "days"]) && has_any(&["when", "cron"]) {
-        return Err("Error: Unable to use \"seconds\", \"minutes\", \"hours\", or \"days\" with \
-                    \"when\" or \"cron\" options."
-            .into());
+        let start = r#"Unable to use "seconds", "minutes", "hours", or "days" with "when""#;
+        return Err(match verb {
+            "add" => format!(r#"Error: {start} or "cron" options."#),
+            "modify" => format!("Error: {start} option."),
+            _ => format!(r#"{start} or "cron" options."#),
+        });
+    }
+    if entry.contains_key("when") && entry.contains_key("cron") {
+        return Err(r#"Unable to use "when" and "cron" options together.  Ignoring."#.into());
+    }
+
+    if entry.get("job_args").is_some_and(|value| !value.is_array()) {
+        return Err("job_args is not a list. please correct and try again.".into());
+    }
+    if entry.get("job_kwargs").is_some_and(|value| !value.is_object()) {
+        return Err("job_kwargs is not a dict. please correct and try again.".into());
     }
 
     // The permission check of a job reads the arguments under these keywords only.
@@ -186,7 +194,7 @@ impl Editor<'_> {
         if schedules(self.store).contains_key(name) {
             return refused(format!("Job {name} already exists in schedule."));
         }
-        let entry = match self.valid_entry(name, args.keywords()) {
+        let entry = match self.valid_entry("add", name, args.keywords()) {
             Ok(entry) => entry,
             Err(comment) => return refused(comment),
         };
@@ -209,7 +217,7 @@ impl Editor<'_> {
             let function = ["function", "func", "fun"].iter().find_map(|key| old.get(*key));
             keywords.insert("function".into(), json!(function));
         }
-        let new = match self.valid_entry(name, &keywords) {
+        let new = match self.valid_entry("modify", name, &keywords) {
             Ok(entry) => entry,
             Err(comment) => return refused(comment),
         };
@@ -286,8 +294,8 @@ impl Editor<'_> {
     }
 
     /// Builds the entry of the schedule `name` from `keywords`, and checks that it could run.
-    fn valid_entry(&self, name: &str, keywords: &Map) -> Result<Value, String> {
-        let entry = build(name, keywords)?;
+    fn valid_entry(&self, verb: &str, name: &str, keywords: &Map) -> Result<Value, String> {
+        let entry = build(verb, name, keywords)?;
         self.store.check(KIND, name, &entry).map_err(|reason| invalid(name, &reason))?;
 
         let function = entry["function"].as_str().unwrap_or_default();

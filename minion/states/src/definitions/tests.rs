@@ -398,6 +398,40 @@ fn a_schedule_item_needs_no_timing() {
 }
 
 #[test]
+fn a_configured_schedule_without_times_is_valid_unless_a_key_may_be_misspelt() {
+    let schedule = json!({"a": {"function": "test.ping"}});
+    check_configured(Kind::Schedule, &map(&schedule), /* has_bridge */ false).expect("valid");
+    let mut minion = Minion::start(json!({"schedule": schedule}));
+    assert!(minion.store.take_new_warnings()[0].contains("does not say when it runs"));
+
+    minion.set_pillar(json!({"schedule": {"b": {"function": "test.ping", "huors": 1}}}));
+
+    assert_eq!(minion.schedules(), ["a=test.ping"]);
+    assert!(minion.problems().contains("`huors` is not supported"));
+    minion.assert_refused("schedule.add c function=test.ping", "does not say when it runs");
+}
+
+#[test]
+fn the_mistakes_that_salt_refuses_have_its_comments() {
+    let mut minion = Minion::start(json!({"schedule": {"a": hourly("test.ping")}}));
+    for (line, expected) in [
+        ("schedule.modify a when=5pm hours=1", "or \"days\" with \"when\" option."),
+        ("schedule.add b function=a.b when=5pm cron=x", "options together.  Ignoring."),
+        ("schedule.add b function=a.b hours=1 job_args=x", "job_args is not a list."),
+        ("schedule.add b function=a.b hours=1 job_kwargs=[]", "job_kwargs is not a dict."),
+        ("beacons.add load {}", "\nConfiguration for load beacon must be a list."),
+        ("beacons.add b '[{beacon_module: ps}]'", "for ps beacon requires processes."),
+        ("beacons.add inotify '[{files: []}]'", "invalid, files must be a dict."),
+        ("beacons.add ps '[{processes: {a: up}}]'", "use running or stopped"),
+    ] {
+        minion.assert_refused(line, expected);
+    }
+
+    let returned = minion.try_call("schedule.build_schedule_item ''");
+    assert_eq!(returned, Ok(json!({"comment": "Job name is required.", "result": false})));
+}
+
+#[test]
 fn a_mistake_is_refused_with_its_reason() {
     let mut minion = Minion::start(json!({}));
     for (line, expected) in [

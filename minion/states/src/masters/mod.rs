@@ -199,7 +199,8 @@ pub trait Masters: Send + Sync {
     /// response.
     fn request(&self, request: Request) -> Pending<'_, Response>;
 
-    /// Returns whether the other end is an operator's `salt-ssh`, which has rendered the pillar.
+    /// Returns whether the other end is an operator's `salt-ssh`, which has rendered the pillar and
+    /// shows the result to the operator alone.
     fn is_ssh_caller(&self) -> bool {
         false
     }

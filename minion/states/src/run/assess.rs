@@ -224,7 +224,8 @@ impl HostEngine for Engine {
         }
 
         let syncs = calls.iter().any(|call| call.function.starts_with("saltutil.sync_"));
-        if syncs && !custom_python.files.is_empty() {
+        let mut files = custom_python.files.iter();
+        if syncs && files.any(|(_, path)| custom_python.sync_needs_bridge(path)) {
             checked.obstacles.push(state.location.needs_bridge("syncing the custom modules"));
         }
         checked.calls = calls.into_iter().map(|call| call.function).collect();

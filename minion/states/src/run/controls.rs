@@ -113,11 +113,11 @@ pub async fn blackout_refusal(
 /// Returns whether `function` needs no current controls before it starts, because its state run
 /// fetches the pillar anyway and checks that one.
 ///
-/// `state.single` needs the current restrictions on commands, and `state.request` stores its
-/// request even if the run is refused.
+/// `state.single` and `state.low` need the current restrictions on commands, and `state.request`
+/// stores its request even if the run is refused.
 fn is_checked_by_its_run(function: &str) -> bool {
     catalog::has(function, Flag::ReturnsStates)
-        && !matches!(function, "state.single" | "state.request")
+        && !matches!(function, "state.single" | "state.low" | "state.request")
 }
 
 /// Returns the controls in the minion's current pillar, or `None` if that pillar does not render.

@@ -113,7 +113,8 @@ impl RunContext {
                 let name = args.required_text("name")?;
                 let config = args.get("beacon_data").unwrap_or(&Value::Null);
                 if let Err(error) = self.validate_beacon(&name, config) {
-                    return Ok(definitions::invalid_beacon_reply(&name, &error.to_string())?.into());
+                    let reason = error.to_string();
+                    return Ok(definitions::invalid_beacon_reply(&name, config, &reason)?.into());
                 }
             }
             _ => {}
@@ -222,7 +223,7 @@ impl RunContext {
         let entry = run("schedule.is_enabled", vec![json!(name)], Map::new())?;
         let mut keywords = match add_keywords(&name, &entry) {
             Ok(keywords) => keywords,
-            Err(comment) => return reply(false, comment, Vec::new()),
+            Err(comment) => return Ok(json!({"comment": comment, "result": false}).into()),
         };
         if is_move {
             let predicted = delete(true)?;

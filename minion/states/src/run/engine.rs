@@ -131,8 +131,8 @@ pub(super) struct RunContext {
     /// be staged.
     pub keeps_sync_private: Cell<bool>,
     pub secrets: Arc<KnownSecrets>,
-    /// The `publish.*` call that started the run, if it came from this host's command line.
-    pub(super) typed_publish: OnceCell<Invocation>,
+    /// Whether the masters have denied a call of `publish.*`, which then returned an empty mapping.
+    pub(super) has_denied_publish: Cell<bool>,
     /// The host whose functions read this tree. It owns the run context, so the link is weak.
     host: OnceCell<Weak<HostMut>>,
 }
@@ -199,7 +199,7 @@ impl Engine {
             unrestricted_at: Cell::default(),
             keeps_sync_private: Cell::default(),
             secrets,
-            typed_publish: OnceCell::new(),
+            has_denied_publish: Cell::default(),
             host: OnceCell::new(),
             settings,
         });
@@ -275,6 +275,11 @@ impl RunContext {
     /// Returns the default environment of the call, which is the option `saltenv` or else `base`.
     pub(super) fn environment(&self) -> String {
         self.option("saltenv").as_str().unwrap_or(BASE).into()
+    }
+
+    /// Returns whether the call comes from an operator's `salt-ssh`, which gets its result.
+    pub(super) fn is_over_ssh(&self) -> bool {
+        self.templates.masters.as_ref().is_some_and(|masters| masters.is_ssh_caller())
     }
 
     /// Returns the state tree of this call, from either the masters or the local roots.
@@ -457,7 +462,13 @@ impl RunContext {
 
         // JSON loses some types, so keep the original for `restore_from_json`.
         self.template_data.originals.borrow_mut().push(value.clone());
-        Ok(to_json(&value).into())
+        let mut result = to_json(&value);
+
+        // Salt keeps the grains among its options.
+        if call.function == "config.items" {
+            result["grains"] = Value::Object(Map::clone(&self.template_data.grains.borrow()));
+        }
+        Ok(result.into())
     }
 }
 
@@ -592,6 +603,9 @@ impl modules::Tree for RunContext {
         }
         if call.function.starts_with("publish.") && catalog::find(&call.function).is_some() {
             return Some(self.call_publish_function(call));
+        }
+        if pillar::RUNNER_FUNCTIONS.contains(&call.function.as_str()) {
+            return Some(self.call_runner_function(call));
         }
         if call.function == "cp.push" {
             return Some(push::push(&*self.host()?, self.templates.masters.as_deref(), call));
@@ -859,6 +873,7 @@ mod tests {
                 || name.starts_with("saltutil.sync_")
                 || name.starts_with("machine.")
                 || name.starts_with("publish.")
+                || pillar::RUNNER_FUNCTIONS.contains(&name)
                 || matches!(name, "schedule.reload" | "schedule.copy" | "schedule.move")
                 || matches!(name, "event.send" | "event.fire" | "event.fire_master")
                 || matches!(name, "key.finger" | "key.finger_master" | "saltutil.pillar_refresh")

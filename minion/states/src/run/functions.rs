@@ -5,6 +5,7 @@ use super::engine::{Engine, failed};
 use super::lock::RunLock;
 use super::options::{CallOptions, RunOptions};
 use saltern_modules::{self as modules, Args, FunctionResult, Invocation};
+use saltern_sls::pillar::RUNNER_FUNCTIONS;
 use saltern_sls::run::mask;
 use saltern_wire::catalog::{self, Entry, Runner};
 use saltern_wire::{Map, Value};
@@ -44,14 +45,11 @@ impl Engine {
             _ => {}
         }
 
-        if entry.name.starts_with("publish.") {
-            self.run_context.note_direct_publish(call);
-        }
-
         // These functions have arguments with the names of run options, but with other meanings.
         let has_own_meanings = entry.name == "pillar.filter_by"
             || entry.name.starts_with("slsutil.")
             || entry.name.starts_with("publish.")
+            || RUNNER_FUNCTIONS.contains(&entry.name)
             || entry.name.starts_with("event.");
         let options =
             if has_own_meanings { CallOptions::default() } else { CallOptions::parse(&args)? };
@@ -98,6 +96,13 @@ impl Engine {
             None => {
                 let mut returned = modules::call(&self.host, call)?;
                 self.run_context.log_warnings();
+
+                // Templates and states go on with the empty result, but a direct call has failed.
+                let is_denied = self.run_context.has_denied_publish.take();
+                if is_denied && entry.name.starts_with("publish.") {
+                    returned.retcode = 1;
+                }
+
                 let is_shown = match entry.name {
                     "pillar.keys" | "pillar.ls" | "pillar.obfuscate" => true,
                     "pillar.raw" => args.flag("unmask", true)?,
@@ -121,8 +126,7 @@ impl Engine {
     /// `pillar.*` does so over SSH, where the result goes only to the operator, who already has the
     /// pillar and its keys.
     pub(super) fn shows_pillar(&self, function: &str) -> bool {
-        let masters = self.run_context.templates.masters.as_ref();
-        function.starts_with("pillar.") && masters.is_some_and(|masters| masters.is_ssh_caller())
+        function.starts_with("pillar.") && self.run_context.is_over_ssh()
     }
 
     /// Runs `call`, a call of `state.<verb>` such as `state.show_sls`. `entry` describes that

@@ -62,6 +62,7 @@ mod restored;
 mod roots;
 mod sensitive;
 mod served_pillar;
+mod served_sources;
 mod shadow;
 mod stale;
 mod start_rules;

@@ -36,13 +36,15 @@ pub(super) enum StateRunError {
     /// Error messages and a return code. As in Salt, the messages become the function's return
     /// value.
     Messages(Vec<String>, i32),
+    /// The errors of a state tree that does not render or compile. They become messages too.
+    Tree(Vec<Error>),
     /// An ordinary failure of the function, such as an invalid argument.
     Failure(FunctionError),
 }
 
 impl From<Vec<Error>> for StateRunError {
     fn from(errors: Vec<Error>) -> Self {
-        Self::Messages(errors.iter().map(ToString::to_string).collect(), RETCODE_COMPILE)
+        Self::Tree(errors)
     }
 }
 
@@ -100,7 +102,22 @@ impl Engine {
             }
         }
 
+        let is_over_ssh = self.run_context.is_over_ssh();
         let result = result.or_else(|error| match error {
+            StateRunError::Tree(errors) => {
+                let texts = errors.iter().map(|error| {
+                    if is_over_ssh { error.in_salt_words() } else { error.to_string() }
+                });
+                Ok(FunctionOutput { value: texts.collect(), retcode: RETCODE_COMPILE })
+            }
+            // Scripts around `salt-ssh` expect a heading, and the cause in the second item.
+            StateRunError::Messages(messages, RETCODE_PILLAR) if is_over_ssh => {
+                let mut lines = vec!["Pillar failed to render with the following messages:"];
+                for message in &messages {
+                    lines.push(message.trim_start_matches("Pillar failed to render: "));
+                }
+                Ok(FunctionOutput { value: lines.into(), retcode: RETCODE_PILLAR })
+            }
             StateRunError::Messages(messages, retcode) => {
                 Ok(FunctionOutput { value: messages.into(), retcode })
             }

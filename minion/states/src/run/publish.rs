@@ -1,4 +1,5 @@
-//! The functions `publish.*`, with which this minion calls other minions and runners.
+//! The functions `publish.*`, `saltutil.runner` and `saltutil.wheel`, with which this minion calls
+//! other minions and runners.
 //!
 //! **Invariants.** A call draws one id, and every request for it carries that id. The call
 //! therefore opens one job, even if the agent restarts or the master fails meanwhile. No secret of
@@ -6,19 +7,20 @@
 
 use super::engine::{RunContext, failed};
 use crate::masters::Masters;
-use saltern_modules::{Args, ArgumentError, FunctionError, FunctionResult, Host};
+use saltern_modules::{Args, ArgumentError, FunctionError, FunctionResult, Host, HostMut};
 use saltern_sls::SALT_WORDS;
+use saltern_sls::master_calls::InnerCall;
 use saltern_system::clock::SystemEntropy;
-use saltern_wire::freeze::RunSource;
-use saltern_wire::function::{Invocation, WordRule};
+use saltern_wire::function::Invocation;
 use saltern_wire::io::draw;
 use saltern_wire::peer::{
     PeerCallId, PeerRequest, PeerResponse, PeerReturn, RETURNS_BYTES_MAX, TIMEOUT_MS_MAX,
-    parse_call,
+    remote_call, target_of, without_ssh_keywords,
 };
+use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::session::{Call, CallResponse};
-use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{Map, Value, cast, catalog, value};
+use saltern_wire::target::Target;
+use saltern_wire::{Map, Value, cast, catalog};
 use serde_json::json;
 use std::time::Duration;
 
@@ -40,40 +42,79 @@ struct PeerClient<'a> {
     timeout: Duration,
 }
 
-impl RunContext {
-    /// Records that `call` was typed on this host's command line, and not made by a template or a
-    /// state. Does nothing if the run has another source.
-    pub(super) fn note_direct_publish(&self, call: &Invocation) {
-        if self.location.source == RunSource::Local {
-            self.typed_publish.get_or_init(|| call.clone());
-        }
-    }
+/// The result of a call that the masters have answered. The error is the reason why `peer` or
+/// `peer_run` does not allow the call.
+type Permitted<T> = Result<T, String>;
 
-    /// Runs `publish.publish`, `publish.full_data` or `publish.runner`.
+impl RunContext {
+    /// Runs `publish.publish`, `publish.full_data` or `publish.runner`. As in Salt, the result is
+    /// empty if `peer` or `peer_run` does not allow the call.
     ///
-    /// Fails if an argument is invalid, if the masters refuse the call, or if none responds.
+    /// Fails if an argument is invalid, if the masters refuse the call for another reason, or if
+    /// none responds.
     pub(super) fn call_publish_function(&self, call: &Invocation) -> FunctionResult {
+        let is_over_ssh = self.is_over_ssh();
+        let keywords =
+            if is_over_ssh { without_ssh_keywords(&call.keywords)? } else { call.keywords.clone() };
         let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
-        let args = Args::bind(parameters, &call.arguments, &call.keywords)?;
+        let args = Args::bind(parameters, &call.arguments, &keywords)?;
         let is_runner = call.function == "publish.runner";
         let timeout = timeout(&args)?;
 
-        // Parse arguments by Salt's rule only if the call was typed on the command line. In any
-        // other call, a template, a reaction or an orchestration may have inserted untrusted text,
-        // which is no longer marked as such.
-        let is_typed = self.typed_publish.get() == Some(call);
-        let rule = if is_typed { SALT_WORDS } else { WordRule::Saltern };
-        let remote = remote_call(rule, &args, is_runner)?;
-        if !remote_call(SALT_WORDS, &args, is_runner).is_ok_and(|in_salt| in_salt == remote) {
-            tracing::warn!(
-                "{} has read a string in `arg` as `saltern run` does, and Salt would give it \
-                 another value; pass the value itself, such as false instead of \"off\"",
-                call.function
-            );
-        }
+        // Parsing the arguments as Salt does is safe here: the guard has already refused untrusted
+        // text whose meaning this parsing would change.
+        let remote = remote_call(SALT_WORDS, &args, is_runner)?;
         self.refuse_secrets(&remote)?;
 
         let host = self.host();
+        let client = self.peer_client(host.as_deref(), call, timeout)?;
+        if is_runner {
+            let answer = client.call_runner(&PeerRequest::Runner(remote))?;
+            return Ok(answer.unwrap_or_else(|reason| self.note_denial(call, &reason)).into());
+        }
+        let returns = match client.publish(target(&args)?, remote)? {
+            Ok(returns) => returns,
+            Err(reason) => return Ok(self.note_denial(call, &reason).into()),
+        };
+
+        let mut values = Map::new();
+        for returned in returns {
+            let minion = returned.minion.to_string();
+            values.insert(minion, returned.into_value(&call.function, is_over_ssh));
+        }
+        values.sort_keys();
+        Ok(Value::Object(values).into())
+    }
+
+    /// Runs `saltutil.runner` or `saltutil.wheel` on the masters.
+    ///
+    /// Fails if an argument is invalid, if the masters refuse the call, or if none responds.
+    pub(super) fn call_runner_function(&self, call: &Invocation) -> FunctionResult {
+        let inner =
+            InnerCall::of(call.clone()).map_err(|error| ArgumentError(error.to_string()))?;
+
+        let RunnerCall { function, arguments, keywords, .. } =
+            inner.parsed().map_err(|error| ArgumentError(error.to_string()))?;
+        let remote = Invocation { function, arguments, keywords };
+        self.refuse_secrets(&remote)?;
+
+        let request = match inner.call.client {
+            Client::Runner => PeerRequest::Runner(remote),
+            Client::Wheel => PeerRequest::Wheel(remote),
+        };
+        let host = self.host();
+        let client = self.peer_client(host.as_deref(), call, TIMEOUT_DEFAULT)?;
+        let value = client.call_runner(&request)?.map_err(failed)?;
+        Ok(inner.wrap(value).into())
+    }
+
+    /// Returns the connection for `call`, or fails if the run has no masters.
+    fn peer_client<'a>(
+        &'a self,
+        host: Option<&'a HostMut>,
+        call: &Invocation,
+        timeout: Duration,
+    ) -> Result<PeerClient<'a>, FunctionError> {
         let (Some(host), Some(masters)) = (host, self.templates.masters.as_deref()) else {
             return Err(failed(format!(
                 "{} needs the masters, but this call has none; run it on a connected minion, \
@@ -81,23 +122,14 @@ impl RunContext {
                 call.function
             )));
         };
-        let client = PeerClient { host: &host, masters, timeout };
-        if is_runner {
-            return Ok(client.call_runner(remote)?.into());
-        }
+        Ok(PeerClient { host, masters, timeout })
+    }
 
-        let mut values = Map::new();
-        for returned in client.publish(target(&args)?, remote)? {
-            let PeerReturn { minion, value, retcode, success } = returned;
-            let value = if call.function == "publish.full_data" {
-                json!({"ret": value, "retcode": retcode, "success": success})
-            } else {
-                value
-            };
-            values.insert(minion.to_string(), value);
-        }
-        values.sort_keys();
-        Ok(Value::Object(values).into())
+    /// Warns that the masters have denied `call` for `reason`, and returns Salt's result for that.
+    fn note_denial(&self, call: &Invocation, reason: &str) -> Value {
+        self.notes.warn(format!("{} has returned an empty result: {reason}", call.function));
+        self.has_denied_publish.set(true);
+        json!({})
     }
 
     /// Fails if an argument of `call` contains a secret that this minion knows.
@@ -119,13 +151,20 @@ impl RunContext {
 
 impl PeerClient<'_> {
     /// Runs `call` on the minions of `target`, and returns the results that arrive in time.
-    fn publish(&self, target: Target, call: Invocation) -> Result<Vec<PeerReturn>, FunctionError> {
+    fn publish(
+        &self,
+        target: Target,
+        call: Invocation,
+    ) -> Result<Permitted<Vec<PeerReturn>>, FunctionError> {
         let id = PeerCallId(draw(&SystemEntropy));
         let timeout_ms = cast::millis(self.timeout);
         let response =
             self.ask_when_free(&PeerRequest::Publish { id, target, call, timeout_ms })?;
         if response == PeerResponse::NoMatch {
-            return Ok(Vec::new());
+            return Ok(Ok(Vec::new()));
+        }
+        if let PeerResponse::Denied(reason) = response {
+            return Ok(Err(reason));
         }
 
         // The timeout begins now, so that a failover before the job does not use it up.
@@ -138,7 +177,7 @@ impl PeerClient<'_> {
             }
             pause = (pause * 2).min(POLL_MAX);
         }
-        self.read_returns(id)
+        self.read_returns(id).map(Ok)
     }
 
     /// Reads all pages of the returns of the call `id`.
@@ -169,11 +208,14 @@ impl PeerClient<'_> {
         }
     }
 
-    fn call_runner(&self, call: Invocation) -> Result<Value, FunctionError> {
-        let PeerResponse::Value(value) = self.ask_when_free(&PeerRequest::Runner(call))? else {
-            return Err(unexpected_response());
-        };
-        Ok(value)
+    /// Sends `request`, which calls a runner or a wheel function, and returns the value.
+    fn call_runner(&self, request: &PeerRequest) -> Result<Permitted<Value>, FunctionError> {
+        let response = self.ask_when_free(request)?;
+        if let PeerResponse::Denied(reason) = response {
+            return Ok(Err(reason));
+        }
+        let PeerResponse::Value(value) = response else { return Err(unexpected_response()) };
+        Ok(Ok(value))
     }
 
     /// Sends `request`, and repeats it for up to the timeout while this minion is at a limit.
@@ -227,32 +269,5 @@ fn target(args: &Args) -> Result<Target, ArgumentError> {
         }
     }
 
-    let kind = TargetKind::parse(args.text("tgt_type")?.as_deref().unwrap_or("glob"))
-        .map_err(|error| ArgumentError(format!("invalid tgt_type: {error}")))?;
-    let expression = if kind == TargetKind::List && args.get("tgt").is_some_and(Value::is_array) {
-        args.texts("tgt")?.join(",")
-    } else {
-        args.required_text("tgt")?
-    };
-    Ok(Target::new(kind, expression))
-}
-
-/// Builds the call that the arguments `fun` and `arg` describe. `rule` decides how strings in `arg`
-/// are parsed.
-///
-/// As in Salt, `arg` is one argument or a list of them.
-fn remote_call(rule: WordRule, args: &Args, is_runner: bool) -> Result<Invocation, ArgumentError> {
-    let function = args.required_text("fun")?;
-
-    let items = match args.get("arg") {
-        None => Vec::new(),
-        Some(Value::Array(items)) => items.clone(),
-        Some(Value::String(word)) if word.starts_with('[') => match value::from_word(word) {
-            Ok(Value::Array(items)) => items,
-            Ok(_) | Err(_) => vec![word.as_str().into()],
-        },
-        Some(other) => vec![other.clone()],
-    };
-
-    parse_call(rule, function, items, is_runner).map_err(|error| ArgumentError(error.to_string()))
+    target_of(args)
 }

@@ -244,6 +244,9 @@ impl Engine {
         let selection =
             self.select_sls(&renderer, args, false).map_err(|refusal| match refusal {
                 StateRunError::Messages(messages, _) => failed(messages.join("\n")),
+                StateRunError::Tree(errors) => {
+                    failed(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
+                }
                 StateRunError::Failure(failure) => failure,
             })?;
         for sls in &selection {
@@ -280,7 +283,11 @@ impl Engine {
             }
 
             // Add the SLS from `master_tops`, limited to `saltenv` if that is set.
-            for (environment, names) in &self.run_context.received_pillar().map_err(refuse)?.tops {
+            let received = self.run_context.received_pillar().map_err(refuse)?;
+            if let Some(reason) = &received.tops_refusal {
+                return Err(refuse(reason));
+            }
+            for (environment, names) in &received.tops {
                 if !saltenv.is_null() && saltenv != *environment {
                     continue;
                 }

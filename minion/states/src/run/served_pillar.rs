@@ -1,24 +1,29 @@
-//! Renders the pillar of another host from this machine's directories, for `salt-ssh`.
+//! Renders the pillar of another host from this machine's sources, for `salt-ssh`.
 //!
 //! The other host chooses its grains, so the templates get the same restrictions as on a master.
 //! They run commands and read files of this machine only with `pillar_host_access`.
 
 use super::engine::{Engine, TemplateHost, by_environment};
+use super::pillar_passes;
 use super::roots::LocalRoots;
+use super::served_sources::ExternalSources;
+use crate::assess::{PillarPass, merge_passes};
 use crate::settings::StateSettings;
 use jiff::ZonedDateTime;
 use saltern_modules::{Context, Invocation};
-use saltern_sls::data::{from_json, pack};
+use saltern_repository::remote::{Checkout, CheckoutError};
+use saltern_sls::data::{self, from_json, pack};
 use saltern_sls::pillar::{self, HOST_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Decrypt, DecryptError, Error, Host, Minion, Renderer};
-use saltern_wire::pillar::Pillar;
+use saltern_wire::ext_pillar::{PillarRepository, PillarSources};
+use saltern_wire::migration::{PillarSource, ServedTrees};
+use saltern_wire::pillar::{Pillar, PillarOrigins};
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, Value};
-use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What the templates of another host's pillar may use of this machine.
 #[derive(Debug, Clone, Default)]
@@ -33,19 +38,21 @@ pub struct PillarAccess {
 struct RestrictedHost {
     machine: Arc<TemplateHost>,
     access: PillarAccess,
-    /// The values that gpg has decrypted, which the other host masks in its output.
+    /// The values from gpg and from external sources, which the other host masks in its output.
     decrypted: Secrets,
+    has_decrypted: AtomicBool,
 }
 
-/// Renders the pillar tree of `settings` for the id and the grains of `context`, in the environment
-/// of the option `pillarenv` or else in all environments. `scratch` is an empty directory. The
-/// thread needs a stack of [`super::STACK_BYTES`].
+/// Renders the pillar tree of `settings` and the other `sources` for the id and the grains of
+/// `context`, in the environment of the option `pillarenv` or else in all environments. `scratch`
+/// is an empty directory. The thread needs a stack of [`super::STACK_BYTES`].
 ///
 /// Fails if the pillar does not render. The message may quote values that are meant for other
 /// hosts.
 pub fn render_pillar_of_host(
     context: Context,
     settings: StateSettings,
+    sources: PillarSources,
     access: PillarAccess,
     scratch: &Path,
 ) -> Result<Pillar, Error> {
@@ -58,35 +65,83 @@ pub fn render_pillar_of_host(
     let keep_key_order = false;
     let [grains, pillar, options] = [Map::clone(&context.grains), Map::new(), options]
         .map(|map| from_json(&map.into(), keep_key_order));
-    let minion = Minion { grains, pillar, options };
+    let mut minion = Minion { grains, pillar, options };
 
     // The functions that a template calls run in this thread's engine.
-    let tree = Arc::new(LocalRoots::of_pillar(&settings));
+    let passes = passes(&settings, &sources, environment.as_str());
+    let id = context.id.clone();
+    let clock = Arc::clone(&context.clock);
     let engine = Engine::new(context, settings, scratch.into());
     let machine = Arc::clone(&engine.run_context.templates);
-    let host = Arc::new(RestrictedHost { machine, access, decrypted: Secrets::default() });
-    let renderer = Renderer::new(tree, host.clone(), &minion);
+    let host = Arc::new(RestrictedHost {
+        machine,
+        access,
+        decrypted: Secrets::default(),
+        has_decrypted: AtomicBool::new(false),
+    });
+    let external = ExternalSources::new(&sources, id, &minion, &*host, clock)?;
 
-    // A function that reads the pillar must not render it again without the restrictions.
-    engine.run_context.template_data.renderer.replace(Some(renderer.clone()));
+    let render = |index: usize, seen: &Minion| -> Result<data::Value, Error> {
+        let renderer = Renderer::new(Arc::clone(&passes[index].tree), host.clone(), seen);
 
-    let data = pack(&pillar::gather(&renderer, environment.as_str())?.data);
+        // A function that reads the pillar must not render it again without the restrictions.
+        engine.run_context.template_data.renderer.replace(Some(renderer.clone()));
+        Ok(pillar::gather(&renderer, environment.as_str())?.data)
+    };
+    let add_external = |minion: &mut Minion| external.add_to(minion, &host.decrypted);
+    merge_passes(&passes, &mut minion, sources.external_first, render, add_external)?;
+
+    let data = pack(&minion.pillar);
     check_depth([&data]).map_err(Error::other)?;
-    Ok(Pillar { data, derived: host.decrypted.hidden(), ..Pillar::default() })
+    let origins = PillarOrigins {
+        has_decrypted: host.has_decrypted.load(Ordering::Relaxed),
+        has_host_access: host.access.has_host_access,
+        has_external_sources: !sources.external.is_empty(),
+    };
+    Ok(Pillar {
+        data,
+        derived: host.decrypted.hidden(),
+        tops: external.tops(&minion.pillar)?,
+        tops_refusal: external.tops_refusal(),
+        is_confidential: origins.is_confidential(),
+        ..Pillar::default()
+    })
 }
 
-impl RestrictedHost {
-    /// Runs `gpg` on `message`. The input is a file, so that neither program waits for the other.
-    fn run_gpg(&self, message: &str) -> io::Result<Output> {
-        let mut input = tempfile::tempfile()?;
-        input.write_all(message.as_bytes())?;
-        input.rewind()?;
-
-        let mut gpg = Command::new("gpg");
-        gpg.args(["--batch", "--no-tty", "--quiet", "--decrypt"]).stdin(input);
-        gpg.envs(self.access.gpg_keydir.iter().map(|dir| ("GNUPGHOME", dir)));
-        gpg.output()
+/// Returns the passes over `pillar_roots` and over the repositories of `sources`.
+fn passes(
+    settings: &StateSettings,
+    sources: &PillarSources,
+    pillarenv: Option<&str>,
+) -> Vec<PillarPass> {
+    if sources.repositories.is_empty() {
+        return vec![PillarPass {
+            tree: Arc::new(LocalRoots::of_pillar(settings)),
+            is_local: true,
+        }];
     }
+
+    let roots = settings.pillar_roots.iter().cloned().collect();
+    let mut served = ServedTrees {
+        pillar_sources: vec![PillarSource { roots, top_file: None }],
+        pillar_link_targets: settings.pillar_link_targets.clone(),
+        isolates_repositories: sources.isolates_repositories,
+        repositories_first: sources.external_first,
+        options: settings.options.clone(),
+        ..ServedTrees::default()
+    };
+
+    let mut checkouts = Vec::new();
+    for PillarRepository { url, source, failed } in &sources.repositories {
+        let mut checkout = Checkout::default();
+        for (environment, cause) in failed {
+            let error = CheckoutError { url: url.clone(), cause: cause.clone() };
+            checkout.failed.insert(environment.clone(), error);
+        }
+        served.pillar_sources.push(source.clone());
+        checkouts.push(checkout);
+    }
+    pillar_passes::of_master(&served, &checkouts, pillarenv, sources.saltenv.as_deref())
 }
 
 impl Host for RestrictedHost {
@@ -133,18 +188,11 @@ impl Host for RestrictedHost {
 
 impl Decrypt for RestrictedHost {
     fn gpg(&self, message: &str) -> Result<Vec<u8>, DecryptError> {
-        let cause = match self.run_gpg(message) {
-            Ok(output) if output.status.success() => {
-                let text = str::from_utf8(&output.stdout).ok();
-                self.decrypted.hide(text.map(|text| text.trim().to_owned()));
-                return Ok(output.stdout);
-            }
-            Ok(output) => String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; "),
-            Err(error) => format!("cannot run gpg: {error}"),
-        };
-        Err(DecryptError::Failed(format!(
-            "cannot decrypt a pillar value: {cause}; check gpg_keydir"
-        )))
+        self.has_decrypted.store(true, Ordering::Relaxed);
+        let plain = saltern_system::gpg::decrypt(self.access.gpg_keydir.as_deref(), message)
+            .map_err(|error| DecryptError::Failed(error.to_string()))?;
+        self.decrypted.hide(str::from_utf8(&plain).ok().map(|text| text.trim().to_owned()));
+        Ok(plain)
     }
 
     fn sops(&self, _file: &str) -> Result<Vec<u8>, DecryptError> {

@@ -24,7 +24,9 @@ impl RunContext {
         mut result: FunctionResult,
     ) -> FunctionResult {
         let Some(remote) = &self.remote else { return result };
-        if !catalog::has(&call.function, Flag::ReturnsStates) {
+
+        // `state.low` gets the warnings from the `state.single` that it runs.
+        if call.function == "state.low" || !catalog::has(&call.function, Flag::ReturnsStates) {
             return result;
         }
 

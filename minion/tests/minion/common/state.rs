@@ -38,6 +38,8 @@ pub struct FakeClusterState {
     pub facts: Option<Map>,
     /// The number of times that the minion has reported its answers to templates.
     pub answer_reports: u32,
+    /// The number of times that the minion has asked to delete its key. The masters keep the key.
+    pub key_deletions: u32,
     /// The ignored jobs in the minion's latest report.
     pub ignored: Vec<(JobId, saltern_wire::agent::IgnoreCause)>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
@@ -108,6 +110,7 @@ impl Default for FakeClusterState {
             controls: Ok(PillarControls::default()),
             control_requests: 0,
             answer_reports: 0,
+            key_deletions: 0,
             ignored: Vec::new(),
             call_error: None,
             attaches: 0,

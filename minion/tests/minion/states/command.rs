@@ -605,6 +605,10 @@ fn a_link_in_a_local_tree_leads_outside_only_to_a_named_target() {
     sandbox
         .write("minion.yaml", &(sandbox.read("minion.yaml") + "file_link_targets: [TMP/shared]\n"));
     assert_eq!(sandbox.call("cp.get_file_str salt://linked/motd"), "hello");
+    assert_eq!(sandbox.call("cp.list_master_symlinks prefix=other"), json!({}));
+    let url = format!("file://{}", sandbox.path("shared/motd").display());
+    assert_eq!(sandbox.call(&format!("cp.get_file_str {url}")), "hello");
+    sandbox.assert_fails("cp.get_file_str ftp://a/b", 1, &["does not support ftp:// URLs"]);
     sandbox.call("state.apply linked.web");
 }
 

@@ -146,7 +146,7 @@ fn a_script_gets_the_pillar_with_the_keys_of_the_call() {
     assert_eq!(returned["stdout"], "own 1");
 }
 
-/// Without the bridge, a sync fails if it includes a module.
+/// Without the bridge, a sync fails only if it includes a module that would be ignored.
 #[test]
 fn a_sync_skips_the_modules_that_its_lists_exclude() {
     let sandbox = sandbox("test.nop", "{}");
@@ -154,7 +154,13 @@ fn a_sync_skips_the_modules_that_its_lists_exclude() {
 
     assert_eq!(sandbox.call("saltutil.sync_modules extmod_whitelist=a,b"), json!([]));
     assert_eq!(sandbox.call("saltutil.sync_all extmod_blacklist=shop")["modules"], json!([]));
-    sandbox.assert_fails("saltutil.sync_modules extmod_whitelist=a,shop", 1, &["shop.py"]);
+    let synced = sandbox.call("saltutil.sync_modules extmod_whitelist=a,shop");
+    assert_eq!(synced, json!(["modules.shop"]));
+
+    sandbox.write("salt/_grains/rack.py", "");
+    sandbox.assert_fails("saltutil.sync_grains", 1, &["rack.py"]);
+    sandbox.write("salt/_modules/test.py", "def ping():\n    return False\n");
+    sandbox.assert_fails("saltutil.sync_modules", 1, &["_modules/test.py"]);
 }
 
 #[test]

@@ -66,6 +66,7 @@ fn functions_that_read_settings_or_calculate_return_what_salt_does() {
         assert_eq!(sandbox.call(call), expected, "{call}");
     }
     assert_eq!(sandbox.call("config.items")["state_top"], "top.sls");
+    assert!(sandbox.call("config.items")["grains"].is_object());
 }
 
 #[test]
@@ -73,6 +74,7 @@ fn functions_that_read_settings_or_the_network_report_what_they_cannot_do() {
     let sandbox = sandbox();
     for (call, message) in [
         ("config.get key", "config.get found an sdb:// value, which it cannot resolve"),
+        ("config.get key", "salt_bridge"),
         ("network.hw_addr nosuch", "not in available interfaces: "),
         ("network.ip_addrs cidr=10.0.0.1/8", "specify a network such as 10.0.0.0/8"),
         ("network.ip_addrs type=secret", "; use public or private"),

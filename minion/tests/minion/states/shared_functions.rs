@@ -32,6 +32,25 @@ fn the_functions_of_templates_can_be_called_by_hand() {
 }
 
 #[test]
+fn the_data_of_a_formula_can_be_loaded_by_hand() {
+    let sandbox = sandbox();
+    sandbox.write("salt/web/ports.yaml", "http: {{ 79 + 1 }}");
+    sandbox.write("salt/web/ports.json", "[80, 443]");
+    let map = "{% import_yaml tpldir.split('/')[0] ~ '/ports.yaml' as ports %}\
+               {% set web = {'port': ports.http, 'role': pillar.role} %}";
+    sandbox.write("salt/web/map.jinja", map);
+
+    for (call, expected) in [
+        ("jinja.import_yaml web/ports.yaml", json!({"http": 80})),
+        ("jinja.import_json web/ports.json", json!([80, 443])),
+        ("jinja.load_map web/map.jinja web", json!({"port": 80, "role": "web"})),
+    ] {
+        assert_eq!(sandbox.call(call), expected, "{call}");
+    }
+    sandbox.assert_fails("jinja.load_map web/map.jinja web.port", 1, &["not the name of a"]);
+}
+
+#[test]
 fn the_functions_of_templates_report_invalid_arguments() {
     let sandbox = sandbox();
     sandbox.write("salt/a.sls", "{{ salt['grains.has_value']('os', colour='red') }}");

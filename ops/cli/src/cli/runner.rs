@@ -10,9 +10,13 @@ use saltern_api_types::endpoints::{CallRunner, Endpoint};
 use saltern_api_types::query::RunnerQuery;
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_wire::function::{WordRule, items_of};
-use saltern_wire::runner::RunnerCall;
 use saltern_wire::runner::catalog::{Callee, RUNNERS, Work, classify};
+use saltern_wire::runner::{Form, RunnerCall};
 use saltern_wire::{JobId, RequestId, Value};
+use std::time::Duration;
+
+/// The longest time for which the result of a read is held back while the masters record the call.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -95,32 +99,32 @@ pub async fn call(
     chosen_jid: Option<JobId>,
     session: &mut Session,
 ) -> Result<RunnerResponse, CliError> {
-    let work = match classify(call) {
-        Ok(Callee::Builtin(runner, _)) => Some(runner.work),
-        Ok(Callee::Python) | Err(_) => None,
-    };
+    let work = Work::of(call);
     let is_async = waiting == Waiting::No;
     let only_reads = work.is_some_and(|work| work.only_reads() || work == Work::ShowOrchestration);
 
-    let returns_secrets = work.is_some_and(Work::returns_secrets);
-    if chosen_jid.is_some() && returns_secrets {
+    let handles_secrets = work.is_some_and(Work::handles_secrets);
+    if chosen_jid.is_some() && handles_secrets {
         session.screen.warn("--jid is ignored, because this result is never stored")?;
     }
 
     // A function that only reads needs a record only if its result is looked up by an id.
-    let needs_id = is_async || (chosen_jid.is_some() && !returns_secrets);
-    let request = (needs_id || !only_reads).then(|| session.client.next_request_id());
-    let mut response = send(call, request, chosen_jid, session).await?;
+    let chosen_jid = chosen_jid.filter(|_| !handles_secrets);
+    let record = is_async || chosen_jid.is_some();
+    let query = RunnerQuery { record, jid: chosen_jid, ..RunnerQuery::default() };
+    let request = (record || !only_reads).then(|| session.client.next_request_id());
+    let mut response = send(call, request, &query, session).await?;
     if let Some(jid) = response.jid {
         if is_async {
             response.value = jid.to_string().into();
             response.running = false;
         } else if response.running {
-            let ending = if matches!(work, Some(Work::Orchestrate(..))) {
+            let has_states = matches!(work, Some(Work::Orchestrate(form)) if form != Form::Execute);
+            let ending = if has_states {
                 orchestration::wait_for_result(jid, waiting == Waiting::Quietly, session).await?
             } else {
                 let ending = tokio::select! {
-                    result = wait(call, request, chosen_jid, session) => result.map(Ending::Ended),
+                    result = wait(call, request, &query, session) => result.map(Ending::Ended),
                     code = termination_signal() => Ok(Ending::Detached(code)),
                 };
                 if !matches!(ending, Ok(Ending::Ended(_))) {
@@ -137,7 +141,7 @@ pub async fn call(
     }
 
     while let Some(next) = response.next.take() {
-        response.add_page(send(&next, None, None, session).await?);
+        response.add_page(send(&next, None, &RunnerQuery::default(), session).await?);
     }
 
     session.show_notices(&response.warnings)?;
@@ -147,15 +151,32 @@ pub async fn call(
     Ok(response)
 }
 
+/// Asks the masters to run the read-only `call` again and to store its result. Returns the job id
+/// of the stored call.
+///
+/// Returns `None` if the function is not read-only, if its result must not be stored, or if the
+/// masters do not store it in time (for example, the user is a viewer, or there is no quorum).
+pub async fn record_read(call: &RunnerCall, session: &mut Session) -> Option<JobId> {
+    let may_store = Work::of(call).is_some_and(|work| work.only_reads() && !work.handles_secrets());
+    if !may_store || session.has_seen_stale_data() {
+        return None;
+    }
+
+    let query = RunnerQuery { record: true, ..RunnerQuery::default() };
+    let request = session.client.next_request_id();
+    let recorded = send(call, Some(request), &query, session);
+    tokio::time::timeout(RECORD_TIMEOUT, recorded).await.ok()?.ok()?.jid
+}
+
 /// Repeats a started call until it has a result. The master holds each request for a moment.
 async fn wait(
     call: &RunnerCall,
     request: Option<RequestId>,
-    jid: Option<JobId>,
+    query: &RunnerQuery,
     session: &mut Session,
 ) -> Result<RunnerResponse, CliError> {
     loop {
-        let response = send(call, request, jid, session).await?;
+        let response = send(call, request, query, session).await?;
         if !response.running {
             return Ok(response);
         }
@@ -165,13 +186,11 @@ async fn wait(
 async fn send(
     call: &RunnerCall,
     request: Option<RequestId>,
-    jid: Option<JobId>,
+    query: &RunnerQuery,
     session: &mut Session,
 ) -> Result<RunnerResponse, CliError> {
-    // The masters are asked to record a call only if it has a request id.
-    let query = RunnerQuery { record: request.is_some(), jid, ..RunnerQuery::default() };
     let response =
-        session.client.send_with_id(CallRunner.query_and_body(&query, call), request).await?;
+        session.client.send_with_id(CallRunner.query_and_body(query, call), request).await?;
     session.unwrap_response(response)
 }
 

@@ -38,6 +38,11 @@ impl Session {
         self.shows_as_of = true;
     }
 
+    /// Returns whether a response has come from a master that has no quorum.
+    pub fn has_seen_stale_data(&self) -> bool {
+        self.warned_stale
+    }
+
     /// Consumes the session and returns its screen, so that a final message can be printed.
     pub fn into_screen(self) -> Screen {
         self.screen

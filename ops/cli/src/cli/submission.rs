@@ -125,6 +125,33 @@ pub(crate) async fn submit_and_report<O: JobReporter>(
     result.inspect_err(|_| lookup::note_job_was_submitted(jid, O::LOOKUP_COMMAND, session))
 }
 
+/// Submits a job, waits for it for up to `timeout`, and returns its results without printing them.
+/// Returns `Ok(Err(exit_code))` if a signal interrupts the wait.
+///
+/// Fails if a request fails.
+pub(crate) async fn submit_and_wait(
+    request: &SubmitJobRequest,
+    timeout: Duration,
+    session: &mut Session,
+) -> Result<Result<Tally, u8>, CliError> {
+    let response = session.client.send(SubmitJob.body(request)).await?;
+    let mut tally = Tally::new(request.function.clone(), session.unwrap_response(response)?);
+    let mut follow = JobFollower::new(&tally, timeout);
+    loop {
+        match follow.next(&mut tally, session).await? {
+            FollowEvent::Step(TallyUpdate::Done) | FollowEvent::TimedOut => break,
+            FollowEvent::Step(_) | FollowEvent::Broken(_) => {}
+            FollowEvent::Interrupted(code) => return Ok(Err(code)),
+        }
+    }
+
+    if !tally.is_settled() {
+        lookup::catch_up(&mut tally, session).await?;
+    }
+
+    Ok(Ok(tally))
+}
+
 /// Reports that the target of `request` matches no minion, and returns the exit code.
 async fn report_no_match(
     request: &SubmitJobRequest,

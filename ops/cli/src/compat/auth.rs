@@ -4,6 +4,7 @@
 //! login. It ignores API tokens, and the permissions that root has on a master's socket. The login
 //! stays in memory unless `-T` stores it.
 
+use super::CommonOptions;
 use crate::cli::{CliError, EXIT_DENIED, GlobalOptions, Session, login};
 use crate::output::Screen;
 use crate::output::style::sanitize;
@@ -56,7 +57,7 @@ impl Authentication {
     /// code, or 77 if the master refuses the password.
     ///
     /// Fails if the user cannot sign in for another reason, or if `program` fails.
-    pub(super) async fn run<A>(
+    pub(super) async fn run<A: AsRef<CommonOptions>>(
         &self,
         global: &GlobalOptions,
         entropy: Arc<dyn Entropy>,
@@ -84,7 +85,7 @@ impl Authentication {
 
         let token = match self.sign_in(provider, global, &entropy, &mut screen).await {
             Err(error) if error.api_error_code() == Some(ApiErrorCode::Denied) => {
-                screen.write_data(&self.refusal())?;
+                screen.write_data(&self.refusal(arguments.as_ref()))?;
                 screen.error(&error.to_string())?;
                 return Ok(EXIT_DENIED);
             }
@@ -125,13 +126,16 @@ impl Authentication {
         })
     }
 
-    /// Returns the line that Salt prints on standard output for a refused password.
-    fn refusal(&self) -> String {
+    /// Returns the line that Salt prints on standard output for a refused password. The `salt`
+    /// command prints it as a JSON string if `common` selects JSON.
+    fn refusal(&self, common: &CommonOptions) -> String {
+        let message = "Authentication error occurred.";
         match self.options.username.as_deref().filter(|_| self.names_user).map(sanitize) {
             Some(user) => {
                 format!("Authentication failure of type \"eauth\" occurred for user {user}.\n")
             }
-            None => "Authentication error occurred.\n".to_owned(),
+            None if common.is_json() => common.form().value(&message.into()),
+            None => format!("{message}\n"),
         }
     }
 }

@@ -22,6 +22,7 @@
 
 mod auth;
 mod config_dir;
+mod key_pair;
 mod salt;
 mod salt_cloud;
 mod salt_cp;
@@ -129,6 +130,8 @@ impl SaltCommand {
                 argument.help("The directory of Salt's `master` and `roster` [default: /etc/salt]")
             }),
         };
+        // As in Salt, a repeated option takes its last value.
+        let command = command.args_override_self(true);
         command.disable_version_flag(true).args(versions::flags())
     }
 }
@@ -229,12 +232,17 @@ struct EnvironmentGlobals {
 /// Returns the masters and the credentials that `SALTERN_SERVER` and the related environment
 /// variables name. A `--config-dir` in `common` selects the master instead.
 fn globals_from_environment(common: &CommonOptions) -> Result<GlobalOptions, CliError> {
-    let mut words = vec!["saltern".to_owned()];
+    let mut words = Vec::new();
     if let Some(dir) = &common.config_dir {
         words.push(format!("--server={}", config_dir::master_address(dir)?));
     }
+    parse_globals(words)
+}
 
-    let parsed = EnvironmentGlobals::try_parse_from(words);
+/// Returns the global options of `saltern` from the flags `words` and from the environment.
+fn parse_globals(words: Vec<String>) -> Result<GlobalOptions, CliError> {
+    let parsed =
+        EnvironmentGlobals::try_parse_from(["saltern".to_owned()].into_iter().chain(words));
     let EnvironmentGlobals { global } =
         parsed.map_err(|error| CliError::Usage(error.to_string().trim_end().to_owned()))?;
     Ok(global)
@@ -262,7 +270,7 @@ pub async fn main(
         SaltCommand::Salt => {
             let run = async |mut parsed: salt::Arguments, session: &mut Session| {
                 if parsed.needs_masters() {
-                    parsed = parse_with_defaults(&arguments, session).await?;
+                    parsed = parse_with_defaults(salt_command, &arguments, session).await?;
                 }
                 salt::run(parsed, session).await
             };
@@ -275,7 +283,7 @@ pub async fn main(
         SaltCommand::SaltRun => {
             let run = async |mut parsed: salt_run::Arguments, session: &mut Session| {
                 if parsed.needs_masters() {
-                    parsed = parse_with_defaults(&arguments, session).await?;
+                    parsed = parse_with_defaults(salt_command, &arguments, session).await?;
                 }
                 salt_run::run(parsed, session).await
             };
@@ -285,7 +293,7 @@ pub async fn main(
         SaltCommand::SaltCloud => {
             run_in_session(&matches, entropy, no_sign_in, salt_cloud::run).await
         }
-        SaltCommand::SaltSsh => salt_ssh::run(&matches, &arguments).await,
+        SaltCommand::SaltSsh => salt_ssh::run(&matches, &arguments, entropy).await,
         SaltCommand::SaltCall => Err(start_salt_call(&arguments)),
     };
 
@@ -335,15 +343,20 @@ async fn run_in_session<A: FromArgMatches + AsRef<CommonOptions>>(
 /// `session` to the result.
 ///
 /// Fails if the setting cannot be read, because a job must not start without `batch_safe_limit`.
-async fn parse_with_defaults<A: Parser + AsRef<CommonOptions>>(
+async fn parse_with_defaults<A: FromArgMatches + AsRef<CommonOptions>>(
+    salt_command: SaltCommand,
     words: &[OsString],
     session: &mut Session,
 ) -> Result<A, CliError> {
     let response = session.client.send(ListSettings).await?;
-    let words = options::with_defaults(&A::command(), words, &response.value.cli_defaults)
+    let command = salt_command.command();
+    let words = options::with_defaults(&command, words, &response.value.cli_defaults)
         .map_err(|error| CliError::Usage(format!("in the setting `cli_defaults`, {error}")))?;
 
-    let arguments = A::try_parse_from(words).map_err(|error| CliError::Usage(error.to_string()))?;
+    let arguments = command
+        .try_get_matches_from(words)
+        .and_then(|matches| A::from_arg_matches(&matches))
+        .map_err(|error| CliError::Usage(error.to_string()))?;
     session.screen = screen(arguments.as_ref())?;
     Ok(arguments)
 }

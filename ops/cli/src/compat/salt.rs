@@ -17,6 +17,7 @@ use crate::cli::{CliError, Session, lookup};
 use saltern_api_types::waiting::missing_text;
 use saltern_api_types::{MissingMinion, ReturnView, SubmitJobRequest, SubmittedJob};
 use saltern_sls::SALT_WORDS;
+use saltern_system::stdio;
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::function::Invocation;
@@ -404,8 +405,9 @@ impl JobReporter for SaltReporter {
     }
 
     fn not_waiting(&self, job: &SubmittedJob, session: &mut Session) -> Result<(), CliError> {
-        self.message(&format!("Executed command with job ID: {}", job.jid), session)?;
-        Ok(self.arguments.common.print_if_json(&json!({ "jid": job.jid }), session)?)
+        // As in Salt, no output format changes this line, whose last word scripts read.
+        let line = format!("Executed command with job ID: {}\n", job.jid);
+        Ok(stdio::ignore_closed_pipe(session.screen.write_data(&line))?)
     }
 
     fn waiting(

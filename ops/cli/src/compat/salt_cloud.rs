@@ -11,7 +11,8 @@ use crate::cli::{CliError, Session};
 use clap::ArgGroup;
 use saltern_model::cloud::operation::Apply;
 use saltern_model::cloud::{ENROL_WITHIN, MachineRequest};
-use saltern_wire::cloud::parse_name;
+use saltern_system::stdio::print_warning;
+use saltern_wire::cloud::{MachineSpec, parse_name};
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 use std::path::PathBuf;
@@ -59,7 +60,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     about = "Salt-compatible command that creates and destroys machines",
     after_help = "Examples:\n  salt-cloud -p web web-1 web-2\n  salt-cloud -m staging.map -P\n  \
                   salt-cloud -d web-2",
-    group = ArgGroup::new("machines").args(["names", "map"]),
+    group = ArgGroup::new("machines").args(["names", "map"]).multiple(true),
     group = ArgGroup::new("existing").args(["destroy", "action"]).requires("machines"),
     group = ArgGroup::new("listing")
         .args(["query", "list_providers", "list_profiles"])
@@ -72,7 +73,8 @@ pub struct Arguments {
     /// Create the named machines from this profile
     #[arg(short, long, requires = "names", conflicts_with_all = ["map", "existing", "listing"])]
     profile: Option<String>,
-    /// Create the machines of this map. With -d or -a, act on those that exist
+    /// Create the machines of this map, or the named ones of it. With -d or -a, act on those that
+    /// exist
     #[arg(short, long)]
     map: Option<PathBuf>,
     /// With -m, also destroy the cluster's machines that are neither in the map nor in an island
@@ -131,8 +133,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     let report = if arguments.query {
         operation::inspect(MachineRequest::Query, session).await?.into()
     } else if arguments.destroy || arguments.action.is_some() {
-        let Arguments { names, map, .. } = arguments.clone();
-        let names = Selection { names, map, island: None }.resolve(session).await?;
+        let names = select_existing(&arguments, session).await?;
         if names.is_empty() {
             arguments.common.print_message("No machine of the map exists.", session)?;
             arguments.common.print_if_json(&json!({}), session)?;
@@ -154,7 +155,11 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
 async fn create(arguments: &Arguments, session: &mut Session) -> Result<Report, CliError> {
     // Salt asks before it applies a map, but not before it applies a profile.
     let (machines, confirm) = match (&arguments.map, &arguments.profile) {
-        (Some(path), _) => (map::read(path)?, Confirm::Always),
+        (Some(path), _) => {
+            let machines = only_named(map::read(path)?, &arguments.names)?;
+            check_required(&machines, &arguments.names)?;
+            (machines, Confirm::Always)
+        }
         (None, Some(profile)) => {
             (map::of_profile(profile, arguments.names.clone()), Confirm::IfRisky)
         }
@@ -167,6 +172,62 @@ async fn create(arguments: &Arguments, session: &mut Session) -> Result<Report, 
     let request =
         Apply { serial: !arguments.parallel, ..apply::request(machines, None, ENROL_WITHIN) };
     apply::apply(request, arguments.hard, confirm, session).await
+}
+
+/// Returns the `machines` of a map that have one of `names`, or all of them without names. Salt
+/// ignores a name that the map lacks, so that is a warning.
+///
+/// Fails if no machine is left.
+fn only_named(
+    mut machines: Vec<MachineSpec>,
+    names: &[MinionId],
+) -> Result<Vec<MachineSpec>, CliError> {
+    machines.retain(|machine| names.is_empty() || names.contains(&machine.name));
+    if machines.is_empty() {
+        return Err(CliError::Usage("the map has no machine with such a name; check it".into()));
+    }
+
+    for name in names.iter().filter(|name| machines.iter().all(|each| each.name != **name)) {
+        print_warning(format_args!("WARNING: {name} is ignored, because it is not in the map"));
+    }
+    Ok(machines)
+}
+
+/// Fails if one of `machines` requires a machine that a selection by `names` leaves out.
+fn check_required(machines: &[MachineSpec], names: &[MinionId]) -> Result<(), CliError> {
+    for machine in machines.iter().filter(|_| !names.is_empty()) {
+        if let Some(required) = machine.requires.iter().find(|name| !names.contains(name)) {
+            return Err(CliError::Usage(format!(
+                "{} requires {required}; name it too, which changes nothing if it exists",
+                machine.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the machines for `-d` and `-a`. As in Salt, `-a` with both a map and names selects the
+/// named machines of the map. Fails if `-d` has both.
+async fn select_existing(
+    arguments: &Arguments,
+    session: &mut Session,
+) -> Result<Vec<MinionId>, CliError> {
+    let Some(path) = &arguments.map else { return Ok(arguments.names.clone()) };
+    if arguments.destroy && !arguments.names.is_empty() {
+        return Err(CliError::Usage("-d takes either a map or names; remove one of them".into()));
+    }
+
+    let of_map = Selection { names: Vec::new(), map: Some(path.clone()), island: None };
+    let mut existing = of_map.resolve(session).await?;
+    if !arguments.names.is_empty() {
+        existing.retain(|name| arguments.names.contains(name));
+        for name in arguments.names.iter().filter(|name| !existing.contains(name)) {
+            print_warning(format_args!(
+                "WARNING: {name} is ignored, because it is no existing machine of the map"
+            ));
+        }
+    }
+    Ok(existing)
 }
 
 /// Starts, stops or destroys the machines `names`.

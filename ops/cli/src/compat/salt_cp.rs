@@ -8,13 +8,12 @@
 //! masters store those.
 
 use super::{CommonOptions, UnsupportedFlag};
-use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
-use crate::cli::tally::{Tally, TallyUpdate};
-use crate::cli::{CliError, Session, lookup};
+use crate::cli::follow::TIMEOUT_SECONDS_MAX;
+use crate::cli::tally::Tally;
+use crate::cli::{CliError, Session, submission};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use saltern_api_types::SubmitJobRequest;
-use saltern_api_types::endpoints::{Endpoint, SubmitJob};
 use saltern_fleet::jobs;
 use saltern_repository::boundary::Boundary;
 use saltern_wire::target::{Target, TargetKind};
@@ -297,20 +296,5 @@ async fn send_chunk(
         ..jobs::job(target.kind, &target.expression, "cp.recv_chunked", &[])
     };
 
-    let response = session.client.send(SubmitJob.body(&submit)).await?;
-    let mut tally = Tally::new(submit.function, session.unwrap_response(response)?);
-    let mut follow = JobFollower::new(&tally, Duration::from_secs(timeout_s));
-    loop {
-        match follow.next(&mut tally, session).await? {
-            FollowEvent::Step(TallyUpdate::Done) | FollowEvent::TimedOut => break,
-            FollowEvent::Step(_) | FollowEvent::Broken(_) => {}
-            FollowEvent::Interrupted(code) => return Ok(Err(code)),
-        }
-    }
-
-    if !tally.is_settled() {
-        lookup::catch_up(&mut tally, session).await?;
-    }
-
-    Ok(Ok(tally))
+    submission::submit_and_wait(&submit, Duration::from_secs(timeout_s), session).await
 }

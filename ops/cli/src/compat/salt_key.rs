@@ -7,8 +7,8 @@
 
 use super::auth::{AuthOptions, Authentication};
 use super::form::Outputter;
-use super::{CommonOptions, SaltOutput, UnsupportedFlag};
-use crate::cli::{CliError, EXIT_NO_MATCH, Session};
+use super::{CommonOptions, SaltOutput, UnsupportedFlag, key_pair};
+use crate::cli::{CliError, EXIT_NO_MATCH, EXIT_USAGE, Session};
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use anstyle::Style;
 use saltern_api_types::endpoints::{AcceptKeys, Call, DeleteKeys, Endpoint, ListKeys, RejectKeys};
@@ -18,25 +18,13 @@ use saltern_wire::target::glob::Glob;
 use saltern_wire::text::plural;
 use saltern_wire::{Map, Value};
 use serde_json::json;
+use std::path::PathBuf;
 
 /// The flags of `salt-key` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag {
-        flags: &["-p", "--print", "-P", "--print-all"],
-        instead: "use -f or -F to print the fingerprints of keys",
-    },
-    UnsupportedFlag {
-        flags: &[
-            "--gen-keys",
-            "--gen-keys-dir",
-            "--keysize",
-            "--gen-signature",
-            "--auto-create",
-            "--priv",
-            "--signature-path",
-            "--pub",
-        ],
-        instead: "each minion generates its own key when it first starts",
+        flags: &["--gen-signature", "--auto-create", "--priv", "--signature-path", "--pub"],
+        instead: "the masters do not sign their public key; pin it with `master_finger`",
     },
     UnsupportedFlag {
         flags: &["--preserve-minions", "--rotate-aes-key"],
@@ -92,6 +80,21 @@ pub struct Arguments {
     /// Print all fingerprints
     #[arg(short = 'F', long, group = "verb", help_heading = "Actions")]
     finger_all: bool,
+    /// Print the public keys that match this glob
+    #[arg(short, long, value_name = "PRINT", group = "verb", help_heading = "Actions")]
+    print: Option<String>,
+    /// Print all public keys
+    #[arg(short = 'P', long, group = "verb", help_heading = "Actions")]
+    print_all: bool,
+    /// Write an RSA key pair for a stock minion to NAME.pem and NAME.pub
+    #[arg(long, value_name = "NAME", group = "verb", help_heading = "Actions")]
+    gen_keys: Option<String>,
+    /// The directory for the files of --gen-keys
+    #[arg(long, value_name = "DIR", default_value = ".", help_heading = "Actions")]
+    gen_keys_dir: PathBuf,
+    /// The size of the key of --gen-keys, from 2048 to 4096 bits
+    #[arg(long, value_name = "BITS", default_value_t = 2048, help_heading = "Actions")]
+    keysize: u32,
     /// Also include keys that are already accepted or rejected
     #[arg(long, help_heading = "Actions")]
     include_all: bool,
@@ -210,13 +213,30 @@ impl KeyAction {
     }
 }
 
-/// Runs `salt-key`, which lists keys or accepts, rejects or deletes them.
+/// Runs `salt-key`, which lists, prints, generates, accepts, rejects or deletes keys.
 ///
 /// Returns the exit code: `EXIT_NO_MATCH` if a glob matches no key, 1 if some key could not be
 /// changed, and otherwise 0.
 ///
 /// Fails if a request fails, the operator declines, or output cannot be written.
 pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
+    if let Some(problem) = key_pair::size_problem(arguments.keysize) {
+        session.screen.note(&format!("salt-key: error: {problem}"))?;
+        return Ok(EXIT_USAGE);
+    }
+    if let Some(name) = &arguments.gen_keys {
+        let fingerprint =
+            key_pair::write(&arguments.gen_keys_dir, name, arguments.keysize, session).await?;
+        if !arguments.quiet {
+            let text = arguments.common.form().value(&json!({"return": fingerprint}));
+            session.screen.write_data(&text)?;
+        }
+        return Ok(0);
+    }
+    if arguments.print.is_some() || arguments.print_all {
+        return print_keys(&arguments, session).await;
+    }
+
     let action = if arguments.accept.is_some() || arguments.accept_all {
         Some(KeyAction::Accept)
     } else if arguments.reject.is_some() || arguments.reject_all {
@@ -310,6 +330,35 @@ fn list_keys(
         session.screen.write_data(&text)?;
     }
 
+    Ok(0)
+}
+
+/// Prints the public keys by section, for `-p` and `-P`. As in Salt, the exit code is 0 even if the
+/// glob matches no key.
+async fn print_keys(arguments: &Arguments, session: &mut Session) -> Result<u8, CliError> {
+    let glob = arguments.print.as_deref().unwrap_or("*");
+    let document = key_pair::call("key.print", "match", glob.into(), session).await?;
+
+    let mut text = String::new();
+    for section in &SECTIONS {
+        let Some(keys) = document[section.name].as_object() else { continue };
+        text += &format!("{}\n", style::paint(section.style, section.heading));
+
+        for (id, value) in keys {
+            let of_id = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+            for pem in of_id.iter().filter_map(Value::as_str) {
+                for line in format!("{id}:  {pem}").split('\n') {
+                    text += &format!("{}\n", style::paint(section.style, line));
+                }
+            }
+        }
+    }
+
+    if !arguments.quiet {
+        let form = arguments.common.form();
+        let text = if form.outputter == Outputter::Nested { text } else { form.value(&document) };
+        session.screen.write_data(&text)?;
+    }
     Ok(0)
 }
 

@@ -11,8 +11,11 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
 use saltern_sls::SALT_WORDS;
 use saltern_system::clock::SystemClock;
+use saltern_wire::io::Entropy;
 use saltern_wire::{Map, MinionId, Value};
+use serde_json::json;
 use std::ffi::OsString;
+use std::sync::Arc;
 
 /// The flags of `salt-ssh` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
@@ -45,10 +48,6 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         instead: "no Python is copied to the host or needed there; remove the option",
     },
     UnsupportedFlag {
-        flags: &["--pre-flight"],
-        instead: "the host needs no Python; run any other preparation with -r",
-    },
-    UnsupportedFlag {
         flags: &["--remote-port-forwards"],
         instead: "use --ssh-option 'RemoteForward=PORT HOST:PORT'",
     },
@@ -60,6 +59,22 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         flags: &["--no-parse"],
         instead: "put a value in a second pair of quotes to keep it text",
     },
+];
+
+/// The modules whose functions Salt's `salt-ssh` runs on the caller. Their errors are plain text.
+const WRAPPED_MODULES: &[&str] = &[
+    "cmd",
+    "config",
+    "cp",
+    "defaults",
+    "grains",
+    "log",
+    "mine",
+    "pillar",
+    "publish",
+    "saltcheck",
+    "slsutil",
+    "state",
 ];
 
 /// The arguments of `salt-ssh`.
@@ -122,7 +137,11 @@ pub struct Arguments {
 ///
 /// Fails if the arguments, the settings or the roster are invalid, if no host matches, or if the
 /// output cannot be written.
-pub async fn run(matches: &ArgMatches, words: &[OsString]) -> Result<u8, CliError> {
+pub async fn run(
+    matches: &ArgMatches,
+    words: &[OsString],
+    entropy: Arc<dyn Entropy>,
+) -> Result<u8, CliError> {
     let usage = |error: clap::Error| CliError::Usage(error.to_string());
     let mut arguments = Arguments::from_arg_matches(matches).map_err(usage)?;
     let saltfile = arguments.hosts.saltfile.as_deref();
@@ -138,7 +157,7 @@ pub async fn run(matches: &ArgMatches, words: &[OsString]) -> Result<u8, CliErro
     let result = if arguments.list_hosts {
         list_hosts(&arguments, &settings)
     } else {
-        run_on_hosts(&arguments, settings).await
+        run_on_hosts(&arguments, settings, entropy).await
     };
     if let (Err(error), Some(log_file)) = (&result, log_file) {
         log_file.record_error(&SystemClock::new(), &error.to_string());
@@ -198,9 +217,13 @@ fn list_hosts(arguments: &Arguments, settings: &SaltSettings) -> Result<u8, CliE
 }
 
 /// Runs the function or the shell command, prints the results and returns the exit code.
-async fn run_on_hosts(arguments: &Arguments, settings: SaltSettings) -> Result<u8, CliError> {
+async fn run_on_hosts(
+    arguments: &Arguments,
+    settings: SaltSettings,
+    entropy: Arc<dyn Entropy>,
+) -> Result<u8, CliError> {
     let function = arguments.function.as_deref().unwrap_or_default();
-    let action =
+    let mut action =
         Action::parse(SALT_WORDS, function, &arguments.arguments, arguments.raw, &arguments.hosts)?;
     let target = arguments.expression.as_deref().unwrap_or_default();
     let selection = arguments.hosts.select(target, settings)?;
@@ -211,11 +234,18 @@ async fn run_on_hosts(arguments: &Arguments, settings: SaltSettings) -> Result<u
         screen.note(&format!("Executing {function} on {}", ids.join(", ")))?;
     }
 
+    // Here `--config-dir` holds Salt's files, so only environment variables can select a cluster.
+    let connect = || super::parse_globals(Vec::new())?.client(entropy);
+    if let Some(code) = action.act_as_operator(connect, screen.for_messages()).await? {
+        return Ok(code);
+    }
+
     // JSON output must be a single document, so it implies `--static`.
     let at_end = arguments.at_end || arguments.common.is_json();
     let form = arguments.common.form().for_function(action.function());
-    let entry =
-        |id: &MinionId, reply: &Reply| form.entry(id.as_str(), &reply.value(), !reply.is_success());
+    let entry = |id: &MinionId, reply: &Reply| {
+        form.entry(id.as_str(), &salt_value(function, reply), !reply.is_success())
+    };
     let show = |id: &MinionId, reply: &Reply| {
         if at_end { Ok(()) } else { screen.write_data(&entry(id, reply)) }
     };
@@ -227,7 +257,7 @@ async fn run_on_hosts(arguments: &Arguments, settings: SaltSettings) -> Result<u
         let text: String = if form.states.is_some() {
             results.map(|(id, reply)| entry(id, reply)).collect()
         } else {
-            let values = results.map(|(id, reply)| (id.to_string(), reply.value().into_owned()));
+            let values = results.map(|(id, reply)| (id.to_string(), salt_value(function, reply)));
             form.value(&values.collect::<Value>())
         };
         screen.write_data(&text)?;
@@ -235,4 +265,29 @@ async fn run_on_hosts(arguments: &Arguments, settings: SaltSettings) -> Result<u
 
     let code = replies.conclude(&mut screen)?;
     Ok(if matches!(code, 1 | EXIT_MISSING) { super::EXIT_HOST_FAILED } else { code })
+}
+
+/// Returns a host's result of `function` in Salt's shape. There, the error of a function that runs
+/// on the host is a mapping with the output of the failed `salt-call`.
+fn salt_value(function: &str, reply: &Reply) -> Value {
+    let value = reply.value().into_owned();
+    let Reply::Returned(outcome) = reply else { return value };
+    let is_wrapped = function.split('.').next().is_some_and(|name| WRAPPED_MODULES.contains(&name));
+    let Some(message) = value.as_str().filter(|_| !outcome.success && !is_wrapped) else {
+        return value;
+    };
+
+    // The function is named only once.
+    let stderr = if message.contains(function) {
+        message.to_owned()
+    } else {
+        format!("Error running '{function}': {message}")
+    };
+    json!({
+        "stdout": "",
+        "stderr": stderr,
+        "retcode": outcome.retcode,
+        "parsed": null,
+        "_error": "The command resulted in a non-zero exit code",
+    })
 }

@@ -15,6 +15,14 @@ fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
 }
 
 #[test]
+fn a_repeated_option_takes_its_last_value() {
+    let matches = parse("salt-ssh --roster-file=a --roster-file=b web-1 test.ping").unwrap();
+
+    assert_eq!(Vec::from_iter(matches.get_raw("roster_file").unwrap()), ["b"]);
+    assert!(parse("salt -t 1 -t 2 web-1 test.ping").is_ok());
+}
+
+#[test]
 fn file_name_selects_the_salt_command() {
     for (argument, expect) in [
         ("/usr/bin/salt", Some(SaltCommand::Salt)),
@@ -73,6 +81,7 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
         "salt-ssh --roster sshconfig --priv key --user deploy --askpass * -r uptime",
         "salt-cloud -m map -P -H -y",
         "salt-cloud -m map -d",
+        "salt-cloud -m map a b",
         "salt-cloud -a stop a b --out=json",
         "salt-key",
         "salt-key -L",
@@ -109,7 +118,7 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
         "salt-cloud -p web",
         "salt-cloud -p web a -H",
         "salt-cloud -p web -d a",
-        "salt-cloud -m map -d a",
+        "salt-cloud -m map -H a",
         "salt-cloud -m map -d -H",
         "salt-cloud -m map -Q",
         "salt-cloud -a reboot a",
@@ -125,7 +134,7 @@ fn unsupported_salt_flag_is_rejected_with_advice() {
         ("salt -R %cluster test.ping", "-R", "-N"),
         ("salt --saltfile=x * test.ping", "--saltfile", "SALTERN_SERVER"),
         ("salt-ssh --passwd=x * test.ping", "--passwd", "--askpass"),
-        ("salt-key --gen-keys=x", "--gen-keys", "own key"),
+        ("salt-key --gen-signature", "--gen-signature", "master_finger"),
         ("salt-call --states-dir=x test.ping", "--states-dir", "built into the program"),
     ] {
         let error = parse(line).expect_err(line);

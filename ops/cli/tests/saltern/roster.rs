@@ -105,7 +105,7 @@ fn a_node_group_is_a_list_of_ids() {
 }
 
 #[test]
-fn a_bad_host_stops_the_command_before_any_login() {
+fn a_bad_host_fails_alone() {
     for (line, expected) in [
         ("host: -oProxyCommand=id", "etc/roster:3: invalid host \"-oProxyCommand=id\""),
         ("user: a b", "etc/roster:3: invalid user \"a b\""),
@@ -114,11 +114,24 @@ fn a_bad_host_stops_the_command_before_any_login() {
         let roster = format!("good: 192.0.2.1\nbad:\n  {line}\n");
         let files = [("etc/roster", roster.as_str())];
 
-        run(&files, "salt-ssh '*' -r true")
+        let both = run(&files, "salt-ssh '*' -r true");
+        assert_eq!(both.code, 20, "{both:?}");
+        assert!(both.out.contains("192.0.2.1") && both.out.contains(expected), "{both:?}");
+        both.assert_stderr_contains("1 of 2 hosts failed: bad");
+
+        run(&files, "salt-ssh bad -r true")
             .assert_code_and_stdout(78, "")
             .assert_stderr_contains(expected);
         assert_eq!(run(&files, "salt-ssh good -r true").code, 0);
     }
+}
+
+#[test]
+fn an_unknown_roster_key_gives_a_warning() {
+    let output = run(&[("etc/roster", "web: {colour: red}")], "salt-ssh web -r true");
+
+    assert_eq!(output.code, 0, "{output:?}");
+    output.assert_stderr_contains("the unknown roster key \"colour\" is ignored");
 }
 
 #[test]
@@ -131,10 +144,6 @@ fn a_setting_that_cannot_be_obeyed_is_refused() {
         ("Saltfile", "salt-ssh: {ssh_wipe: maybe}", "`ssh_wipe` must be True or False"),
         ("Saltfile", "salt-ssh: {ssh_port: 0}", "`ssh_port` in Saltfile: invalid port 0"),
         ("etc/master", "roster: range", "is not supported; use flat, sshconfig or scan"),
-        ("etc/master", "ext_pillar: [{cmd_yaml: id}]", "`ext_pillar` is not supported over SSH"),
-        ("etc/master", "pillar_opts: True", "`pillar_opts` is not supported over SSH"),
-        ("etc/master", "fileserver_followsymlinks: False", "False` is not supported over SSH"),
-        ("etc/master", "fileserver_backend: [s3fs]", "the backend \"s3fs\" is not supported"),
         ("etc/master", "file_roots: {__env__: [a]}", "list the directories of each environment"),
         ("etc/master", "top_file_merging_strategy: none", "top_file_merging_strategy"),
     ] {

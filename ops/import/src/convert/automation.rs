@@ -353,7 +353,7 @@ mod tests {
     fn a_schedule_that_would_be_refused_does_not_affect_the_others() {
         let conversion = convert_text(
             "schedule:\n  splay: 10\n  update: {function: fileserver.update, minutes: 5}\n  \
-             deploy: {function: survey.diff, hours: 1}\n  \
+             deploy: {function: queue.insert, hours: 1}\n  \
              clean: {function: key.delete, args: ['old-*'], days: 1}\n  \
              own: {function: own.report, days: 1}",
         );

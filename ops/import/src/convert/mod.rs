@@ -11,6 +11,7 @@ mod sign_in;
 mod sources;
 
 pub(crate) use access::review_steps;
+pub(crate) use security::text_files;
 pub(crate) use sign_in::{LDAP_PASSWORD_FILE, ldap_password};
 
 use crate::takeover;

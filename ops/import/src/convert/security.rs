@@ -191,7 +191,7 @@ fn has_option(keys: &Map, name: &str, value: bool) -> bool {
 }
 
 /// Returns the path and the content of each text file below `dirs`.
-fn text_files(dirs: &[PathBuf]) -> Vec<(PathBuf, String)> {
+pub(crate) fn text_files(dirs: &[PathBuf]) -> Vec<(PathBuf, String)> {
     let mut files = Vec::new();
     let mut pending = dirs.to_vec();
     let mut visited = BTreeSet::new();

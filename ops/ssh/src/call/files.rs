@@ -1,19 +1,23 @@
-//! Serves the caller's `file_roots` as revisions, which hosts read and cache as they do a master's.
+//! Serves the caller's `file_roots` and `gitfs_remotes` as revisions, which hosts read and cache as
+//! they do a master's.
 //!
 //! Only the directories and the commits are held in memory. The content of a file is read from its
 //! place when a host asks for it, and must still be as it was hashed. The hashes are remembered
 //! between commands, so an unchanged tree costs one `stat` for each file. Every function here may
 //! block.
 
+use super::git::TreeRemotes;
 use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::{Directory, Hashed, KnownIds};
 use saltern_repository::{
     MemoryRepository, Repository, RepositoryError, ResponseRanges, ServedRevision, layer, overlay,
+    remote,
 };
 use saltern_system::atomic_file::AtomicFile;
 use saltern_system::clock::SystemClock;
+use saltern_system::stdio::print_warning;
 use saltern_wire::fetch::{ObjectPart, ObjectReadRequest, Revisions};
-use saltern_wire::files::{Environment, ObjectId};
+use saltern_wire::files::{Environment, ObjectId, ObjectKind};
 use saltern_wire::io::Clock;
 use saltern_wire::migration::Roots;
 use saltern_wire::target::NodeGroups;
@@ -45,6 +49,11 @@ pub(super) struct FileRoots {
     pub options: Map,
     /// The directory in which hashes are remembered, if there is one.
     pub cache_dir: Option<PathBuf>,
+    pub remotes: Arc<TreeRemotes>,
+    /// Whether the files of `remotes` win over those of `roots`.
+    pub remotes_first: bool,
+    /// The error with which every file request fails, or `None` if files can be served.
+    pub refusal: Option<String>,
 }
 
 /// One revision of each environment of the state tree.
@@ -55,13 +64,28 @@ pub(super) struct ServedFiles {
     /// The revisions by commit id. The commits of single directories are not among them.
     served: BTreeMap<ObjectId, ServedRevision>,
     directories: Vec<(Directory, Hashed)>,
+    /// Placeholder revisions for the environments that lack the files of a remote, each with the
+    /// reason. Reading one fails, so that a host cannot mistake the environment for an empty one.
+    failed: BTreeMap<ObjectId, String>,
 }
 
 impl ServedFiles {
     /// Makes the revisions of `roots`.
     ///
     /// Fails if a file is unreadable, a link leads out of the tree, or the tree exceeds a limit.
-    pub(super) fn scan(roots: &FileRoots) -> Result<Self, RepositoryError> {
+    /// Also fails with the `refusal`, or if a remote has no checkout.
+    pub(super) fn scan(mut roots: FileRoots) -> Result<Self, RepositoryError> {
+        if let Some(reason) = roots.refusal.take() {
+            return Err(RepositoryError::Refused(reason));
+        }
+
+        let checkouts = roots.remotes.check_out()?;
+        roots.roots = remote::overlay(&roots.roots, &checkouts, roots.remotes_first);
+        let mut wrappers = roots.roots.values().flatten().map(|dir| dir.join("_wrapper"));
+        if let Some(dir) = wrappers.find(|dir| dir.is_dir()) {
+            print_warning(format_args!("the modules in {} are not run", dir.display()));
+        }
+
         let mut options = roots.options.clone();
         let nodegroups = options.shift_remove("nodegroups").unwrap_or_default();
         let nodegroups = NodeGroups::from(nodegroups.as_object().cloned().unwrap_or_default());
@@ -70,6 +94,7 @@ impl ServedFiles {
             structure: Arc::default(),
             served: BTreeMap::new(),
             directories: Vec::new(),
+            failed: BTreeMap::new(),
         };
 
         for (name, paths) in &roots.roots {
@@ -90,6 +115,11 @@ impl ServedFiles {
             files.revisions.files.insert(Environment::new(name.as_str())?, commit);
         }
 
+        for (name, error) in checkouts.iter().flat_map(|checkout| &checkout.failed) {
+            let revision = ObjectId::of(ObjectKind::Blob, name.as_bytes())?;
+            files.failed.insert(revision, error.to_string());
+            files.revisions.files.insert(Environment::new(name.as_str())?, revision);
+        }
         Ok(files)
     }
 
@@ -101,6 +131,10 @@ impl ServedFiles {
         &self,
         read: &ObjectReadRequest,
     ) -> Result<Vec<ObjectPart>, RepositoryError> {
+        if let Some(reason) = self.failed.get(&read.revision) {
+            return Err(RepositoryError::Refused(reason.clone()));
+        }
+
         let mut ranges = ResponseRanges::of(read)?;
         let revision = self.served.get(&read.revision).ok_or_else(|| {
             RepositoryError::Refused(format!("{} is not a revision of file_roots", read.revision))

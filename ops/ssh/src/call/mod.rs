@@ -5,24 +5,31 @@
 //!                                 │ questions
 //!                                 ▼
 //!                               Server ─┬─ files:  one revision of file_roots for all hosts
-//!                                       └─ pillar: a local process for each rendering
+//!                                       ├─ pillar: a local process for each rendering
+//!                                       └─ neighbours: the mine and calls of other hosts
 //! ```
 //!
-//! **Invariants.** A host gets the state tree and the pillar of its id in the roster, and nothing
-//! else. A call that may have reached the host is never repeated.
+//! **Invariants.** A host gets the state tree, the pillar of its id in the roster, and what other
+//! hosts share with it. A call that may have reached the host is never repeated.
 
 mod files;
+mod git;
+mod neighbours;
 mod pillar;
+mod roster_call;
 mod server;
 #[cfg(test)]
 mod tests;
 mod trees;
 
+pub use neighbours::{NeighbourSettings, Neighbours};
+pub use roster_call::{RosterCall, RosterRequest};
 pub use trees::{TreeSettings, Trees};
 
 use crate::login::{LoginError, Programs, connect};
 use crate::roster::Host;
-use saltern_tunnel::call::{CallReport, CallStart, LOG_LINES_MAX, REPORT_BYTES_MAX};
+use saltern_system::stdio::print_warning;
+use saltern_tunnel::call::{CallReport, CallStart, LOG_LINES_MAX, MineOrder, REPORT_BYTES_MAX};
 use saltern_tunnel::{Start, Stream, Tunnel, TunnelError};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Outcome;
@@ -46,25 +53,46 @@ pub enum HostResult {
     Unknown(String),
 }
 
-/// Logs in to `host` and runs `call` there, with files and pillar from `trees`. With `wipe`, the
-/// host then removes the program and its data, unless it has `disable_wipe`. `log` gets each line
-/// of the host's log as it arrives, without control characters.
+/// A call for one host, with the options for running it.
+struct Task<'a> {
+    call: &'a Invocation,
+    /// Whether the host removes the program and its data afterwards, unless it has `disable_wipe`.
+    wipe: bool,
+    /// The configured mine functions, if `call` names a mine entry instead of an ordinary function.
+    mine: Option<MineOrder>,
+    /// Whether the result goes to another host instead of the operator.
+    is_for_host: bool,
+    /// The other hosts that this host may query. `None` for a call that `mine.get` or `publish.*`
+    /// has caused.
+    neighbours: Option<&'a Neighbours>,
+}
+
+impl<'a> Task<'a> {
+    /// Creates a task whose result goes to the operator, without a wipe or access to other hosts.
+    fn new(call: &'a Invocation) -> Self {
+        Self { call, wipe: false, mine: None, is_for_host: false, neighbours: None }
+    }
+}
+
+/// Logs in to `host` and runs `call` there, with the files, the pillar and the other hosts of
+/// `neighbours`. Each line of the host's log becomes a warning, without control characters.
 ///
 /// Dropping the future ends `ssh`, but a function that has started runs to its end.
-pub async fn run(
-    host: &Host,
-    programs: &Programs,
-    trees: &Trees,
-    call: &Invocation,
-    wipe: bool,
-    log: &(dyn Fn(&str) + Send + Sync),
-) -> HostResult {
+pub async fn run(host: &Host, neighbours: &Neighbours, call: &Invocation) -> HostResult {
+    let wipe = neighbours.settings.wipe;
+    let task = Task { wipe, neighbours: Some(neighbours), ..Task::new(call) };
+    run_task(host, &neighbours.programs, &neighbours.trees, &task).await
+}
+
+/// Logs in to `host` and performs `task` there.
+async fn run_task(host: &Host, programs: &Programs, trees: &Trees, task: &Task<'_>) -> HostResult {
+    let log = |line: &str| print_warning(format_args!("{}: {line}", host.id));
     let mut login = match connect(host, programs).await {
         Ok(login) => login,
         Err(error) => return HostResult::LoginFailed(error),
     };
 
-    match run_through(&login.tunnel, host, trees, call, wipe, log).await {
+    match run_through(&login.tunnel, host, trees, task, &log).await {
         Ok(result) => {
             login.close().await;
             result
@@ -78,28 +106,29 @@ pub async fn run(
     }
 }
 
-/// Does the work of [`run`] over the `tunnel` of a login to `host`.
+/// Does the work of [`run_task`] over the `tunnel` of a login to `host`.
 ///
 /// Fails if no valid report arrives, in which case the result of the call is unknown.
 async fn run_through(
     tunnel: &Tunnel,
     host: &Host,
     trees: &Trees,
-    call: &Invocation,
-    wipe: bool,
+    task: &Task<'_>,
     log: &(dyn Fn(&str) + Send + Sync),
 ) -> Result<HostResult, TunnelError> {
     let start = CallStart {
         id: host.id.clone(),
         minion_opts: host.minion_opts.clone(),
         grains: host.grains.clone(),
-        call: call.clone(),
-        wipe: wipe && !host.disable_wipe,
+        call: task.call.clone(),
+        wipe: task.wipe && !host.disable_wipe,
+        mine: task.mine.clone(),
+        is_for_host: task.is_for_host,
     };
     let mut stream = tunnel.open().await?;
     stream.send(&Start::Call(Box::new(start))).await?;
 
-    let server = Server::new(host, trees, call);
+    let server = Server::new(host, trees, task);
     tokio::select! {
         result = receive_result(&mut stream, &server, log) => result,
         never = server.serve(tunnel) => match never {},
@@ -127,7 +156,7 @@ async fn receive_result(
             CallReport::Returned(mut outcome) => {
                 check_return_depth(&outcome.value)
                     .map_err(|error| TunnelError::Protocol(error.to_string()))?;
-                server.reveal_reasons(&mut outcome.value);
+                server.reveal_reasons(&mut outcome);
                 return Ok(HostResult::Returned(outcome));
             }
         }

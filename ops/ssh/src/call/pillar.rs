@@ -5,9 +5,13 @@
 //! **Invariants.** The id comes from the roster, and the roster's grains win over those that the
 //! host claims. The host gets only an environment that the operator has chosen for it.
 
+use super::git::TreeRemotes;
 use crate::roster::Host;
+use saltern_repository::remote::pillar_sources;
+use saltern_system::stdio::print_warning;
 use saltern_tunnel::call::{ANSWER_BYTES_MAX, PillarQuestion};
 use saltern_tunnel::pillar::{PillarResult, PillarTask};
+use saltern_wire::ext_pillar::{PillarRepository, PillarSources};
 use saltern_wire::function::Invocation;
 use saltern_wire::migration::Roots;
 use saltern_wire::pillar::{LABELS_GRAIN, Pillar};
@@ -16,9 +20,11 @@ use saltern_wire::{Map, Value, decode, encode};
 use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
+use tokio::sync::OnceCell;
 
 /// The maximum time for one rendering. It allows for a busy machine and for slow commands.
 const RENDER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -33,6 +39,14 @@ pub(super) struct PillarTree {
     pub options: Map,
     pub has_host_access: bool,
     pub gpg_keydir: Option<PathBuf>,
+    pub remotes: Arc<TreeRemotes>,
+    pub sources: PillarSources,
+    /// The error with which every rendering fails, or `None` if the pillar can be rendered.
+    pub refusal: Option<String>,
+    /// The warnings to print before the first rendering.
+    pub warnings: Vec<String>,
+    /// The checkouts of `remotes`. The first rendering makes them for all hosts.
+    pub repositories: OnceCell<Result<Vec<PillarRepository>, String>>,
 }
 
 impl PillarTree {
@@ -57,11 +71,10 @@ impl PillarTree {
         // In a cluster, a minion cannot forge its labels. A pillar tree may rely on that.
         let mut grains = question.grains;
         grains.shift_remove(LABELS_GRAIN);
-        let configured = host.minion_opts.get("grains").and_then(Value::as_object);
-        grains.extend(configured.cloned().unwrap_or_default());
-        grains.extend(host.grains.clone());
-        grains.insert("id".into(), host.id.as_str().into());
+        grains.extend(host.configured_grains());
 
+        let saltenv = call.keywords.get("saltenv").or_else(|| options.get("saltenv"));
+        let saltenv = saltenv.and_then(environment_name);
         Ok(PillarTask {
             id: host.id.clone(),
             grains,
@@ -70,6 +83,7 @@ impl PillarTree {
             link_targets: self.link_targets.clone(),
             has_host_access: self.has_host_access,
             gpg_keydir: self.gpg_keydir.clone(),
+            sources: PillarSources { saltenv, ..self.sources.clone() },
         })
     }
 
@@ -77,13 +91,21 @@ impl PillarTree {
     ///
     /// Fails with a message that only the operator may read.
     pub(super) async fn render(&self, task: &PillarTask) -> Result<Vec<u8>, String> {
+        let mut task = task.clone();
+        task.sources.repositories =
+            self.repositories.get_or_init(|| self.prepare()).await.clone()?;
+
+        let PillarSources { repositories, external, tops, .. } = &task.sources;
         let is_missing = |dir: &PathBuf| matches!(dir.try_exists(), Ok(false));
-        if self.roots.values().flatten().all(is_missing) && !task.options.contains_key("pillarenv")
-        {
+        let has_no_source = self.roots.values().flatten().all(is_missing)
+            && repositories.is_empty()
+            && external.is_empty()
+            && tops.is_empty();
+        if has_no_source && !task.options.contains_key("pillarenv") {
             return Ok(encode(&Pillar { data: Map::new().into(), ..Pillar::default() }));
         }
 
-        let finished = tokio::time::timeout(RENDER_TIMEOUT, self.run_minion(task)).await;
+        let finished = tokio::time::timeout(RENDER_TIMEOUT, self.run_minion(&task)).await;
         match finished.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(PillarResult::Rendered(pillar)) => Ok(pillar),
             Ok(PillarResult::Failed(reason)) => Err(reason),
@@ -93,6 +115,34 @@ impl PillarTree {
                 self.minion.display()
             )),
         }
+    }
+
+    /// Prints the warnings, and checks out the remotes.
+    ///
+    /// Fails with the `refusal`, or if a remote has no checkout.
+    async fn prepare(&self) -> Result<Vec<PillarRepository>, String> {
+        if let Some(reason) = &self.refusal {
+            return Err(reason.clone());
+        }
+        for warning in &self.warnings {
+            print_warning(warning);
+        }
+
+        let remotes = Arc::clone(&self.remotes);
+        let checkouts = tokio::task::spawn_blocking(move || remotes.check_out()).await;
+        let checkouts = checkouts.map_err(|error| error.to_string())?;
+        let checkouts = checkouts.map_err(|error| error.to_string())?;
+
+        // The first source stands for `pillar_roots`.
+        let remotes = &self.remotes.remotes;
+        let sources = pillar_sources(&Roots::new(), remotes, &checkouts).into_iter().skip(1);
+        let mut repositories = Vec::new();
+        for ((remote, checkout), source) in remotes.iter().zip(checkouts).zip(sources) {
+            let failed = checkout.failed.into_iter().map(|(name, error)| (name, error.cause));
+            let url = remote.url.clone();
+            repositories.push(PillarRepository { url, source, failed: failed.collect() });
+        }
+        Ok(repositories)
     }
 
     /// Runs the program on `task`. Dropping the future kills the process.

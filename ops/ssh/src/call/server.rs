@@ -3,8 +3,9 @@
 //! An error of the caller's trees may quote the pillar of another host, or a path on this machine.
 //! The host therefore gets a placeholder, and the caller replaces it in the host's result.
 
-use super::one_line;
+use super::neighbours::Neighbours;
 use super::trees::Trees;
+use super::{Task, one_line};
 use crate::roster::Host;
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -13,6 +14,10 @@ use saltern_tunnel::{Stream, Tunnel, TunnelError};
 use saltern_wire::Value;
 use saltern_wire::fetch::ObjectReadRequest;
 use saltern_wire::function::Invocation;
+use saltern_wire::job::Outcome;
+use saltern_wire::peer::{PeerReturn, RETURNS_BYTES_MAX};
+use saltern_wire::target::Target;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use tokio::sync::Semaphore;
 
@@ -24,6 +29,13 @@ const QUESTIONS_MAX: usize = 16;
 /// state with `reload_pillar`.
 const RENDERINGS_MAX: usize = 100;
 
+/// The maximum number of `publish.*` calls that a host may make during one call, and also of
+/// different mine functions that it may read. Each may cost a login to every host of the roster.
+const FAN_OUTS_MAX: usize = 100;
+
+/// The maximum length of a name in the mine, in bytes. The caller keeps it for each host.
+const MINE_NAME_BYTES_MAX: usize = 256;
+
 /// The maximum number of different errors that are remembered for the operator.
 const REASONS_MAX: usize = 16;
 
@@ -34,7 +46,11 @@ const REPLACEMENTS_MAX: usize = 1000;
 pub(super) struct Server<'a> {
     host: &'a Host,
     trees: &'a Trees,
-    call: &'a Invocation,
+    task: &'a Task<'a>,
+    /// The permits for the remaining published calls. None is ever given back.
+    publications: Semaphore,
+    /// The names that the host has read from the mine.
+    mine_names: Mutex<BTreeSet<String>>,
     /// The permits for the remaining renderings. None is ever given back.
     renderings: Semaphore,
     /// The single permit for rendering, so that a host occupies one process at a time.
@@ -44,12 +60,14 @@ pub(super) struct Server<'a> {
 }
 
 impl<'a> Server<'a> {
-    /// Creates the server for `call` on `host`.
-    pub(super) fn new(host: &'a Host, trees: &'a Trees, call: &'a Invocation) -> Self {
+    /// Creates the server for `task` on `host`.
+    pub(super) fn new(host: &'a Host, trees: &'a Trees, task: &'a Task<'a>) -> Self {
         Self {
             host,
             trees,
-            call,
+            task,
+            publications: Semaphore::new(FAN_OUTS_MAX),
+            mine_names: Mutex::default(),
             renderings: Semaphore::new(RENDERINGS_MAX),
             renderer: Semaphore::new(1),
             withheld: Mutex::default(),
@@ -72,8 +90,14 @@ impl<'a> Server<'a> {
         std::future::pending().await
     }
 
-    /// Replaces the placeholders in `value`, the host's result, with the errors behind them.
-    pub(super) fn reveal_reasons(&self, value: &mut Value) {
+    /// Replaces the placeholders in the host's `outcome` with the errors behind them, unless
+    /// another host will read it. The failure of a mine function goes only to the operator.
+    pub(super) fn reveal_reasons(&self, outcome: &mut Outcome) {
+        if self.task.is_for_host && (outcome.success || self.task.mine.is_none()) {
+            return;
+        }
+
+        let value = &mut outcome.value;
         let mut replacements_left = REPLACEMENTS_MAX;
         for (index, reason) in self.withheld.lock().iter().enumerate() {
             replace_in(value, &placeholder(index), reason, &mut replacements_left);
@@ -86,6 +110,8 @@ impl<'a> Server<'a> {
             Question::Revisions => self.revisions().await,
             Question::Read(read) => self.read(read).await,
             Question::Pillar(question) => self.pillar(question).await,
+            Question::Mine { target, name } => self.mine(&target, &name).await,
+            Question::Publish { target, call } => self.publish(&target, call).await,
         };
         stream.send(&answer.unwrap_or_else(Answer::Refused)).await
     }
@@ -103,7 +129,7 @@ impl<'a> Server<'a> {
     }
 
     async fn pillar(&self, question: PillarQuestion) -> Result<Answer, String> {
-        let task = self.trees.pillar.task(self.host, self.call, question)?;
+        let task = self.trees.pillar.task(self.host, self.task.call, question)?;
         let Ok(rendering) = self.renderings.try_acquire() else {
             return Err(format!(
                 "the host has asked for its pillar more than {RENDERINGS_MAX} times in one call; \
@@ -117,6 +143,46 @@ impl<'a> Server<'a> {
         pillar.map(Answer::Pillar).map_err(|reason| self.withhold(&reason))
     }
 
+    async fn mine(&self, target: &Target, name: &str) -> Result<Answer, String> {
+        let neighbours = self.neighbours()?;
+        self.admit_mine_name(name)?;
+        within_limit(neighbours.mine(Some(self.host), target, name).await?)
+    }
+
+    async fn publish(&self, target: &Target, call: Invocation) -> Result<Answer, String> {
+        let neighbours = self.neighbours()?;
+        let Ok(publication) = self.publications.try_acquire() else {
+            return Err(format!(
+                "the host has published more than {FAN_OUTS_MAX} calls in one call; publish fewer \
+                 calls to wider targets"
+            ));
+        };
+        publication.forget();
+        within_limit(neighbours.publish(Some(self.host), target, call).await?)
+    }
+
+    /// Returns the hosts that this host may ask. Fails in an inner call.
+    fn neighbours(&self) -> Result<&'a Neighbours, String> {
+        let refusal = "a mine function or a published call cannot ask further hosts; make that \
+                       call directly";
+        self.task.neighbours.ok_or_else(|| refusal.to_owned())
+    }
+
+    /// Counts `name` among those that the host reads from the mine. Fails if it exceeds a limit.
+    fn admit_mine_name(&self, name: &str) -> Result<(), String> {
+        let mut names = self.mine_names.lock();
+        if name.len() > MINE_NAME_BYTES_MAX
+            || (names.len() >= FAN_OUTS_MAX && !names.contains(name))
+        {
+            return Err(format!(
+                "one call can read at most {FAN_OUTS_MAX} names of up to {MINE_NAME_BYTES_MAX} \
+                 bytes from the mine; use fewer or shorter names"
+            ));
+        }
+        names.insert(name.into());
+        Ok(())
+    }
+
     /// Remembers `reason` for the operator, and returns the text that the host gets instead.
     fn withhold(&self, reason: &impl ToString) -> String {
         let reason = one_line(&reason.to_string());
@@ -127,6 +193,18 @@ impl<'a> Server<'a> {
         }
         placeholder(index)
     }
+}
+
+/// Returns the answer with `returns`. Fails if they are too large.
+fn within_limit(returns: Vec<PeerReturn>) -> Result<Answer, String> {
+    let bytes: usize = returns.iter().map(|each| each.value.to_string().len()).sum();
+    if bytes > RETURNS_BYTES_MAX {
+        return Err(format!(
+            "the values of the other hosts exceed the limit of {RETURNS_BYTES_MAX} bytes; narrow \
+             the target"
+        ));
+    }
+    Ok(Answer::Returns(returns))
 }
 
 /// Returns the text that stands for the withheld error with this `index`.

@@ -204,7 +204,8 @@ async fn refusals_of_pillar(settings: TreeSettings, count: usize) -> (String, St
     let host = host();
     let trees = trees(settings);
     let call = Invocation::default();
-    let run = run_through(&caller, &host, &trees, &call, false, &|_| {});
+    let task = Task::new(&call);
+    let run = run_through(&caller, &host, &trees, &task, &|_| {});
     let (told, result) = tokio::join!(play_host, run);
     let Ok(HostResult::Returned(outcome)) = result else { panic!("{result:?}") };
     (told, outcome.value[0].as_str().unwrap().to_owned())
@@ -218,6 +219,20 @@ async fn only_the_operator_learns_why_a_pillar_does_not_render() {
 
     assert_eq!(to_host, "(error 1 of salt-ssh)");
     assert!(to_operator.starts_with("/bin/false did not render the pillar"), "{to_operator}");
+}
+
+#[tokio::test]
+async fn a_refusal_about_one_tree_leaves_the_other_alone() {
+    let (_dir, settings) = tree(&[("salt/motd", "hello")]);
+    let no_files = TreeSettings { files_refusal: Some("no files".into()), ..settings.clone() };
+    let no_pillar = TreeSettings { pillar_refusal: Some("no pillar".into()), ..settings };
+
+    let error = trees(no_files.clone()).files().await.err().unwrap();
+    assert_eq!(error.to_string(), "no files");
+    assert_eq!(refusals_of_pillar(no_files, 1).await.1, "");
+
+    assert!(trees(no_pillar.clone()).files().await.is_ok());
+    assert_eq!(refusals_of_pillar(no_pillar, 1).await.1, "no pillar");
 }
 
 #[tokio::test]

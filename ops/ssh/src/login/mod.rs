@@ -12,6 +12,7 @@ pub mod askpass;
 mod diagnosis;
 mod error;
 mod options;
+mod prepare;
 mod process;
 mod programs;
 mod raw;
@@ -19,6 +20,8 @@ mod script;
 mod version;
 
 pub use error::LoginError;
+pub use prepare::{PrepareError, prepare};
+pub(crate) use prepare::{pre_flight, pre_hook};
 pub use process::SshProcess;
 pub use programs::{ProgramError, Programs};
 pub use raw::{RawOutput, raw};

@@ -6,6 +6,7 @@ use super::error::LoginError;
 use super::process::{self, DRAIN_TIMEOUT, Exit, SSH_FAILED};
 use super::programs::Programs;
 use crate::roster::Host;
+use std::convert::Infallible;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 /// The maximum size of each of a command's two outputs, which are held in memory.
@@ -49,7 +50,18 @@ pub struct RawOutput {
 /// Fails if `ssh` cannot log in, if the key cannot be installed, or if the command prints too much.
 pub async fn raw(host: &Host, programs: &Programs, command: &str) -> Result<RawOutput, LoginError> {
     deploy_key(host, programs).await?;
-    run(host, programs, command, "", host.tty).await
+    run(host, programs, command, &[], host.tty).await
+}
+
+/// Does what [`raw`] does, but `command` gets `input` and never a terminal.
+pub(super) async fn raw_with_input(
+    host: &Host,
+    programs: &Programs,
+    command: &str,
+    input: &[u8],
+) -> Result<RawOutput, LoginError> {
+    deploy_key(host, programs).await?;
+    run(host, programs, command, input, false).await
 }
 
 /// Adds the `key_to_deploy` of `host`, if any, to `authorized_keys` in a separate login.
@@ -59,7 +71,7 @@ pub(super) async fn deploy_key(host: &Host, programs: &Programs) -> Result<(), L
     let Some(key) = &host.key_to_deploy else { return Ok(()) };
 
     let input = format!("{key}\n");
-    let running = run(host, programs, DEPLOY_KEY, &input, false);
+    let running = run(host, programs, DEPLOY_KEY, input.as_bytes(), false);
     let timed_out = |_| LoginError::Timeout { seconds: host.timeout.as_secs() };
     let output = tokio::time::timeout(host.timeout, running).await.map_err(timed_out)?;
 
@@ -75,12 +87,12 @@ pub(super) async fn deploy_key(host: &Host, programs: &Programs) -> Result<(), L
     Ok(())
 }
 
-/// Runs `command` on `host`. `input` has to fit into the buffer of a pipe.
+/// Runs `command` on `host`, with `input` as its standard input.
 async fn run(
     host: &Host,
     programs: &Programs,
     command: &str,
-    input: &str,
+    input: &[u8],
     terminal: bool,
 ) -> Result<RawOutput, LoginError> {
     let mut host = host.clone();
@@ -88,12 +100,16 @@ async fn run(
     host.ssh_options.push(format!("LocalCommand=echo {}", LOGGED_IN.trim_end()));
 
     let mut askpass = Askpass::new(programs.askpass())?;
-    let (mut child, mut pipes) = process::spawn(&host, &askpass, command, terminal).await?;
+    let (mut child, pipes) = process::spawn(&host, &askpass, command, terminal).await?;
     let ssh_id = child.id();
 
     // Writing fails if `ssh` has exited, and its exit code then says why.
-    let _ = pipes.stdin.write_all(input.as_bytes()).await;
-    drop(pipes.stdin);
+    let mut stdin = pipes.stdin;
+    let write = async move {
+        let _ = stdin.write_all(input).await;
+        drop(stdin);
+        std::future::pending::<Infallible>().await
+    };
 
     let mut stdout = Vec::new();
     let mut stderr = Vec::new();
@@ -113,6 +129,7 @@ async fn run(
     };
     tokio::select! {
         result = run => result?,
+        never = write => match never {},
         error = askpass.serve(&host, ssh_id) => return Err(error),
     }
 

@@ -1,6 +1,6 @@
 //! One host of a roster, with everything that is needed to log in to it.
 
-use saltern_wire::{Map, MinionId};
+use saltern_wire::{Map, MinionId, Value};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -56,6 +56,20 @@ pub struct Host {
     pub minion_opts: Map,
     /// The grains that override those of the host.
     pub grains: Map,
+    /// The functions whose results other hosts may read with `mine.get`, or null.
+    pub mine_functions: Value,
+    /// The script on this machine that runs on the host before the program is first copied there.
+    pub pre_flight: Option<PathBuf>,
+    /// The arguments of that script. They contain no control characters.
+    pub pre_flight_args: Vec<String>,
+    /// The shell command that runs on the host before each call.
+    pub pre_hook: Option<String>,
+    /// The value for `PATH` on the host, which a shell expands. It contains no control characters.
+    pub set_path: Option<String>,
+    /// The umask of the program on the host. It is at most `0o777`.
+    pub cmd_umask: Option<u32>,
+    /// The warnings about unknown roster keys, which Salt ignores too.
+    pub warnings: Vec<String>,
 }
 
 /// The treatment of a host key that `known_hosts` lacks. A changed key is always refused.
@@ -96,7 +110,24 @@ impl Host {
             thin_dir: None,
             minion_opts: Map::new(),
             grains: Map::new(),
+            mine_functions: Value::Null,
+            pre_flight: None,
+            pre_flight_args: Vec::new(),
+            pre_hook: None,
+            set_path: None,
+            cmd_umask: None,
+            warnings: Vec::new(),
         }
+    }
+
+    /// Returns the grains that the operator has set for the host, and its id. The host cannot forge
+    /// them.
+    pub fn configured_grains(&self) -> Map {
+        let in_options = self.minion_opts.get("grains").and_then(Value::as_object);
+        let mut grains = in_options.cloned().unwrap_or_default();
+        grains.extend(self.grains.clone());
+        grains.insert("id".into(), self.id.as_str().into());
+        grains
     }
 }
 

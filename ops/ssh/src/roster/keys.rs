@@ -10,15 +10,9 @@ const TIMEOUT_SECONDS_MAX: u64 = 86_400;
 
 /// The keys that Salt has and Saltern lacks, each with the alternative. They are accepted if they
 /// are off or empty.
-const UNSUPPORTED: [(&str, &str); 9] = [
+const UNSUPPORTED: [(&str, &str); 3] = [
     ("winrm", "only Linux hosts are supported"),
-    ("ssh_pre_flight", "the host needs no Python, and `salt-ssh -r` runs any other preparation"),
-    ("ssh_pre_flight_args", "remove it together with `ssh_pre_flight`"),
-    ("ssh_pre_hook", "run the preparation with `salt-ssh -r`"),
     ("remote_port_forwards", "put `RemoteForward=PORT HOST:PORT` into `ssh_options`"),
-    ("cmd_umask", "set `umask` or `mode` in the states that need it"),
-    ("set_path", "set `prepend_path` in the states that need it"),
-    ("mine_functions", "the mine needs a cluster, so use `saltern ssh attach` and the pillar"),
     ("relenv", "the host needs no Python, so remove the key"),
 ];
 
@@ -36,10 +30,20 @@ impl HostBuilder {
         Self { host, keepalive: true, keepalive_interval_seconds: None, keepalive_count_max: None }
     }
 
-    /// Applies one setting. Fails if its key is unknown or unsupported, or its value is invalid.
-    pub(super) fn apply(&mut self, setting: &Setting) -> Result<(), RosterError> {
-        self.set(&setting.key, &setting.value)
-            .map_err(|problem| RosterError::Invalid { origin: setting.origin.clone(), problem })
+    /// Applies one setting. Fails if its key is unsupported or its value is invalid. The error
+    /// does not quote the value if `may_be_secret` is set.
+    pub(super) fn apply(
+        &mut self,
+        setting: &Setting,
+        may_be_secret: bool,
+    ) -> Result<(), RosterError> {
+        self.set(setting).map_err(|mut problem| {
+            if may_be_secret && let Some(text) = setting.value.as_str() {
+                problem = problem.replace(&format!(" {text:?}"), "");
+                problem = problem.replace(&format!(" {}", setting.value), "");
+            }
+            RosterError::Invalid { origin: setting.origin.clone(), problem }
+        })
     }
 
     /// Returns the host that `entry` describes. Fails if its settings contradict each other.
@@ -78,7 +82,9 @@ impl HostBuilder {
         Ok(host)
     }
 
-    fn set(&mut self, key: &str, value: &Value) -> Result<(), String> {
+    fn set(&mut self, setting: &Setting) -> Result<(), String> {
+        let key = setting.key.as_str();
+        let value = &setting.value;
         let host = &mut self.host;
         match key {
             "host" => host.host = word(key, value)?.unwrap_or_else(|| host.id.to_string()),
@@ -109,6 +115,12 @@ impl HostBuilder {
             "thin_dir" => host.thin_dir = directory(key, value)?,
             "minion_opts" => host.minion_opts = mapping(key, value)?,
             "grains" => host.grains = mapping(key, value)?,
+            "mine_functions" => host.mine_functions = value.clone(),
+            "ssh_pre_flight" => host.pre_flight = optional_text(key, value)?.map(Into::into),
+            "ssh_pre_flight_args" => host.pre_flight_args = arguments(key, value)?,
+            "ssh_pre_hook" => host.pre_hook = shell_command(key, value)?,
+            "set_path" => host.set_path = optional_text(key, value)?,
+            "cmd_umask" => host.cmd_umask = umask(key, value)?,
             "keepalive" => self.keepalive = boolean(key, value)?,
             "keepalive_interval" => {
                 self.keepalive_interval_seconds = Some(number(key, value, 0, TIMEOUT_SECONDS_MAX)?);
@@ -116,7 +128,7 @@ impl HostBuilder {
             "keepalive_count_max" => {
                 self.keepalive_count_max = Some(number(key, value, 0, u16::MAX.into())?);
             }
-            _ => return check_unsupported(key, value),
+            _ => host.warnings.extend(check_other_key(setting)?),
         }
         Ok(())
     }
@@ -142,18 +154,21 @@ fn host_key_checking(option: &str) -> Option<String> {
     words.next().map(str::to_owned)
 }
 
-/// Accepts a key that Saltern lacks if it asks for nothing. Fails for any other key.
-fn check_unsupported(key: &str, value: &Value) -> Result<(), String> {
+/// Checks a key that sets nothing. Returns a warning if Salt ignores the key too, and `None` if the
+/// key asks for nothing. Fails if Salt would obey it.
+fn check_other_key(setting: &Setting) -> Result<Option<String>, String> {
+    let Setting { origin, key, value } = setting;
     if let Some((name, _value)) = key.split_once(':') {
         return Err(format!("the roster key {name:?} lacks a space after its colon; add one"));
     }
 
-    match UNSUPPORTED.iter().find(|(name, _)| *name == key) {
-        Some(_) if !is_true(value) => Ok(()),
+    match UNSUPPORTED.iter().find(|(name, _)| *name == key.as_str()) {
+        Some(_) if !is_true(value) => Ok(None),
         Some((_, instead)) => Err(format!("the roster key `{key}` is not supported; {instead}")),
-        None => Err(format!(
-            "unknown roster key {key:?}; check its spelling, or put your own data under `grains`"
-        )),
+        None => Ok(Some(format!(
+            "{origin}: the unknown roster key {key:?} is ignored; check its spelling, or put your \
+             own data under `grains`"
+        ))),
     }
 }
 
@@ -208,6 +223,38 @@ fn text(key: &str, value: &Value) -> Result<Option<String>, String> {
         ));
     }
     Ok(Some(text).filter(|text| !text.is_empty()))
+}
+
+/// Returns one line of text, or `None` if the value is off or empty.
+fn optional_text(key: &str, value: &Value) -> Result<Option<String>, String> {
+    if is_true(value) { text(key, value) } else { Ok(None) }
+}
+
+/// Returns a text that may have several lines, or `None` if the value is off or empty.
+fn shell_command(key: &str, value: &Value) -> Result<Option<String>, String> {
+    match value.as_str() {
+        Some(lines) if lines.contains('\n') && !lines.contains('\0') => Ok(Some(lines.into())),
+        _ => optional_text(key, value),
+    }
+}
+
+/// Returns the items of a list, or the words into which a shell splits a text.
+fn arguments(key: &str, value: &Value) -> Result<Vec<String>, String> {
+    if let Some(items) = value.as_array() {
+        return items.iter().map(|item| text(key, item).map(Option::unwrap_or_default)).collect();
+    }
+
+    let line = optional_text(key, value)?.unwrap_or_default();
+    shlex::split(&line).ok_or_else(|| format!("`{key}` has an unclosed quote; write a list"))
+}
+
+/// Returns a umask, or `None` if the value is null. As in Salt, the digits of a number are decimal,
+/// so that `18` stands for `0o022`.
+fn umask(key: &str, value: &Value) -> Result<Option<u32>, String> {
+    if value.is_null() {
+        return Ok(None);
+    }
+    Ok(u32::try_from(number(key, value, 0, 0o777)?).ok())
 }
 
 fn directory(key: &str, value: &Value) -> Result<Option<String>, String> {

@@ -7,9 +7,10 @@
 //!   USER@HOST ───────────────┘
 //! ```
 //!
-//! **Invariants.** Every key of a selected host is obeyed or refused, before any login starts. No
-//! error quotes a password. The keys of other hosts are not looked at, so a roster that is shared
-//! with Salt may list hosts that Saltern cannot reach.
+//! **Invariants.** Every key of a selected host is obeyed, refused for that host, or ignored with a
+//! warning if Salt ignores it too. No error quotes a password or a decrypted value. The keys of
+//! other hosts are not looked at, so a roster that is shared with Salt may list hosts that Saltern
+//! cannot reach.
 
 mod flat;
 mod host;
@@ -17,6 +18,7 @@ mod keys;
 mod scan;
 mod ssh_config;
 
+pub use flat::FlatSettings;
 pub use host::{Host, HostKeys, Password};
 pub use scan::Scan;
 
@@ -41,6 +43,8 @@ pub struct Roster {
     leaves_user_to_ssh: bool,
     /// The file that `ssh` has to read instead of its usual ones.
     ssh_config_file: Option<PathBuf>,
+    /// Whether the roster has decrypted values, in which case errors must not quote any value.
+    has_secrets: bool,
 }
 
 /// One host as the roster describes it, before its keys are checked.
@@ -70,7 +74,16 @@ pub struct Defaults {
     pub settings: Vec<Setting>,
     /// The treatment of a host key that `known_hosts` lacks.
     pub host_keys: HostKeys,
+    /// The minion's options. Unlike `settings`, they are merged with a host's own.
+    pub minion_opts: Map,
+    /// The password that the operator has typed, for the hosts that have none of their own.
+    pub asked_password: Option<Password>,
+    /// The setting `ssh_passwd`, which does not count as a host's own password.
+    pub configured_password: Option<Password>,
 }
+
+/// The id of a selected host, with either the host or the error in its roster settings.
+pub type Selected = (MinionId, Result<Host, RosterError>);
 
 /// The reason why no hosts could be selected.
 #[derive(Debug, thiserror::Error)]
@@ -121,6 +134,16 @@ impl Setting {
     }
 }
 
+impl Defaults {
+    /// Gives the password that the operator has typed to `host`, unless that has one of its own.
+    pub fn apply_asked_password(&self, host: &mut Host) {
+        let has_own = host.passwd.is_some() && host.passwd != self.configured_password;
+        if self.asked_password.is_some() && !has_own {
+            host.passwd.clone_from(&self.asked_password);
+        }
+    }
+}
+
 impl Roster {
     /// Returns the roster's file, or `None` if there is none.
     pub fn path(&self) -> Option<&Path> {
@@ -166,6 +189,18 @@ impl Roster {
     /// Fails if the target is malformed or matches nothing, if an item of a list is not in the
     /// roster, or if a setting of a selected host cannot be obeyed.
     pub fn select(&self, target: &Target, defaults: &Defaults) -> Result<Vec<Host>, RosterError> {
+        self.select_each(target, defaults)?.into_iter().map(|(_id, host)| host).collect()
+    }
+
+    /// Selects hosts like [`Self::select`], but an invalid or unsupported setting fails only the
+    /// host that has it.
+    ///
+    /// Fails if the target is invalid or matches no host.
+    pub fn select_each(
+        &self,
+        target: &Target,
+        defaults: &Defaults,
+    ) -> Result<Vec<Selected>, RosterError> {
         let expression = target.expression.as_str();
         let is_name = target.kind == TargetKind::Glob
             && (expression.contains('@') || !expression.contains(['*', '?', '[']));
@@ -187,10 +222,31 @@ impl Roster {
         if entries.is_empty() {
             return Err(self.no_match(expression));
         }
-        entries.iter().map(|entry| self.resolve(entry, defaults)).collect()
+        Ok(entries.iter().map(|entry| (entry.id.clone(), self.resolve(entry, defaults))).collect())
     }
 
-    /// Returns the entries whose ids match a glob or a regular expression.
+    /// Returns the hosts of the roster whose ids match `target`, which may be none. Unlike
+    /// [`Self::select_each`], it never treats the target as the address of a machine outside the
+    /// roster, so the target may come from an untrusted host.
+    ///
+    /// Fails if the target is malformed, or is not a glob, a regular expression or a list.
+    pub(crate) fn select_listed(
+        &self,
+        target: &Target,
+        defaults: &Defaults,
+    ) -> Result<Vec<Selected>, RosterError> {
+        if ![TargetKind::Glob, TargetKind::Regex, TargetKind::List].contains(&target.kind) {
+            return Err(RosterError::Target(format!(
+                "a roster is matched by id, and not by the tgt_type {}; use glob, pcre or list",
+                target.kind.as_str()
+            )));
+        }
+
+        let entries = self.entries_matching(target)?;
+        Ok(entries.iter().map(|entry| (entry.id.clone(), self.resolve(entry, defaults))).collect())
+    }
+
+    /// Returns the entries whose ids match `target`.
     fn entries_matching(&self, target: &Target) -> Result<Vec<Entry>, RosterError> {
         let mut budget = Budget::full();
         let matcher =
@@ -233,9 +289,14 @@ impl Roster {
 
         let mut builder = HostBuilder::new(host);
         for setting in defaults.settings.iter().chain(&entry.settings) {
-            builder.apply(setting)?;
+            builder.apply(setting, self.has_secrets)?;
         }
-        builder.finish(entry)
+
+        let mut host = builder.finish(entry)?;
+        let own_options = std::mem::replace(&mut host.minion_opts, defaults.minion_opts.clone());
+        host.minion_opts.extend(own_options);
+        defaults.apply_asked_password(&mut host);
+        Ok(host)
     }
 
     fn no_match(&self, target: &str) -> RosterError {

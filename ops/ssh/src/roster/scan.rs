@@ -182,7 +182,7 @@ mod tests {
         ] {
             let settings = [("passwd", "herring"), ("ssh_options", option)];
             let settings = settings.map(|(key, value)| Setting::new("test", key, value));
-            let defaults = Defaults { settings: settings.into(), host_keys };
+            let defaults = Defaults { settings: settings.into(), host_keys, ..Defaults::default() };
 
             let error = scan("127.0.0.0/30", &defaults).unwrap_err();
 

@@ -42,6 +42,7 @@ impl Roster {
             other_files: reader.files.into_iter().chain(reader.identity_files).collect(),
             leaves_user_to_ssh: true,
             ssh_config_file: file.map(Path::to_path_buf),
+            has_secrets: false,
         })
     }
 }

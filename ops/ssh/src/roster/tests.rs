@@ -12,7 +12,8 @@ fn flat(text: &str) -> Result<Roster, RosterError> {
     let path = dir.path().join("roster");
     std::fs::write(&path, text).unwrap();
     std::fs::write(dir.path().join("webs.yaml"), "[web-1, web-2]").unwrap();
-    Roster::flat(&path, &[], Arc::new(SystemClock::new()), Arc::new(SystemEntropy))
+    let settings = FlatSettings { gpg_keydir: dir.path().join("keys"), ..FlatSettings::default() };
+    Roster::flat(&path, settings, Arc::new(SystemClock::new()), Arc::new(SystemEntropy))
 }
 
 fn select(text: &str, target: &str) -> Result<Vec<Host>, RosterError> {
@@ -47,6 +48,12 @@ db:
   tty: True
   disable_wipe: True
   winrm: False
+  mine_functions: {test.arg: [a]}
+  ssh_pre_flight: /srv/prepare
+  ssh_pre_flight_args: one 'two words'
+  ssh_pre_hook: . /etc/profile
+  set_path: $PATH:/opt/bin
+  cmd_umask: 18
 "#;
 
     let hosts = select(text, "db").unwrap();
@@ -68,6 +75,12 @@ db:
         thin_dir: Some("/opt/my dir".into()),
         minion_opts: json!({"failhard": true}).as_object().unwrap().clone(),
         grains: json!({"role": "db"}).as_object().unwrap().clone(),
+        mine_functions: json!({"test.arg": ["a"]}),
+        pre_flight: Some("/srv/prepare".into()),
+        pre_flight_args: vec!["one".into(), "two words".into()],
+        pre_hook: Some(". /etc/profile".into()),
+        set_path: Some("$PATH:/opt/bin".into()),
+        cmd_umask: Some(0o022),
         ..Host::new(MinionId::new("db").unwrap(), "192.0.2.7")
     };
     assert_eq!(hosts, [expected]);
@@ -138,7 +151,7 @@ fn the_keys_of_a_host_override_the_defaults() {
         Setting::new("--ssh-option", "ssh_options", json!(["Port=1"])),
         Setting::new("--disable-keepalive", "keepalive", false),
     ];
-    let defaults = Defaults { settings, host_keys: HostKeys::AcceptNew };
+    let defaults = Defaults { settings, host_keys: HostKeys::AcceptNew, ..Defaults::default() };
     let roster = flat("a: {user: own, sudo: True, ssh_options: [Port=2]}\nb:\n").unwrap();
 
     let hosts = roster.select(&Target::glob("*"), &defaults).unwrap();
@@ -173,9 +186,8 @@ fn a_bad_setting_is_refused_with_its_line() {
         ("passwd: a{{hunter2}}", "put the password in single quotes"),
         ("{passwd:hunter2}", "lacks a space after its colon; add one"),
         ("host: 192.0.2.1:22", "a host cannot have a port"),
-        ("pasword: hunter2", "unknown roster key \"pasword\""),
         ("winrm: True", "`winrm` is not supported"),
-        ("ssh_pre_flight: a.sh", "`ssh_pre_flight` is not supported"),
+        ("cmd_umask: 512", "a whole number from 0 to 511"),
         ("remote_port_forwards: '80:a:80'", "`remote_port_forwards` is not supported"),
     ] {
         let text = format!("{{% set a = 1 %}}\ngood: a\nbad:\n  {line}\n");
@@ -184,6 +196,63 @@ fn a_bad_setting_is_refused_with_its_line() {
 
         assert!(message.contains("roster:4: ") && message.contains(expected), "{line}: {message}");
         assert!(!message.contains("hunter2"), "{message}");
+    }
+}
+
+#[test]
+fn a_bad_setting_fails_only_its_host() {
+    let roster = flat("good: a\nbad: {winrm: True}\n").unwrap();
+
+    let selected = roster.select_each(&Target::glob("*"), &Defaults::default()).unwrap();
+
+    let results: Vec<_> = selected.iter().map(|(id, host)| (id.as_str(), host.is_ok())).collect();
+    assert_eq!(results, [("good", true), ("bad", false)]);
+}
+
+#[test]
+fn an_unknown_key_is_ignored_with_a_warning() {
+    let host = select("web:\n  pasword: hunter2\n", "web").unwrap().remove(0);
+
+    let [warning] = &host.warnings[..] else { panic!("{host:?}") };
+    assert!(warning.contains("roster:2: the unknown roster key \"pasword\""), "{warning}");
+    assert!(!warning.contains("hunter2"), "{warning}");
+}
+
+#[test]
+fn a_typed_password_replaces_only_the_configured_one() {
+    let defaults = Defaults {
+        settings: vec![Setting::new("master", "passwd", "configured")],
+        asked_password: Some(Password::new("typed")),
+        configured_password: Some(Password::new("configured")),
+        ..Defaults::default()
+    };
+
+    let hosts = flat("a:\nb: {passwd: own}\n").unwrap().select(&Target::glob("*"), &defaults);
+
+    let passwords: Vec<_> = hosts.unwrap().into_iter().map(|host| host.passwd).collect();
+    assert_eq!(passwords, ["typed", "own"].map(|text| Some(Password::new(text))));
+}
+
+#[test]
+fn a_password_that_cannot_be_decrypted_is_not_taken_for_bad_yaml() {
+    let text = "#!yaml|gpg\nweb:\n  passwd: |\n    -----BEGIN PGP MESSAGE-----\n\n    \
+                aGVsbG8=\n    -----END PGP MESSAGE-----\n";
+
+    let message = select(text, "web").unwrap_err().to_string();
+
+    assert!(message.contains("check gpg_keydir"), "{message}");
+}
+
+#[test]
+fn an_error_quotes_no_value_of_an_encrypted_roster() {
+    for key in ["host", "user", "port", "sudo", "thin_dir"] {
+        let mut roster = flat(&format!("web: {{{key}: open sesame}}")).unwrap();
+        roster.has_secrets = true;
+
+        let error = roster.select(&Target::glob("web"), &Defaults::default()).unwrap_err();
+
+        let message = error.to_string();
+        assert!(message.contains(&format!("invalid {key};")), "{message}");
     }
 }
 

@@ -161,12 +161,7 @@ pub static ROWS: &[Row] = &[
         "open_mode",
         "keys are always checked; accept each new key, and delete a minion's old key first",
     ),
-    row(
-        MASTER,
-        Unsupported,
-        "allow_minion_key_revoke",
-        "operators delete keys with `saltern key delete`, whatever this option says",
-    ),
+    row(MASTER, Same, "allow_minion_key_revoke", "a minion may delete its own key as in Salt"),
     row(
         MINION,
         NotNeeded,

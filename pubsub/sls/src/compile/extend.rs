@@ -32,9 +32,14 @@ impl High {
 
         let [index] = candidates[..] else {
             let count = candidates.len();
-            return Err(extension.location.error(format!(
-                "cannot extend '{module}: {target}': expected exactly one matching state, found \
-                 {count}; check the ID, and that its SLS is included"
+
+            // An extension that a requisite implies belongs to no SLS.
+            let Declaration { environment, sls, .. } = extension;
+            let place =
+                if sls.is_empty() { String::new() } else { format!(" in '{environment}:{sls}'") };
+            return Err(extension.location.invalid_reference(format!(
+                "Cannot extend ID '{target}'{place}: expected exactly one matching state of \
+                 '{module}', found {count}; check the ID, and that its SLS is included"
             )));
         };
 

@@ -128,9 +128,11 @@ impl StateReference {
         }
 
         if let Some((module_only, _)) = module.split_once('.') {
-            let mistake = location.error(format!(
-                "invalid requisite '{module}': a requisite names only the module, without the \
-                 function; write '{module_only}'"
+            let mistake = location.invalid_reference(format!(
+                "Invalid requisite in {}: {module} for {}; a requisite names only the module, \
+                 without the function; write '{module_only}'",
+                requisite.trim_end_matches("_in"),
+                python_str(&target)
             ));
             if CHECKED_REQUISITES.contains(&requisite) || implies_extension(requisite) {
                 return Err(mistake);

@@ -11,11 +11,12 @@ use crate::data::{
     MARKS_KEY, Value, ValueKind, from_json, get, items, list_of, lookup_path, map_of, pairs,
     python_str, to_json,
 };
-use crate::words::SALT_WORDS;
+use crate::words::{SALT_WORDS, read_word};
 use indexmap::IndexMap;
 use saltern_wire::catalog;
 use saltern_wire::function::{Invocation, WordRule};
 use saltern_wire::lowstate::KEYWORDS_MARK;
+use saltern_wire::runner::catalog::opens_job;
 
 /// The start of a Salt slot, which calls a function when its state runs.
 const SLOT: &str = "__slot__";
@@ -35,7 +36,7 @@ const VARIABLES: [&str; 3] = ["pillar", "context", "defaults"];
 
 /// The functions and states that call another function, each with the position and the name of the
 /// argument that names it.
-const CALLERS: [(&str, usize, &str); 22] = [
+const CALLERS: [(&str, usize, &str); 25] = [
     ("loop.until_no_eval", 0, "name"),
     ("mine.send", 0, "mine_function"),
     ("module.run", 0, "name"),
@@ -52,11 +53,14 @@ const CALLERS: [(&str, usize, &str); 22] = [
     ("saltutil.cmd", 1, "fun"),
     ("saltutil.cmd_iter", 1, "fun"),
     ("saltutil.runner", 0, "name"),
+    ("saltutil.ssh", 1, "fun"),
     ("saltutil.wheel", 0, "name"),
     ("schedule.add", 1, "function"),
     ("schedule.modify", 1, "function"),
     ("schedule.present", 1, "function"),
     ("sudo.salt_call", 1, "fun"),
+    ("survey.diff", 1, "fun"),
+    ("survey.hash", 1, "fun"),
     ("test.cross_test", 0, "func"),
 ];
 
@@ -509,6 +513,10 @@ impl Guard {
     /// Checks the inner calls of a function such as `module.run`. Returns whether `call` is such a
     /// function, in which case its arguments need no further check.
     fn check_nested_calls(&self, mut call: Call) -> Result<bool, Refusal> {
+        if opens_job(&call.function) {
+            self.check_job_runner(&mut call)?;
+        }
+
         // Each key with a dot is a function in the newer style of `module.run`.
         let listed: Vec<_> = call.keywords.iter().filter(|(name, _)| name.contains('.')).collect();
         if call.function.starts_with("module.") && !listed.is_empty() {
@@ -559,6 +567,16 @@ impl Guard {
                     return Ok(false);
                 };
 
+                if outer == "saltutil.wheel" {
+                    call.positional.iter().try_for_each(|item| self.check_salt_word(item))?;
+                }
+                if outer.starts_with("publish.") || outer == "saltutil.runner" {
+                    let given = call.keywords.get("arg").into_iter();
+                    for arg in given.chain(call.positional.get(position + 1)) {
+                        items(arg).iter().try_for_each(|item| self.check_salt_word(item))?;
+                    }
+                }
+
                 // The first argument of `mine.send` is the function, unless a keyword names one.
                 let alias = (outer == "mine.send").then(|| call.take(0, "name")).flatten();
                 let function = match alias {
@@ -593,6 +611,50 @@ impl Guard {
             }
         }
         Ok(true)
+    }
+
+    /// Checks an `item` that will be parsed like a word on Salt's command line, which loses the
+    /// marks on its foreign text. The other checks see only the unparsed text, so parsing must
+    /// leave it unchanged, or turn it into a number or a boolean.
+    fn check_salt_word(&self, item: &Value) -> Checked {
+        let Some(marked) = self.marked_text(item) else { return Ok(()) };
+        let whole: &str = &marked.text;
+
+        let keyword = SALT_WORDS.keyword(whole);
+        if let Some((name, _)) = keyword
+            && marked.parts.iter().any(|part| part.range.start <= name.len())
+        {
+            return self.forbid(item, Harm::Keyword);
+        }
+
+        // An `arg` that is not a list is read as a whole before it is split.
+        let keeps_its_meaning = |word: &str| {
+            read_word(word).is_ok_and(|read| read == word || read.is_number() || read.is_boolean())
+        };
+        if keeps_its_meaning(whole) && keyword.is_none_or(|(_, text)| keeps_its_meaning(text)) {
+            return Ok(());
+        }
+        self.forbid(item, Harm::Reread)
+    }
+
+    /// Checks what is particular to a runner that opens a job, and gives the `kwarg` of
+    /// `salt.execute` its name if it is passed by position.
+    fn check_job_runner(&self, call: &mut Call) -> Checked {
+        const KWARG_POSITION: usize = 7;
+
+        if call.function == "salt.execute"
+            && let Some(kwarg) = call.positional.get(KWARG_POSITION).cloned()
+        {
+            call.keywords.insert("kwarg".into(), kwarg);
+        }
+
+        // The leader reads `name=value` among the arguments as a keyword, without its marks.
+        for item in call.positional.iter().chain(call.keywords.get("arg")).flat_map(items) {
+            if item.as_str().is_some_and(|word| WordRule::Saltern.keyword(word).is_some()) {
+                self.forbid(&item, Harm::Keyword)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks the call of `function` with the remaining arguments of the `outer` call, in any of

@@ -54,6 +54,11 @@ pub(crate) enum Harm {
     Quoting,
     Code,
     PillarAsText,
+    /// The value is in an `sdb://` URL that `config.get` would resolve.
+    Database,
+    /// The value is in a string whose meaning changes when it is parsed like a word on Salt's
+    /// command line.
+    Reread,
     /// The value is the result of a slot, in an argument that needs a check or a mark.
     Slot,
     /// The value would reach a renderer that has no guard.
@@ -74,7 +79,7 @@ impl SourceKind {
         match function.split_once('.')? {
             ("mine", _) => Some(Self::Mine),
             ("publish", "runner") | ("saltutil", "runner" | "wheel") => Some(Self::Runner),
-            ("publish", _) | ("saltutil", "cmd" | "cmd_iter") => Some(Self::Peer),
+            ("publish", _) | ("saltutil", "cmd" | "cmd_iter" | "ssh") => Some(Self::Peer),
             _ => None,
         }
     }
@@ -112,6 +117,7 @@ impl Harm {
                 "is printed as a key that has a special meaning; put text of your own before it"
             }
             Self::Function => "chooses a function; write out each function, and choose with `if`",
+            Self::Database => "chooses what is read from a database; write the URL out",
             Self::Keyword => {
                 "would add an argument to the call; pass it as the value of a named argument, with \
                  `| json`"
@@ -141,6 +147,10 @@ impl Harm {
             Self::PillarAsText => {
                 "is in a pillar that is not a mapping named `pillar`; write `pillar:` and print \
                  the data with `| json`, without quotes around it"
+            }
+            Self::Reread => {
+                "would be read as YAML a second time; pass it by name, in an item \
+                 `{'__kwarg__': True, NAME: VALUE}` of `arg`"
             }
             Self::Slot => {
                 "is a slot, whose result arrives too late for the checks that this argument needs; \

@@ -3,10 +3,14 @@
 
 use super::Minion;
 use super::arguments::Arguments;
+use super::environment::from_jinja;
+use super::functions::CallScope;
+use super::salt::Salt;
 use crate::data::{
     Map, Value, ValueKind, fnmatch, from_json, get, items, list_of, lookup_path, map_of,
-    merge_in_place, pairs, python_str, template_error, to_mutable,
+    merge_in_place, pairs, python_str, template_error, to_json, to_mutable,
 };
+use crate::guard::Harm;
 use crate::options;
 use saltern_wire::Value as Json;
 use std::sync::LazyLock;
@@ -34,8 +38,9 @@ static MODULE_DEFAULTS: LazyLock<Json> = LazyLock::new(|| {
 });
 
 /// Implements `config.get`, which looks up a nested key. Returns the first value found, or merges
-/// all values if `merge` asks for that.
-pub(super) fn get_setting(minion: &Minion, arguments: &Arguments) -> Result {
+/// all values if `merge` asks for that. An `sdb://` URL is resolved, unless it is the default.
+pub(super) fn get_setting(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let minion = scope.renderer.minion();
     let key = arguments.required(0, "key")?;
     let delimiter = arguments.delimiter(2);
     let strategy = arguments.truthy(3, "merge").map(|strategy| python_str(&strategy));
@@ -67,8 +72,13 @@ pub(super) fn get_setting(minion: &Minion, arguments: &Arguments) -> Result {
             .fold(merged, |weak, strong| merge_in_place(&weak, strong, false)));
     }
 
-    reject_database_reference(minion, first)?;
-    Ok(first.clone())
+    if !is_database_reference(minion, first) {
+        return Ok(first.clone());
+    }
+    read_database(scope, first).map_err(|cause| {
+        let context = "config.get found an sdb:// value, which it cannot resolve: ";
+        from_jinja(&cause).with_context(context).into_jinja()
+    })
 }
 
 /// Implements `config.option`, which returns the first value of a top-level key, or a map of all
@@ -202,17 +212,43 @@ fn options_with(minion: &Minion, key: &str) -> Result {
     Ok(map_of(super::master_options::default_of(key).transpose()?.map(|value| (key, value))))
 }
 
-/// Fails if `value` is an `sdb://` URL that Salt would replace by a value from a database.
-fn reject_database_reference(minion: &Minion, value: &Value) -> Result<()> {
+/// Returns whether `value` is an `sdb://` URL that Salt would replace by a value from a database.
+fn is_database_reference(minion: &Minion, value: &Value) -> bool {
     let reference = value.as_str().and_then(|url| url.strip_prefix("sdb://")?.split_once('/'));
-    let Some((profile, _)) = reference else { return Ok(()) };
+    let Some((profile, key)) = reference else { return false };
 
-    let has_driver = |source: &Value| get(source, profile).and_then(|one| get(&one, "driver"));
-    if has_driver(&minion.options).or_else(|| has_driver(&minion.pillar)).is_none() {
-        return Ok(());
+    let driver = |source: &Value| get(source, profile).and_then(|one| get(&one, "driver"));
+    !key.is_empty() && driver(&minion.options).or_else(|| driver(&minion.pillar)).is_some()
+}
+
+/// Returns the value at the `sdb://` URL `url`. It calls `sdb.get` as a template would, so the same
+/// restrictions apply.
+///
+/// Fails if `sdb.get` fails or does not find the profile. Also fails if `url` contains foreign text
+/// or is in a grain, because the template's author has not asked for that lookup. A caller that may
+/// only set grains could otherwise read the whole database.
+fn read_database(scope: &CallScope<'_>, url: &Value) -> Result {
+    scope.renderer.guard().forbid(url, Harm::Database)?;
+    if has_text(&to_json(&scope.renderer.minion().grains), &python_str(url)) {
+        return Err(template_error(
+            "the URL is in a grain; move it to the pillar or to `salt_options`",
+        ));
     }
-    Err(template_error(
-        "config.get found an sdb:// value, which it cannot resolve; pass the result of \
-         config.option to sdb.get, which needs `salt_bridge: true`",
-    ))
+
+    // Salt returns the URL if it does not see the profile. On a master, it gets no pillar.
+    let salt = Salt::new(scope.renderer, scope.environment);
+    let value = salt.run("sdb.get", std::slice::from_ref(url))?;
+    if value.as_str() == url.as_str() {
+        return Err(template_error("sdb.get does not find the profile; move it to `salt_options`"));
+    }
+    Ok(value)
+}
+
+/// Returns whether `data` is the string `text`, or has it as a value at any depth.
+fn has_text(data: &Json, text: &str) -> bool {
+    match data {
+        Json::Array(list) => list.iter().any(|item| has_text(item, text)),
+        Json::Object(map) => map.values().any(|value| has_text(value, text)),
+        scalar => scalar.as_str() == Some(text),
+    }
 }

@@ -136,9 +136,7 @@ fn implementation(name: &str) -> Option<BuiltInFn> {
             Ok(list_of(names))
         },
         ("pillar" | "grains", "filter_by") => filter_by,
-        ("config", "get") => {
-            |scope, arguments| config::get_setting(scope.renderer.minion(), arguments)
-        }
+        ("config", "get") => config::get_setting,
         ("config", "option") => {
             |scope, arguments| config::option(scope.renderer.minion(), arguments)
         }
@@ -180,13 +178,11 @@ fn implementation(name: &str) -> Option<BuiltInFn> {
         // Reading the files of the tree.
         ("slsutil", "file_exists" | "dir_exists" | "path_exists") => path_exists,
         ("slsutil", "findup") => find_upwards,
+        ("jinja", "import_json" | "import_yaml") => import_data,
+        ("jinja", "load_map") => load_map,
         ("cp", "envs") => |scope, _| Ok(list_of(scope.renderer.tree().environments())),
         ("cp", "list_master" | "list_master_dirs" | "list_states") => list_tree,
-        ("cp", "get_file_str") => |scope, arguments| {
-            Ok(scope
-                .read_file(arguments)?
-                .map_or(false.into(), |bytes| String::from_utf8_lossy(&bytes).into_owned().into()))
-        },
+        ("cp", "get_file_str") => file_text,
         ("cp", "hash_file") => hash_file,
         // Matching targets and addresses.
         ("match", "glob" | "pcre" | "list" | "ipcidr" | "compound") => matches,
@@ -279,21 +275,37 @@ impl CallScope<'_> {
     }
 
     /// Reads the file that the argument `path` names. A `salt://` URL is read from the tree, and
-    /// any other path from the host. Returns `None` if the tree has no such file.
+    /// a `file://` URL or a path from the host. Returns `None` if the tree has no such file.
+    ///
+    /// Fails for any other URL.
     fn read_file(&self, arguments: &Arguments) -> Result<Option<Vec<u8>>> {
-        self.read_path(
-            &arguments.text(0, "path")?,
-            &arguments.text_or(1, "saltenv", self.environment),
-        )
+        self.read_path(&arguments.text(0, "path")?, &self.saltenv(arguments, 1))
+    }
+
+    /// Returns the argument `saltenv` at `position`. As in Salt, a missing or empty one stands for
+    /// the environment of the call.
+    fn saltenv(&self, arguments: &Arguments, position: usize) -> String {
+        let name = arguments.text_or(position, "saltenv", "");
+        if name.is_empty() { self.environment.into() } else { name }
     }
 
     /// Reads the file at `url`, as [`CallScope::read_file`] does. `environment` applies unless the
     /// URL names its own.
     fn read_path(&self, url: &str, environment: &str) -> Result<Option<Vec<u8>>> {
         let Some(SaltUrl { path, saltenv }) = SaltUrl::parse(url) else {
+            // The message names only the scheme, because the rest may have a password.
+            let local = url.strip_prefix("file://").unwrap_or(url);
+            if let Some((scheme, _)) = local.split_once("://").filter(|_| !local.starts_with('/')) {
+                return Err(template_error(format!(
+                    "{} does not support {scheme}:// URLs; download the file with cp.cache_file, \
+                     and pass the path that it returns",
+                    self.function
+                )));
+            }
+
             let call = Invocation {
                 function: "file.read".into(),
-                arguments: vec![url.into()],
+                arguments: vec![local.into()],
                 ..Invocation::default()
             };
 
@@ -608,6 +620,59 @@ fn slsutil_renderer(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
         .data)
 }
 
+/// Implements `cp.get_file_str`, which returns false if the tree has no such file.
+fn file_text(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let url = arguments.text(0, "path")?;
+    if url.starts_with("http://") || url.starts_with("https://") {
+        // With `dest=None`, this function returns the text.
+        let call = Invocation {
+            function: "cp.get_url".into(),
+            arguments: vec![url.into(), saltern_wire::Value::Null],
+            ..Invocation::default()
+        };
+        let text = scope.renderer.0.host.call(call).map_err(Error::into_jinja)?;
+        return Ok(data::from_json(&text, /* ordered */ false));
+    }
+
+    let bytes = scope.read_file(arguments)?;
+    Ok(bytes.map_or(false.into(), |bytes| String::from_utf8_lossy(&bytes).into_owned().into()))
+}
+
+/// Implements `jinja.import_json` and `jinja.import_yaml`, with the Jinja tags of those names.
+fn import_data(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let tag = scope.short_name();
+    evaluate_import(scope, arguments, &format!("{tag} import_path as imported"))
+}
+
+/// Implements `jinja.load_map`, which returns a variable that a template exports.
+fn load_map(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    // The name becomes a part of a template, so it must not hold any code.
+    let name = arguments.text(1, "value")?;
+    if name.is_empty() || !name.chars().all(|letter| letter.is_alphanumeric() || letter == '_') {
+        return Err(template_error(format!(
+            "jinja.load_map: {name:?} is not the name of a variable; pass one that the file sets"
+        )));
+    }
+
+    let statement = format!("from import_path import {name} as imported with context");
+    evaluate_import(scope, arguments, &statement)
+}
+
+/// Runs the Jinja `statement`, in which the variable `import_path` is the call's argument `path`.
+/// Returns the value that it assigns to the variable `imported`, converted to JSON's types.
+fn evaluate_import(scope: &CallScope<'_>, arguments: &Arguments, statement: &str) -> Result {
+    let source = format!("#!jinja|json\n{{% {statement} %}}{{{{ imported|tojson }}}}");
+    // As in Salt, the statement stands at the root of the tree. A formula that builds paths from
+    // `tpldir` thus gets relative ones, which start from the imported file's directory.
+    let variables = map_of([
+        ("import_path", arguments.required(0, "path")?),
+        ("tpldir", Value::from(".")),
+        ("tpldot", Value::from("")),
+    ]);
+    let document = scope.renderer.render_document(scope.environment, "", "", &source, &variables);
+    Ok(document.map_err(Error::into_jinja)?.data)
+}
+
 /// Implements `slsutil.serialize`. All further keyword arguments are options for the serializer.
 fn serialize(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     let options =
@@ -692,7 +757,7 @@ fn find_upwards(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
 /// directories or SLS names of the tree.
 fn list_tree(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let tree = scope.renderer.tree();
-    let environment = arguments.text_or(0, "saltenv", scope.environment);
+    let environment = scope.saltenv(arguments, 0);
     if scope.short_name() == "list_states" {
         return tree.sls_names(&environment).map(list_of).map_err(to_template_error);
     }

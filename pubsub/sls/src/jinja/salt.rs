@@ -13,6 +13,7 @@ use crate::guard::{Call, Harm, Refusal, Source, SourceKind};
 use crate::master_calls;
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
+use saltern_wire::files::SaltUrl;
 use std::fmt;
 use std::sync::Arc;
 
@@ -40,11 +41,19 @@ fn derives_result_from_arguments(function: &str) -> bool {
 
 /// Returns whether `function` only looks values up or parses them, so that a foreign argument does
 /// not make the rest of its result foreign.
-fn keeps_marks(function: &str) -> bool {
+///
+/// Of `cp.*`, this holds only for reading the state tree. The other functions return a path that is
+/// built from their arguments, or a text that the template's author has not written.
+fn keeps_marks(function: &str, arguments: &Arguments) -> bool {
+    if function == "cp.get_file_str" {
+        return SaltUrl::parse(&arguments.text_or(0, "path", "")).is_some();
+    }
+
     matches!(
         function.split_once('.'),
         Some(
-            ("pillar" | "grains" | "config" | "match" | "cp", _)
+            ("pillar" | "grains" | "config" | "match", _)
+                | ("cp", "hash_file" | "list_master" | "list_master_dirs" | "list_states")
                 | ("defaults", "get")
                 | ("slsutil", "renderer" | "deserialize")
         )
@@ -65,13 +74,18 @@ pub(super) struct Salt {
 
 impl Salt {
     /// Creates the `salt` object for a template in `environment`.
-    pub(super) fn value(renderer: &Renderer, environment: &str) -> Value {
-        Value::from_object(Self {
+    pub(super) fn new(renderer: &Renderer, environment: &str) -> Self {
+        Self {
             renderer: renderer.clone(),
             environment: environment.into(),
             name: String::new(),
             chosen_by: None,
-        })
+        }
+    }
+
+    /// Returns the result of [`Self::new`] as a value for templates.
+    pub(super) fn value(renderer: &Renderer, environment: &str) -> Value {
+        Value::from_object(Self::new(renderer, environment))
     }
 
     /// Returns this object's dotted name with `part` appended.
@@ -81,7 +95,7 @@ impl Salt {
 
     /// Runs an execution function with the arguments `values`. Records which parts of its result
     /// are secret or foreign.
-    fn run(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
+    pub(super) fn run(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         if let Some(source) = self.chosen_by.clone() {
             return Err(Refusal { source, harm: Harm::Function }.into());
         }
@@ -106,7 +120,7 @@ impl Salt {
             }
             Some(SourceKind::Runner) => guard.receive(&result, SourceKind::Runner, None),
             Some(kind) => guard.receive_by_minion(&result, kind),
-            None if keeps_marks(function) => result,
+            None if keeps_marks(function, &arguments) => result,
             None => guard.derive_from_call(values, result),
         })
     }
@@ -179,7 +193,13 @@ impl Salt {
 
         match host.call(to_call().into_indirect()) {
             Ok(value) => Ok(from_json(&value, /* ordered */ false)),
-            Err(cause) => Err(cause.with_context(&format!("{function}: ")).into_jinja()),
+            Err(cause) => {
+                let mut error = cause.with_context(&format!("{function}: "));
+                if error.kind == crate::ErrorKind::Other {
+                    error.kind = crate::ErrorKind::FunctionFailed;
+                }
+                Err(error.into_jinja())
+            }
         }
     }
 }

@@ -89,7 +89,7 @@ fn an_invalid_sls_is_rejected_with_a_specific_message() {
         ("extend: []", "'extend' must be a mapping whose keys are state IDs"),
         (
             "extend:\n  x: {test: []}",
-            "a.sls:2: cannot extend 'test: x': expected exactly one matching state, found 0",
+            "a.sls:2: Cannot extend ID 'x' in 'base:a': expected exactly one matching state of",
         ),
         ("x: y", "expected module.function, or a mapping"),
         ("x:\n  test.nop:", "a.sls:2: the arguments of test.nop in 'x' must be a list"),
@@ -101,7 +101,7 @@ fn an_invalid_sls_is_rejected_with_a_specific_message() {
         ("x: {test.nop: [require: [5]]}", "write 'ID' or 'module: ID'"),
         (
             "x: {test.nop: [require: [pkg.installed: y]]}",
-            "'pkg.installed': a requisite names only the module, without the function; write 'pkg'",
+            "; a requisite names only the module, without the function; write 'pkg'",
         ),
         ("{% set n = namespace() %}{% set n.a = [n] %}{{ n }}", "cannot contain itself"),
         ("{% set l = [] %}{% do l.append({'a': l}) %}", "cannot contain itself"),
@@ -232,6 +232,25 @@ fn the_error_of_a_nested_rendering_loses_a_kind_that_minions_may_read() {
 
     assert!(error.message.contains("secret 'db' does not exist"), "{error}");
     assert_eq!(error.kind, ErrorKind::Other);
+}
+
+#[test]
+fn an_error_can_begin_with_the_words_of_salt() {
+    let location = saltern_sls::SourceLocation::new("web/init.sls".into(), 2);
+    for (kind, message, expected) in [
+        (
+            ErrorKind::Undefined,
+            "`abc` is undefined",
+            "Rendering SLS 'base:web' failed: Jinja variable 'abc' is undefined; web/init.sls:2: ",
+        ),
+        (ErrorKind::InvalidReference, "Cannot extend", "Cannot extend (web/init.sls:2)"),
+        (ErrorKind::Other, "broken", "web/init.sls:2: broken"),
+    ] {
+        let mut error = location.error(message);
+        error.kind = kind;
+
+        assert!(error.in_salt_words().starts_with(expected), "{}", error.in_salt_words());
+    }
 }
 
 #[test]

@@ -11,6 +11,9 @@ use crate::catalog::{self, Parameter, ParameterKind};
 use crate::function::split_command_line;
 use crate::{Map, Value};
 
+/// The beginning of the keyword arguments with which Salt describes a job to its function.
+pub const PUBLICATION_PREFIX: &str = "__pub_";
+
 /// The arguments of one function call, bound to the function's parameters.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Args {
@@ -286,9 +289,10 @@ impl Args {
     }
 
     /// Returns the Salt environment for `salt://` files: the argument `saltenv`, else `__env__`,
-    /// else `base`.
+    /// else `base`. As in Salt, an empty `saltenv` counts as none.
     pub fn saltenv(&self) -> &str {
         self.get("saltenv")
+            .filter(|name| name.as_str() != Some(""))
             .or_else(|| self.internal("__env__"))
             .and_then(Value::as_str)
             .unwrap_or("base")
@@ -368,6 +372,13 @@ impl Args {
     /// Returns the extra keyword arguments (Python's `**kwargs`).
     pub fn keywords(&self) -> &Map {
         &self.keywords
+    }
+
+    /// Returns the extra keyword arguments together with the `__pub_*` keywords of a peer's job.
+    pub fn keywords_with_publication(&self) -> Map {
+        let mut publication = self.internal.clone();
+        publication.retain(|name, _| name.starts_with(PUBLICATION_PREFIX));
+        self.keywords.clone().into_iter().chain(publication).collect()
     }
 }
 

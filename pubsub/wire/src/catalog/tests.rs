@@ -76,6 +76,8 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
         aliases.get_target aliases.has_target aliases.list_aliases alternatives.check_exists
         alternatives.check_installed alternatives.display alternatives.show_current
         alternatives.show_link cmd.has_exec cmd.which cmd.which_bin cp.hash_file cp.is_cached
+        cp.cache_dest
+        cp.list_master_symlinks
         cp.list_minion cron.list_tab cron.ls cron.raw_cron data.get data.has_key data.items
         data.keys data.load data.values disk.blkid disk.inodeusage disk.percent disk.usage
         environ.get environ.has_value environ.item environ.items file.basename file.check_hash
@@ -178,14 +180,15 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 #[test]
 fn these_functions_declare_nothing_for_limited_callers() {
     let expected = "
-        agent.upgrade cp.get_template file.check_file_meta file.check_managed_changes
-        file.get_managed file.manage_file git.config_set grains.setvals http.query lxc.clone
-        lxc.create lxc.run machine.change machine.inspect match.compound match.filter_by
-        match.ifelse match.pillar match.pillar_pcre match.search_by pillar.filter_by
-        publish.full_data publish.publish publish.runner schedule.copy schedule.move
-        slsutil.renderer ssh.host_keys ssh.user_keys state.high state.single state.template
-        state.template_str test.cross_test test.get_opts virt.define_xml_str
-        event.fire state.low
+        agent.upgrade cp.get_template event.fire file.check_file_meta file.check_managed_changes
+        file.get_managed file.manage_file git.config_set grains.setvals http.query
+        jinja.import_json jinja.import_yaml jinja.load_map lxc.clone lxc.create lxc.run
+        machine.change machine.inspect match.compound match.filter_by match.ifelse match.pillar
+        match.pillar_pcre match.search_by pillar.filter_by publish.full_data publish.publish
+        publish.runner saltutil.revoke_auth saltutil.runner saltutil.ssh saltutil.wheel
+        schedule.copy schedule.move slsutil.renderer ssh.host_keys ssh.user_keys state.high
+        state.low state.single state.template state.template_str temp.dir temp.file
+        test.cross_test test.get_opts virt.define_xml_str
     ";
     let closed = all().filter(|entry| !entry.is_open(MinionKind::Native));
     assert_eq!(closed.map(|entry| entry.name).collect::<BTreeSet<_>>(), names(expected));

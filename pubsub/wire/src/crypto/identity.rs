@@ -74,6 +74,13 @@ impl PublicKey {
         Fingerprint(Sha256::digest(self.0).into())
     }
 
+    /// Returns the key as PEM text, in the form that OpenSSL writes (RFC 8410).
+    pub fn to_pem(&self) -> String {
+        // The 12 bytes that precede every Ed25519 key in DER end at a boundary of Base64.
+        let key = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, self.0);
+        format!("-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEA{key}\n-----END PUBLIC KEY-----\n")
+    }
+
     /// Checks that this key signed `message` together with `context`, which names the kind of
     /// statement.
     ///

@@ -3,7 +3,7 @@
 //! The command line, the API, templates, reactions and the reference all use this table. A name
 //! that is not in it is either refused with a reason, or left to stock Salt's Python.
 
-use super::{Client, Form, KeyChange, RunnerCall};
+use super::{Client, Control, Form, KeyChange, RunnerCall};
 use crate::build_table::BuildTable;
 use crate::catalog::{ANYTHING, Parameter, ParameterKind, text, usage, value};
 use crate::function::{ArgumentParseError, Invocation, WordRule, items_of};
@@ -46,6 +46,15 @@ pub enum Work {
     ShowPillars,
     /// Changes minion keys, in one log entry.
     Keys(KeyChange),
+    /// Deletes the keys of the disconnected minions, in one log entry.
+    DeleteDown,
+    /// Generates a key pair, and accepts its public half in one log entry. The private half is
+    /// never stored.
+    AcceptNewKey,
+    /// Publishes a revision of the pillar tree with one changed file. The call is never stored.
+    WritePillar,
+    /// Pauses, resumes or ends an orchestration, in one log entry.
+    Control(Control),
     /// Deletes values of the mine, in one log entry.
     ClearMine,
     /// Sends an event, in one log entry.
@@ -102,6 +111,7 @@ pub enum Read {
     Keys,
     KeysByState,
     Fingerprints,
+    PublicKeys,
     MasterFingerprint,
     MasterKey,
     Up,
@@ -177,17 +187,36 @@ pub enum CallError {
     #[error("the runner {0} is not supported: {1}")]
     Refused(String, &'static str),
     /// The function lacks the named argument.
-    #[error("{0} is missing the argument {1}; pass it as {1}=VALUE")]
+    #[error("Passed invalid arguments: {0} is missing the argument {1}; pass it as {1}=VALUE")]
     Missing(&'static str, &'static str),
-    /// The function has no parameters for the listed arguments.
-    #[error("{0} does not accept {1}; run `salt-run --doc {0}` to see its arguments")]
+    /// The function has no parameters for the listed positional arguments.
+    #[error(
+        "Passed invalid arguments: {0} does not accept {1}; run `salt-run --doc {0}` to see its \
+         arguments"
+    )]
     Unexpected(&'static str, String),
+    /// The function has no parameter with the name of a keyword argument.
+    #[error(
+        "Passed invalid arguments: {function}() got an unexpected keyword argument '{keyword}'; \
+         run `salt-run --doc {runner}` to see its arguments"
+    )]
+    UnknownKeyword {
+        /// The name of the runner, as `module.function`.
+        runner: &'static str,
+        /// The name without its module, as in Salt's message.
+        function: &'static str,
+        /// The first unknown keyword.
+        keyword: String,
+    },
     /// The function accepts only the default of the named argument. The third field gives the
     /// alternative.
     #[error("{0} does not support the argument {1}; {2}")]
     Unsupported(&'static str, &'static str, &'static str),
     /// The named argument was passed both by position and by name.
-    #[error("{0} got the argument {1} twice; pass it either by position or by name")]
+    #[error(
+        "Passed invalid arguments: {0} got the argument {1} twice; pass it either by position or \
+         by name"
+    )]
     Twice(&'static str, &'static str),
 }
 
@@ -214,7 +243,7 @@ const TARGET: &[Parameter] = &[TGT, TGT_TYPE];
 const CLEARED_TARGET: &[Parameter] = &[text("tgt").or("None"), TGT_TYPE];
 const MANAGE_UP: &[Parameter] = &[TGT, TGT_TYPE, TIMEOUT, GATHER_JOB_TIMEOUT];
 const MANAGE_DOWN: &[Parameter] =
-    &[value("removekeys").or("False").refused(), TGT, TGT_TYPE, TIMEOUT, GATHER_JOB_TIMEOUT];
+    &[value("removekeys").or("False"), TGT, TGT_TYPE, TIMEOUT, GATHER_JOB_TIMEOUT];
 const MANAGE_STATUS: &[Parameter] = &[OUTPUT, TGT, TGT_TYPE, TIMEOUT, GATHER_JOB_TIMEOUT];
 const PRESENT: &[Parameter] =
     &[value("subset").or("None"), value("show_ip").or("False"), TGT, TGT_TYPE];
@@ -307,6 +336,9 @@ const SHOW_SLS: &[Parameter] = &[
     text("pillarenv").or("None"),
     PILLAR_ENC,
 ];
+const AT_STATE: &[Parameter] = &[text("jid"), text("state_id").or("None")];
+const PAUSE: &[Parameter] =
+    &[text("jid"), text("state_id").or("None"), value("duration").or("None")];
 const CLOUD_ACTION: &[Parameter] = &[
     text("func"),
     text("cloudmap").or("None").refused(),
@@ -341,6 +373,22 @@ const CLOUD_PROFILE: &[Parameter] = &[
     value("test").or("False"),
 ];
 
+const EXECUTE: &[Parameter] = &[
+    text("tgt"),
+    text("fun"),
+    value("arg").or("()"),
+    TIMEOUT,
+    TGT_TYPE,
+    text("ret").or("''"),
+    text("jid").or("''").refused(),
+    value("kwarg").or("None"),
+    value("full_return").or("False"),
+];
+
+/// The runner that calls an execution function. It is not built in, because Python runs it unless
+/// the cluster has an orchestration minion.
+pub const SALT_CMD: &str = "salt.cmd";
+
 const AS_ORCHESTRATE: &str = "do the same as state.orchestrate";
 const UP: &str = "list the connected minions";
 const DOWN: &str = "list the disconnected minions";
@@ -350,6 +398,14 @@ const NO_LOCKS: &str = "do nothing, because the masters leave no locks behind";
 /// Every built-in function, sorted by name. Those of the modules `config`, `error`, `key`,
 /// `minions` and `pillar_roots` are also wheel functions.
 pub const RUNNERS: BuildTable<Runner> = BuildTable::new("the table of runners", ROWS);
+
+/// The form of `manage.down` that `removekeys` selects. Its row in [`RUNNERS`] only reads.
+pub const DELETE_DOWN: Runner = row(
+    "manage.down",
+    Work::DeleteDown,
+    MANAGE_DOWN,
+    "with removekeys=True, list the disconnected minions and delete their keys",
+);
 
 /// The rows of [`RUNNERS`].
 const ROWS: &[Runner] = &[
@@ -527,6 +583,12 @@ const ROWS: &[Runner] = &[
         &[text("id_").or("None").ignored(), value("keysize").or("2048")],
         "generate an RSA key pair for a stock minion, without storing it",
     ),
+    row(
+        "key.gen_accept",
+        Work::AcceptNewKey,
+        &[text("id_"), value("keysize").or("2048"), value("force").or("False")],
+        "generate an RSA key pair for a stock minion, and accept its public half",
+    ),
     read("key.glob_match", Read::Keys, MATCH, "list the matching keys by state"),
     read(
         "key.list",
@@ -537,6 +599,7 @@ const ROWS: &[Runner] = &[
     read("key.list_all", Read::KeysByState, &[], "list all keys by state"),
     read("key.master_key_str", Read::MasterKey, &[], "show the gateway's public key"),
     read("key.name_match", Read::Keys, MATCH, "do the same as key.glob_match"),
+    read("key.print", Read::PublicKeys, MATCH, "show the matching public keys"),
     row("key.reject", Work::Keys(KeyChange::Reject), REJECT, "reject the matching pending keys"),
     row("key.reject_dict", Work::Keys(KeyChange::Reject), REJECT, "reject keys listed by state"),
     present("manage.alived"),
@@ -572,6 +635,16 @@ const ROWS: &[Runner] = &[
         Read::Mine,
         &[text("tgt"), text("fun"), text("tgt_type").or("glob")],
         "show the values that minions published to the mine",
+    ),
+    job(
+        "mine.update",
+        &[
+            text("tgt"),
+            TGT_TYPE,
+            value("clear").or("False"),
+            value("mine_functions").or("None").refused(),
+        ],
+        "make minions publish their mine values now",
     ),
     read("minions.connected", Read::Up, &[], UP),
     clear("pillar.clear_pillar_cache", Cache::Pillars, &[MINION.ignored(), KWARGS], NO_CACHE)
@@ -613,12 +686,20 @@ const ROWS: &[Runner] = &[
         PILLAR_FILE,
         "show the text of a pillar file",
     ),
+    row(
+        "pillar_roots.write",
+        Work::WritePillar,
+        &[text("data"), text("path"), SALTENV, value("index").or("0")],
+        "publish a revision of the pillar tree with one new or changed file",
+    ),
     read(
         "reactor.list",
         Read::Rules,
         &[SALTENV.ignored(), value("test").or("None").ignored()],
         "list the reactor's tags with their files",
     ),
+    job("salt.execute", EXECUTE, "run a function on minions, and return its value by minion")
+        .with_positional(8),
     row("saltutil.sync_all", Work::ListModules, SYNC, "list the tree's modules of all kinds"),
     sync("saltutil.sync_cache"),
     sync("saltutil.sync_clouds"),
@@ -689,7 +770,29 @@ const ROWS: &[Runner] = &[
         "run one state as an orchestration",
     )
     .with_positional(5),
+    row(
+        "state.pause",
+        Work::Control(Control::Pause),
+        PAUSE,
+        "pause an open orchestration, now or before a state",
+    ),
+    row(
+        "state.resume",
+        Work::Control(Control::Resume),
+        AT_STATE,
+        "take back the pauses and soft kills of an open orchestration",
+    ),
+    row("state.rm_pause", Work::Control(Control::Resume), AT_STATE, "do the same as state.resume"),
+    row("state.set_pause", Work::Control(Control::Pause), PAUSE, "do the same as state.pause"),
     row("state.sls", Work::Orchestrate(Form::Sls), ORCHESTRATE, AS_ORCHESTRATE),
+    row(
+        "state.soft_kill",
+        Work::Control(Control::SoftKill),
+        AT_STATE,
+        "end an open orchestration before a state, once its running states have finished",
+    ),
+    job("survey.diff", ANYTHING, "do the same as survey.hash, and print how the results differ"),
+    job("survey.hash", ANYTHING, "run a function on minions, and group them by its result"),
     read("test.arg", Read::Arguments, ANYTHING, "return the arguments"),
     read(
         "test.metasyntactic",
@@ -712,10 +815,7 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("state.highstate", "it is a function of minions, so give it a target"),
     ("state.graph", "run state.orchestrate_show_sls, or state.show_lowstate on a minion"),
     ("state.graph_highstate", "run state.show_lowstate on a minion"),
-    ("state.", "use `saltern orchestration pause`, `resume` and `kill`"),
-    ("salt.execute", "open the job with `salt`, or with a `local` reaction"),
-    ("mine.", "run the function on the minions, with `salt` or a `local` reaction"),
-    ("survey.", "run the function with `salt`, and compare the returns"),
+    ("state.", "use state.orchestrate, or give the function a target to run it on minions"),
     ("batch.", "use `saltern job show`, `saltern job pause` and `saltern job kill`"),
     ("reactor.", "change the rules with `saltern automation push`"),
     ("cache.cloud", "use cloud.query"),
@@ -727,10 +827,10 @@ pub const REFUSED: &[(&str, &str)] = &[
     ),
     ("jobs.", "use `saltern job list` and `saltern job show`"),
     ("manage.", "use `saltern minion list` and `saltern key`"),
-    ("key.key_str", "compare fingerprints with key.finger"),
+    ("key.key_str", "use key.print, which is its name in Salt"),
     ("key.", "minions generate their own keys; use `saltern key` or `saltern enrolment`"),
     ("pillar.", "use pillar.show_pillar or `saltern pillar explain`"),
-    ("pillar_roots.", "publish the file with `saltern files push --pillar`, or with Git"),
+    ("pillar_roots.", "use `saltern files` with --pillar"),
     ("cloud.create", "define a profile, and call cloud.profile with vm_overrides"),
     ("cloud.", "use cloud.query for the cluster's machines, and the provider's tools for the rest"),
     ("cluster.", "use `saltern cluster`"),
@@ -742,7 +842,7 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("queue.", "a queue on one master's disk would be lost at a failover; send events instead"),
     ("net.", "Saltern has no proxy minions; read the mine with mine.get"),
     ("resource.", "Saltern has no resources; target minions instead"),
-    ("ssh.", "masters start no ssh; make the hosts minions with `saltern ssh attach`"),
+    ("ssh.", "use salt.function with `ssh: True` in an orchestration, or `saltern ssh attach`"),
     ("winrepo.", "Saltern has no Windows minions; remove the call"),
 ];
 
@@ -777,6 +877,14 @@ const fn clear(
     read(name, Read::Clear(cache), parameters, summary)
 }
 
+const fn job(
+    name: &'static str,
+    parameters: &'static [Parameter],
+    summary: &'static str,
+) -> Runner {
+    row(name, Work::Orchestrate(Form::Execute), parameters, summary)
+}
+
 const fn present(name: &'static str) -> Runner {
     read(name, Read::Up, PRESENT, UP).with_positional(2)
 }
@@ -792,11 +900,11 @@ const fn sync(name: &'static str) -> Runner {
 /// Returns what to do instead of passing the refused `parameter`.
 fn alternative_to(parameter: &str) -> &'static str {
     match parameter {
-        "removekeys" => "check the list, and pass the ids to `saltern key delete`",
         "ext_source" => "remove it to read the cluster's own jobs",
         "metadata" | "search_metadata" => "search by function, target or time instead",
+        "mine_functions" => "run mine.send on the minions for each function instead",
         "pillar_enc" => "pass the pillar in plain text, and keep secrets in `saltern secret`",
-        "orchestration_jid" => "remove it, because the cluster assigns the id",
+        "jid" | "orchestration_jid" => "remove it, because the cluster assigns the id",
         "queue" => "remove it, because orchestrations never wait for each other",
         "cloudmap" | "provider" => "name the machines with instances=NAME,NAME",
         "sock_dir" | "node" => "remove it to see the cluster's events",
@@ -805,6 +913,17 @@ fn alternative_to(parameter: &str) -> &'static str {
 }
 
 impl Work {
+    /// Returns the work of `call`, or `None` if the function is not built in. Use this instead of
+    /// the function's row, because an argument can turn a read into a change. A call with wrong
+    /// arguments has the work of its row, and fails when it is made.
+    pub fn of(call: &RunnerCall) -> Option<Self> {
+        match classify(call) {
+            Ok(Callee::Builtin(runner, _)) => Some(runner.work),
+            Ok(Callee::Python) => None,
+            Err(_) => Runner::find(&call.function).map(|runner| runner.work),
+        }
+    }
+
     /// Returns whether the function only reads, so that it needs no log entry.
     pub fn only_reads(self) -> bool {
         self.shows_pillar()
@@ -812,10 +931,12 @@ impl Work {
             || self == Self::GenerateKey
     }
 
-    /// Returns whether the function's result may have pillar data or a private key, so that an
-    /// operator's call of it is never recorded.
-    pub fn returns_secrets(self) -> bool {
-        self.shows_pillar() || matches!(self, Self::ShowOrchestration | Self::GenerateKey)
+    /// Returns whether the function takes or returns pillar data or a private key, so that only an
+    /// operator who waits for the result can get it.
+    pub fn handles_secrets(self) -> bool {
+        self.shows_pillar()
+            || matches!(self, Self::ShowOrchestration | Self::WritePillar)
+            || matches!(self, Self::GenerateKey | Self::AcceptNewKey)
     }
 
     /// Returns whether a template or a Python runner may call the function. The function must only
@@ -869,10 +990,17 @@ impl Runner {
         let takes_any = self.parameters.iter().any(|each| each.form == ParameterKind::Keywords);
         let is_known =
             |name: &&String| takes_any || self.parameters.iter().any(|known| known.name == *name);
+        if let Some(keyword) = bound.keys().find(|name| !is_known(name)) {
+            return Err(CallError::UnknownKeyword {
+                runner: self.name,
+                function: self.name.split_once('.').map_or(self.name, |(_, function)| function),
+                keyword: excerpt(keyword),
+            });
+        }
+
         let extra = call.arguments.iter().skip(self.positional);
         let unexpected: Vec<String> = extra
             .map(|extra| extra.as_str().map_or_else(|| extra.to_string(), str::to_owned))
-            .chain(bound.keys().filter(|name| !is_known(name)).cloned())
             .collect();
         if !unexpected.is_empty() {
             return Err(CallError::Unexpected(self.name, excerpt(&unexpected.join(", "))));
@@ -902,6 +1030,13 @@ impl Runner {
     }
 }
 
+/// Returns whether the work of the runner `function` is one job. For [`SALT_CMD`], that is a job
+/// for the orchestration minion.
+pub fn opens_job(function: &str) -> bool {
+    function == SALT_CMD
+        || Runner::find(function).is_some_and(|each| each.work == Work::Orchestrate(Form::Execute))
+}
+
 /// Returns the implementation of `call`.
 ///
 /// Fails if the function is refused, or if the arguments do not fit a built-in function.
@@ -912,7 +1047,10 @@ pub fn classify(call: &RunnerCall) -> Result<Callee, CallError> {
     let is_of_client =
         |runner: &&Runner| !is_wheel || runner.is_wheel() || runner.work == Work::Read(Read::Error);
     if let Some(runner) = Runner::find(name).filter(is_of_client) {
-        return Ok(Callee::Builtin(runner, runner.bind(call)?));
+        let bound = runner.bind(call)?;
+        let is_set = |flag: &Value| *flag != false && *flag != 0 && *flag != "";
+        let deletes_keys = name == DELETE_DOWN.name && bound.get("removekeys").is_some_and(is_set);
+        return Ok(Callee::Builtin(if deletes_keys { &DELETE_DOWN } else { runner }, bound));
     }
 
     let is_word = |word: &str| {
@@ -1011,7 +1149,7 @@ mod tests {
         for (line, expected) in [
             ("manage.status False", json!({})),
             ("manage.status False web-*", json!({"tgt": "web-*"})),
-            ("manage.down False web-*", json!({"tgt": "web-*"})),
+            ("manage.down False web-*", json!({"removekeys": false, "tgt": "web-*"})),
             ("manage.present web-1 True", json!({"subset": "web-1", "show_ip": true})),
             ("state.event a/* 1 node=master", json!({"tagmatch": "a/*", "count": 1})),
             ("wheel.error.error ValueError", json!({"name": "ValueError"})),
@@ -1041,6 +1179,26 @@ mod tests {
     }
 
     #[test]
+    fn manage_down_reads_only_without_removekeys() {
+        for line in ["manage.down", "manage.down False", "manage.down 0", "manage.down None"] {
+            assert_eq!(Work::of(&call(line)), Some(Work::Read(Read::Down)), "{line}");
+        }
+        for line in ["manage.down True", "manage.down removekeys=True", "manage.down web-*"] {
+            assert_eq!(Work::of(&call(line)), Some(Work::DeleteDown), "{line}");
+        }
+        assert!(!Work::DeleteDown.only_reads() && !Work::DeleteDown.is_for_templates());
+    }
+
+    #[test]
+    fn a_runner_that_opens_a_job_does_not_count_as_a_read() {
+        for name in ["mine.update", "salt.execute", "survey.diff", "survey.hash"] {
+            let work = Runner::find(name).unwrap().work;
+
+            assert!(opens_job(name) && !work.only_reads() && !work.is_for_templates(), "{name}");
+        }
+    }
+
+    #[test]
     fn other_runners_are_left_to_python() {
         assert_eq!(classify(&call("salt.cmd test.ping")), Ok(Callee::Python));
     }
@@ -1050,16 +1208,14 @@ mod tests {
         for (line, message) in [
             ("nodot", "'nodot' is not available; run `salt-run --help`"),
             ("wheel.manage.up", "'manage.up' is not available"),
-            ("state.soft_kill 1", "state.soft_kill is not supported: use `saltern orchestration"),
+            ("state.soft_kill", "state.soft_kill is missing the argument jid"),
             ("state.apply", "it is a function of minions, so give it a target"),
-            ("wheel.key.gen_accept a", "minions generate their own keys"),
+            ("wheel.key.gen_keys a", "minions generate their own keys"),
             ("mine.get *", "mine.get is missing the argument fun"),
-            ("wheel.pillar_roots.write a b", "publish the file with `saltern files push"),
-            ("manage.down removekeys=True", "does not support the argument removekeys; check the"),
-            ("manage.down True", "does not support the argument removekeys"),
             ("jobs.list_jobs mysql", "does not support the argument ext_source"),
             ("state.orchestrate_single a.b c pillar_enc=gpg", "pass the pillar in plain text"),
             ("manage.versions 1 2", "does not accept 1, 2"),
+            ("manage.up a=1", "Passed invalid arguments: up() got an unexpected keyword argument"),
             ("http.query http://a/ url=http://b/", "got the argument url twice; pass it either"),
         ] {
             let error = classify(&call(line)).expect_err(line).to_string();

@@ -46,6 +46,17 @@ pub enum KeyChange {
     Delete,
 }
 
+/// An instruction to an open orchestration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Control {
+    /// Waits before a state.
+    Pause,
+    /// Takes back a pause or a soft kill.
+    Resume,
+    /// Ends the run before a state, once the running states have finished.
+    SoftKill,
+}
+
 /// The way in which a runner is given the states of an orchestration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Form {
@@ -55,4 +66,6 @@ pub enum Form {
     Single,
     /// As high data.
     High,
+    /// Without states. The runner opens one job, and the job's returns are the result.
+    Execute,
 }

@@ -114,6 +114,19 @@ impl Timing {
         }
         Ok(timing)
     }
+
+    /// Reads a timing like [`Self::parse`], but also accepts one without times, which has no
+    /// calendar.
+    pub(crate) fn parse_optional(entry: &Map) -> Result<Self, TimingError> {
+        let timing = Self::read(entry).map_err(TimingError::Invalid)?;
+        if timing.has_times() {
+            return Self::parse(entry);
+        }
+
+        // The calendar of any interval checks the other keys.
+        Calendar::new(&Self { hours: Some(1), ..timing.clone() }, TimeZone::UTC)?;
+        Ok(timing)
+    }
 }
 
 impl Calendar {

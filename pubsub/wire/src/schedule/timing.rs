@@ -213,6 +213,14 @@ impl Timing {
         parts.reduce(|sum, part| sum + part)
     }
 
+    /// Returns whether the timing has an interval, `when`, `cron` or `once`.
+    pub fn has_times(&self) -> bool {
+        self.interval_ms().is_some()
+            || !self.when.is_empty()
+            || self.cron.is_some()
+            || self.once.is_some()
+    }
+
     /// Returns whether the schedule also runs when it starts.
     pub fn runs_on_start(&self) -> bool {
         self.run_on_start.unwrap_or(self.interval_ms().is_some())

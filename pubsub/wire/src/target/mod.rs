@@ -26,6 +26,7 @@ pub mod compound;
 pub mod glob;
 pub mod grain;
 mod nodegroup;
+mod pillar;
 mod python_regex;
 mod regex;
 mod regex_cost;
@@ -39,6 +40,7 @@ pub use budget::{Budget, OverBudget};
 pub use glob::Glob;
 use grain::{Comparison, DELIMITERS_MAX, GrainPattern};
 pub use nodegroup::{NodeGroups, NodeGroupsError};
+pub use pillar::{PillarKeys, PillarKeysError, PillarRules};
 use python_regex::PythonRegex;
 use regex_cost::Subject;
 use schemars::JsonSchema;
@@ -296,12 +298,27 @@ pub enum TargetError {
         /// The names of the groups, from the outermost inwards.
         chain: String,
     },
-    /// The target matches on pillar, which only the target of a job may do.
-    #[error(
-        "only jobs can be targeted by pillar, because pillar data is private to each minion; \
-         target a grain or a label instead"
-    )]
+    /// The target matches on pillar, in a place where no pillars are rendered for it.
+    #[error("a target by pillar cannot be used here; target a grain or a label instead")]
     PillarIsPrivate,
+    /// The caller may not read pillar, and the key is not in the setting `pillar_target_keys`.
+    #[error(
+        "the key of the pillar target {word:?} is not listed for targets; ask an admin to add it \
+         to the setting `pillar_target_keys`"
+    )]
+    PillarKeyNotListed {
+        /// The text of the pillar target.
+        word: String,
+    },
+    /// The caller may not read pillar, and uses a wildcard or a regular expression.
+    #[error(
+        "the pillar target {word:?} is a pattern, with which the values could be guessed; give the \
+         whole value with `I@` or the target type pillar_exact"
+    )]
+    PillarPattern {
+        /// The text of the pillar target.
+        word: String,
+    },
     /// An item of a list is not a valid minion id.
     #[error("invalid list item at position {position} of the target: {cause}")]
     InvalidListItem {
@@ -391,14 +408,13 @@ impl Target {
     /// minions.
     ///
     /// Fails if the expression is invalid or exceeds the budget. Fails with `PillarIsPrivate` if it
-    /// matches on pillar, because a minion could otherwise use `mine.get` to guess another minion's
-    /// pillar.
+    /// matches on pillar. A caller that can render pillars then uses [`Self::pillar_matcher`].
     pub fn matcher(
         &self,
         groups: &NodeGroups,
         budget: &mut Budget,
     ) -> Result<Matcher, TargetError> {
-        self.compile(Compiler { budget, groups: Some(groups), origin: Origin::Mine })
+        self.compile(Compiler::new(budget, Some(groups), Origin::Mine))
     }
 
     /// Compiles the target of a job. Unlike [`Self::matcher`], this allows matching on pillar.
@@ -409,7 +425,25 @@ impl Target {
         groups: &NodeGroups,
         budget: &mut Budget,
     ) -> Result<Matcher, TargetError> {
-        self.compile(Compiler { budget, groups: Some(groups), origin: Origin::Job })
+        self.pillar_matcher(groups, PillarRules::ANY, budget)
+    }
+
+    /// Compiles a target that may match on pillar as far as `rules` allow.
+    ///
+    /// Fails if the expression is invalid, breaks the rules or exceeds `budget`.
+    pub fn pillar_matcher(
+        &self,
+        groups: &NodeGroups,
+        rules: PillarRules<'_>,
+        budget: &mut Budget,
+    ) -> Result<Matcher, TargetError> {
+        self.compile(Compiler { budget, groups: Some(groups), origin: Origin::Job, rules })
+    }
+
+    /// Returns whether the mine takes the patterns of this target's pillar terms as ordinary text.
+    /// Salt decides that by the kind of target.
+    pub fn is_literal_in_mine(&self) -> bool {
+        matches!(self.kind, TargetKind::Pillar | TargetKind::Compound)
     }
 
     /// Compiles a target from a top file or a template. It may match on pillar, and its regular
@@ -421,7 +455,7 @@ impl Target {
         groups: &NodeGroups,
         budget: &mut Budget,
     ) -> Result<Matcher, TargetError> {
-        self.compile(Compiler { budget, groups: Some(groups), origin: Origin::Tree })
+        self.compile(Compiler::new(budget, Some(groups), Origin::Tree))
     }
 
     /// Compiles a target in a program that does not know the node groups, in order to find mistakes
@@ -430,7 +464,7 @@ impl Target {
     ///
     /// Fails if the expression is invalid or exceeds `budget`.
     pub fn precheck(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
-        self.compile(Compiler { budget, groups: None, origin: Origin::Job })
+        self.compile(Compiler::new(budget, None, Origin::Job))
     }
 
     /// Compiles a target that is stored and compiled again for every reader, such as the mine's
@@ -662,6 +696,7 @@ struct Compiler<'a> {
     /// The node groups, or `None` if they are not known.
     groups: Option<&'a NodeGroups>,
     origin: Origin,
+    rules: PillarRules<'a>,
 }
 
 /// The source of a target, which decides what the target may use.
@@ -684,7 +719,11 @@ struct Candidate<'a> {
     is_own: bool,
 }
 
-impl Compiler<'_> {
+impl<'a> Compiler<'a> {
+    fn new(budget: &'a mut Budget, groups: Option<&'a NodeGroups>, origin: Origin) -> Self {
+        Self { budget, groups, origin, rules: PillarRules::ANY }
+    }
+
     /// Compiles `text` as a target of the given `kind`.
     fn term(
         &mut self,
@@ -712,7 +751,8 @@ impl Compiler<'_> {
     }
 
     fn reborrow(&mut self) -> Compiler<'_> {
-        Compiler { budget: self.budget, groups: self.groups, origin: self.origin }
+        let Self { groups, origin, rules, .. } = *self;
+        Compiler { budget: self.budget, groups, origin, rules }
     }
 
     /// Returns the words of the node group `name`.
@@ -791,6 +831,8 @@ impl Compiler<'_> {
         if self.origin == Origin::Mine {
             return Err(TargetError::PillarIsPrivate);
         }
+
+        let comparison = self.rules.comparison(text, delimiter, comparison)?;
         GrainPattern::new(text, delimiter, position, comparison, self.budget).map(Node::Pillar)
     }
 }

@@ -177,7 +177,7 @@ fn errors_give_the_position_and_a_remedy() {
         (Compound, "not not web*", &["unexpected \"not\" at position 5"]),
         (Compound, "not G%%@os%%Debian", &["unknown matcher G%%@"]),
         (Grain, "a:::::::::::::::::b", &["more than 16 delimiters; match some of them with a"]),
-        (Compound, "I@role:web", &["only jobs can be targeted by pillar"]),
+        (Compound, "I@role:web", &["a target by pillar cannot be used here"]),
         (
             Compound,
             "S@10.0.0.1/8",

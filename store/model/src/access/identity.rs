@@ -76,6 +76,15 @@ impl Identity {
         format!("{}:{}", self.provider, self.user)
     }
 
+    /// Returns the name under which Salt knows the caller `name`, such as `alice` for `pam:alice`.
+    /// Any name that does not begin with a provider stays as it is.
+    pub fn without_provider(name: &str) -> &str {
+        match name.split_once(':') {
+            Some((provider, user)) if provider.parse::<Provider>().is_ok() => user,
+            _ => name,
+        }
+    }
+
     /// Returns the id of the token that stands for this user. See [`user_token_id`].
     pub fn token_id(&self) -> TokenId {
         user_token_id(self.provider, &self.user)

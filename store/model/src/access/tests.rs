@@ -157,3 +157,11 @@ fn roles_are_ordered_and_role_and_token_names_are_validated() {
         assert!(check_name(wrong).is_err(), "{wrong}");
     }
 }
+
+#[test]
+fn only_a_provider_is_removed_from_the_name_of_a_caller() {
+    for (name, plain) in [("pam:alice", "alice"), ("oidc:a:b", "a:b"), ("ci", "ci"), ("a:b", "a:b")]
+    {
+        assert_eq!(Identity::without_provider(name), plain);
+    }
+}

@@ -20,6 +20,7 @@ use crate::access::{CallPattern, Grant, spells_out};
 use saltern_wire::authoriser::{Excess, Permit, Verdict, authorise};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
+use saltern_wire::peer::REVOKE_AUTH;
 use saltern_wire::plan::{APPLY_PLAN, DEPLOY, PLAN};
 use saltern_wire::runner::catalog::RUNNERS;
 use saltern_wire::target::{Budget, Matcher, OverBudget, Target, TargetKind, compile_anchored};
@@ -36,6 +37,10 @@ pub const PEERS: &str = "peers";
 /// The maximum number of permissions under `peer` and `peer_run` together. The state machine may
 /// have to look at each of them for every job of a peer.
 const PERMISSIONS_MAX: usize = 256;
+
+/// The beginning of the name of a wheel function, and of every pattern that allows one. In Salt,
+/// `peer_run` allows no wheel function, so an imported `.*` must not either.
+const WHEEL: &str = "wheel";
 
 /// The argument pattern that Salt writes as `null`. It matches any value.
 const ANY_VALUE: &str = "(?s:.*)";
@@ -88,15 +93,23 @@ pub struct ArgumentPatterns {
     pub kwargs: BTreeMap<String, String>,
 }
 
+/// Returns the end of the message for a call that no permission under `key` covers. The
+/// permissions for runners ignore arguments, and cannot name a runner that changes something.
+fn advice_for(key: &str) -> &'static str {
+    if key == "peer_run" {
+        "; if it is a built-in function that only reads, allow it under `peer_run` with `saltern \
+         automation push`, and otherwise send an event to a rule"
+    } else {
+        " with these arguments; allow it under `peer` with `saltern automation push`"
+    }
+}
+
 /// The reason why a peer call is refused. The caller reads the message, so it names no minion that
 /// the caller has not named itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PeerDenied {
     /// No permission of the caller covers the function with these arguments.
-    #[error(
-        "minion {caller} is not allowed to call {function:.128} with these arguments; allow it \
-         under `{key}` with `saltern automation push`"
-    )]
+    #[error("minion {caller} is not allowed to call {function:.128}{}", advice_for(key))]
     Function {
         /// The calling minion.
         caller: MinionId,
@@ -161,7 +174,26 @@ pub enum PeerDenied {
 #[derive(Debug)]
 pub struct Callees(Vec<Vec<Matcher>>);
 
+impl PeerDenied {
+    /// Returns whether Salt's master refuses the call too, so that `publish.*` returns an empty
+    /// mapping there.
+    pub fn is_empty_in_salt(&self) -> bool {
+        matches!(self, Self::Function { .. } | Self::Target(_))
+    }
+}
+
 impl Peers {
+    /// Parses the value of the key `peer` alone. Null allows nothing.
+    ///
+    /// Fails if an entry is malformed, or exceeds a limit.
+    pub fn from_config(peer: &Value) -> Result<Self, DefinitionError> {
+        let keys = Map::from_iter([("peer".to_owned(), peer.clone())]);
+        let peers = Self { jobs: parse_entries(&keys, "peer")?, ..Self::default() };
+        let checked = peers.check(&AutomationId(PEERS.into()));
+        checked.map_err(|problem| DefinitionError::new("key \"peer\"", problem))?;
+        Ok(peers)
+    }
+
     /// Returns the regular expressions of all argument patterns under `peer`.
     pub fn argument_regexes(&self) -> Vec<String> {
         let permissions = self.jobs.iter().flat_map(|entry| &entry.permissions);
@@ -224,7 +256,7 @@ impl Peers {
         Ok(Callees(restrictions))
     }
 
-    /// Checks that `caller` may call the runner `function`.
+    /// Checks that `caller` may call the runner `function`, or the wheel function `wheel.NAME`.
     pub fn may_call_runner(
         &self,
         caller: &MinionId,
@@ -232,7 +264,9 @@ impl Peers {
         budget: &mut Budget,
     ) -> Result<(), PeerDenied> {
         for permission in permissions_of(&self.runners, caller, budget)? {
-            if matches_whole(&permission.function, function, budget)? {
+            if permission.may_cover_runner(function)
+                && matches_whole(&permission.function, function, budget)?
+            {
                 return Ok(());
             }
         }
@@ -300,6 +334,11 @@ impl PeerPermission {
     /// Describes the functions and their arguments, such as `service.status(nginx)`.
     pub fn call_text(&self) -> String {
         self.call_pattern().map_or_else(|| self.function.clone(), |pattern| pattern.to_string())
+    }
+
+    /// Returns `false` if `function` is a wheel function, and the pattern is not meant for those.
+    fn may_cover_runner(&self, function: &str) -> bool {
+        function.split('.').next() != Some(WHEEL) || self.function.starts_with(WHEEL)
     }
 
     fn call_pattern(&self) -> Option<CallPattern> {
@@ -371,10 +410,11 @@ impl Callees {
 }
 
 /// Returns whether a minion may be allowed to call the runner `function`. It must be built in and
-/// only read, and it must neither generate a key nor show another minion's pillar.
+/// only read, and it must neither generate a key nor show another minion's pillar. A call
+/// whose arguments ask for a change is refused when it is made.
 pub fn is_runner_for_peers(function: &str) -> bool {
     let runner = RUNNERS.iter().find(|runner| runner.name == function);
-    runner.is_some_and(|runner| runner.work.is_for_templates() && !runner.work.shows_pillar())
+    runner.is_some_and(|runner| runner.work.is_for_templates() && !runner.work.handles_secrets())
 }
 
 /// Parses the keys `peer` and `peer_run` among the top-level `keys` of a definitions file. Returns
@@ -393,8 +433,16 @@ pub(super) fn parse(keys: &Map) -> Result<Option<Definition>, DefinitionError> {
     // The list of runners may differ between builds, so the state machine cannot check this.
     for permission in peers.runners.iter().flat_map(|entry| &entry.permissions) {
         let pattern = compile_anchored(&permission.function, &mut Budget::full()).ok().flatten();
-        let is_matched = |name: &str| pattern.as_ref().is_some_and(|(own, _)| own.is_match(name));
-        if !RUNNERS.iter().any(|each| is_runner_for_peers(each.name) && is_matched(each.name)) {
+        let is_matched = |name: &str| {
+            permission.may_cover_runner(name)
+                && pattern.as_ref().is_some_and(|(own, _)| own.is_match(name))
+        };
+        let matches_any =
+            RUNNERS.iter().filter(|each| is_runner_for_peers(each.name)).any(|each| {
+                is_matched(each.name)
+                    || (each.is_wheel() && is_matched(&format!("{WHEEL}.{}", each.name)))
+            });
+        if !matches_any {
             let problem = format!(
                 "{:?} matches no runner that a minion can call; list built-in runners that only \
                  read, or let the minion send an event to a rule",
@@ -531,9 +579,10 @@ fn permits_for(
 /// Checks the rules that hold for a peer call whatever `peer` allows.
 fn check_publishable(call: &Invocation) -> Result<(), PeerDenied> {
     // A callee must not use its own permissions on behalf of a caller. Plans and deployments are
-    // an operator's decisions, and a plan may hold an admin's arguments.
+    // an operator's decisions, as is the end of a key, and a plan may hold an admin's arguments.
     let function = call.function.as_str();
-    if function.starts_with("publish.") || [PLAN, APPLY_PLAN, DEPLOY].contains(&function) {
+    let never = [PLAN, APPLY_PLAN, DEPLOY, REVOKE_AUTH, "saltutil.runner", "saltutil.wheel"];
+    if function.starts_with("publish.") || never.contains(&function) {
         return Err(PeerDenied::Never(function.to_owned()));
     }
 
@@ -640,6 +689,8 @@ mod tests {
             ("web-1", "state.apply web pillar={}", "pass \"pillar\" to state.apply without"),
             ("web-1", "mine.send grains.items", "need the permission for grains.items as well"),
             ("admin", "publish.runner manage.up", "a minion cannot publish publish.runner"),
+            ("admin", "saltutil.runner manage.up", "a minion cannot publish saltutil.runner"),
+            ("admin", "saltutil.revoke_auth", "a minion cannot publish saltutil.revoke_auth"),
             ("admin", "state.apply_plan 1", "a minion cannot publish state.apply_plan"),
             ("admin", "test.arg __pub_id=ca", "cannot have the reserved argument __pub_id"),
             ("admin", r#"test.arg {"__kwarg__":1}"#, "the reserved argument __kwarg__"),
@@ -665,6 +716,17 @@ mod tests {
         }
         let message = check("lb-1", "manage.up", Budget::new(1, 1)).expect_err("no budget");
         assert!(message.contains("cannot check this peer call, because that needs"), "{message}");
+    }
+
+    #[test]
+    fn no_runner_for_peers_acts_or_returns_secrets() {
+        for runner in RUNNERS.iter().filter(|runner| is_runner_for_peers(runner.name)) {
+            let work = runner.work;
+            assert!(work.only_reads() && !work.shows_pillar(), "{}", runner.name);
+        }
+        for name in ["key.gen", "key.gen_accept", "pillar_roots.read", "salt.execute"] {
+            assert!(!is_runner_for_peers(name), "{name}");
+        }
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Calls of runner and wheel functions, as the log and the replicated state hold them.
 
-use super::orchestration::OrchestrationStart;
+use super::orchestration::{ControlRequest, OrchestrationStart};
 use crate::access::Actor;
 use crate::cloud::MachineRequest;
+use crate::stock::StockKey;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::Cause;
 use saltern_wire::opaque::Opaque;
@@ -50,6 +51,10 @@ pub enum RunnerWork {
     Orchestrate(Box<OrchestrationStart>),
     /// Starts an operation that creates, changes or lists machines.
     Machines(Box<MachineRequest>),
+    /// Accepts a key that a master has generated.
+    AcceptNewKey(Box<NewKey>),
+    /// Pauses, resumes or ends an orchestration.
+    Control(Box<ControlRequest>),
     /// Deletes values of the mine.
     ClearMine {
         /// The minions whose values are deleted, or `None` if the call does not say what to delete.
@@ -58,6 +63,17 @@ pub enum RunnerWork {
         /// The only function whose values are deleted, or `None` for all functions.
         function: Option<String>,
     },
+}
+
+/// The public half of a key that `key.gen_accept` has generated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewKey {
+    /// The id of the minion.
+    pub minion: MinionId,
+    /// The public key.
+    pub key: StockKey,
+    /// The key that the id had when the call was made, which is deleted.
+    pub replaces: Option<Fingerprint>,
 }
 
 impl RunnerWork {

@@ -383,7 +383,7 @@ mod tests {
     #[test]
     fn mistakes_in_a_schedule_are_refused_by_name() {
         for (key, value, expected) in [
-            ("function", json!("state.pause"), "state.pause is not supported"),
+            ("function", json!("state.graph"), "state.graph is not supported"),
             ("function", json!("manage.upp"), "it has no `tgt`, so it calls a runner"),
             ("function", json!("ping"), "it names no function"),
             ("function", json!("reactor.python"), "change the rules with"),

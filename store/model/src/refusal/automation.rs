@@ -131,6 +131,21 @@ pub enum AutomationRefusal {
          killed"
     )]
     WorkflowEnded { jid: JobId },
+    #[error(
+        "no orchestration with the id {jid} is open; start it first, or see `saltern orchestration \
+         list --active`"
+    )]
+    OrchestrationNotOpen { jid: JobId },
+    #[error(
+        "a step cannot pause, resume or end orchestration {jid}, of which it is a part; use \
+         requisites, `failhard` or salt.wait_for_event"
+    )]
+    ControlledByOwnStep { jid: JobId },
+    #[error(
+        "orchestration {jid} already has pauses or soft kills at {max} states, which is the limit; \
+         remove some with state.resume"
+    )]
+    TooManyMarks { jid: JobId, max: usize },
 }
 
 impl AutomationRefusal {
@@ -141,6 +156,8 @@ impl AutomationRefusal {
             | Self::KilledOnMinions { .. }
             | Self::NestedTooDeep { .. }
             | Self::MalformedOrchestration { .. }
+            | Self::ControlledByOwnStep { .. }
+            | Self::TooManyMarks { .. }
             | Self::StepTooLarge { .. }
             | Self::MalformedAction { .. } => RefusalKind::Invalid,
             Self::NotFound { .. }
@@ -154,6 +171,7 @@ impl AutomationRefusal {
             | Self::NotFailed { .. }
             | Self::StepOutdated { .. }
             | Self::WindowClosed { .. }
+            | Self::OrchestrationNotOpen { .. }
             | Self::WorkflowEnded { .. } => RefusalKind::Conflict,
             Self::JidTaken { .. }
             | Self::RunnerShareUsed { .. }

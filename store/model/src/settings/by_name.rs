@@ -112,7 +112,8 @@ macro_rules! fields {
 fields! {
     keep_jobs_seconds keep_events_seconds keep_events_bytes job_ttl_ms pending_keys_max
     pending_keys_seconds open_jobs_max return_bytes_max keepalive_interval_ms auth_max_stale_seconds
-    auto_accept snapshot_mib_per_second profile timing preferred_region preferred_region_seconds
+    auto_accept allow_minion_key_revoke
+    snapshot_mib_per_second profile timing preferred_region preferred_region_seconds
     auto_replace auto_replace_seconds min_voters drain_spread_ms offer_again_ms attach_per_second
     reconnect_window_ms_max failback_seconds failback_per_second audit_keep_seconds
     api_requests_per_second drills_allowed drill_canary file_recv_bytes_max nodegroups state_top
@@ -121,8 +122,8 @@ fields! {
     state_events salt_compatibility strict cli_defaults minion_event_tags orchestration_minion
     salt_master_id
     cloud_minions pillarenv pillarenv_from_saltenv pillar_source_merging_strategy pillar_merge_lists
-    pillar_includes_override_sls allow_undefined minion_quota_bytes token_quota_bytes
-    webhook_quota_bytes
+    pillar_includes_override_sls pillar_target_keys allow_undefined minion_quota_bytes
+    token_quota_bytes webhook_quota_bytes
 }
 
 #[cfg(test)]

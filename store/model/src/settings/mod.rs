@@ -12,7 +12,7 @@ use crate::profile::{Profile, ProfileChoice};
 use saltern_wire::Map;
 use saltern_wire::build_table::BuildTable;
 use saltern_wire::master_options;
-use saltern_wire::target::NodeGroups;
+use saltern_wire::target::{NodeGroups, PillarKeys};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -462,10 +462,22 @@ pub struct Settings {
     /// A change applies to jobs that are submitted afterwards.
     pub pillar_includes_override_sls: bool,
 
+    /// The pillar keys by which minions, and operators who may not read pillar, can target, such as
+    /// `["role", "app:tier"]`. A key includes everything below it. Every minion can then find out
+    /// which minions have a given value there, so list no key with confidential values.
+    ///
+    /// A change takes effect immediately.
+    pub pillar_target_keys: Vec<String>,
+
     /// Whether pillar templates may print undefined variables. Otherwise rendering fails.
     ///
     /// A change applies to jobs that are submitted afterwards.
     pub allow_undefined: bool,
+
+    /// Whether a minion may delete its own key with `saltutil.revoke_auth`.
+    ///
+    /// A change applies at once.
+    pub allow_minion_key_revoke: bool,
 }
 
 impl Default for Settings {
@@ -487,6 +499,7 @@ impl Default for Settings {
             keepalive_interval_ms: 5_000,
             auth_max_stale_seconds: saltern_wire::freshness::AGE_SECONDS_MAX_DEFAULT,
             auto_accept: false,
+            allow_minion_key_revoke: true,
             // This is half the capacity of a gigabit network. The rest is left for log entries,
             // jobs and heartbeats.
             snapshot_mib_per_second: 64,
@@ -536,6 +549,7 @@ impl Default for Settings {
             pillar_source_merging_strategy: "smart".into(),
             pillar_merge_lists: false,
             pillar_includes_override_sls: false,
+            pillar_target_keys: Vec::new(),
             allow_undefined: false,
         }
     }
@@ -633,6 +647,13 @@ impl Settings {
         if name == "minion_event_tags"
             && let Some(cause) = saltern_wire::minion_event::problem_with_patterns(value)
         {
+            return Err(SettingError::Value { name: name.into(), value: value.to_string(), cause });
+        }
+
+        if name == "pillar_target_keys"
+            && let Err(error) = PillarKeys::check(value)
+        {
+            let cause = error.to_string();
             return Err(SettingError::Value { name: name.into(), value: value.to_string(), cause });
         }
 
@@ -736,6 +757,13 @@ mod tests {
         let check = |id: &str| Settings::check_range("salt_master_id", &json!(id));
         assert_eq!(check("salt1_master"), Ok(()));
         assert!(check("").is_err() && check("a/b").is_err());
+    }
+
+    #[test]
+    fn pillar_target_keys_have_no_wildcards() {
+        let check = |key: &str| Settings::check_range("pillar_target_keys", &json!([key]));
+        assert_eq!(check("app:tier"), Ok(()));
+        assert!(check("app:*").unwrap_err().to_string().contains("without wildcards"));
     }
 
     #[test]

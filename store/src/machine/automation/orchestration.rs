@@ -19,10 +19,11 @@ use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, batch, files, names, open_work};
 use crate::table::orchestration as table;
 use crate::table::overlay::Read;
+use saltern_model::access::{Actor, Grant};
 use saltern_model::automation::orchestration::{
-    DEPTH_MAX, Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest,
-    OrchestrationStart, OrchestrationStatus, OrchestrationSummary, SealedPart, StateEntry,
-    StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
+    ALL_STATES, ControlRequest, DEPTH_MAX, Ending, Mark, OrchestrationChange, OrchestrationRecord,
+    OrchestrationRequest, OrchestrationStart, OrchestrationStatus, OrchestrationSummary,
+    SealedPart, StateEntry, StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
 };
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::automation::runner::StartedRunner;
@@ -35,11 +36,15 @@ use saltern_wire::JobId;
 use saltern_wire::event::{Cursor, Origin};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::ObjectId;
-use std::collections::BTreeSet;
+use saltern_wire::runner::Control;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The maximum number of running steps that a summary names.
 const CURRENT_STEPS_MAX: usize = 8;
+
+/// The maximum number of marks of one orchestration. Each of its steps stores them all again.
+const MARKS_MAX: usize = 64;
 
 /// Starts the orchestration that the runner call `started` asks for.
 ///
@@ -113,6 +118,7 @@ pub(super) fn start(
         result_bytes: 0,
         running: BTreeSet::new(),
         paused_with: Vec::new(),
+        marks: BTreeMap::new(),
     };
     table::put_record(&mut tx.overlay, &record);
 
@@ -270,7 +276,11 @@ fn store_compiled_states(
         table::delete_list::<StepRecord>(&mut tx.overlay, jid, record.summary.total_steps);
         record.key = change.key;
         record.parts = 0;
+
+        // The deleted steps may include the finished jobs of templates.
         record.summary.total_steps = 0;
+        record.summary.finished_steps = 0;
+        record.summary.failed_steps = 0;
     }
 
     for part in &change.parts {
@@ -374,13 +384,104 @@ pub(super) fn set_paused(
     store(tx, &mut record)
 }
 
-/// Resumes an orchestration on behalf of the operator `by`. If the orchestration itself is not
-/// paused, this resumes the paused batch jobs of its steps instead.
+/// Carries out `request` for the runner call `started`, whose caller has the permissions `grant`.
+///
+/// Fails, and changes nothing, if the orchestration is not open, if the caller may not control it
+/// or is one of its steps, or if it has too many marks.
+pub(super) fn control(
+    tx: &mut Transaction<'_>,
+    started: &StartedRunner,
+    grant: &Grant,
+    request: &ControlRequest,
+) -> Result<(), ApplyError> {
+    let jid = request.jid;
+    let open = workflow::find(tx.index, jid).cloned();
+    let Some(open) = open.filter(|open| open.kind == WorkflowKind::Orchestration) else {
+        return Err(AutomationRefusal::OrchestrationNotOpen { jid }.into());
+    };
+
+    let by = started.user();
+    let automation = Actor { name: by.to_owned(), role: grant.role, token: None };
+    workflow::may_control(grant, started.actor.as_ref().unwrap_or(&automation), &open)?;
+
+    // A step runs within a change of its orchestration, which would overwrite the record again.
+    let caller = started.cause.as_ref().and_then(|cause| cause.workflow()).map(|(_, jid)| jid);
+    let parent_of = |child: &JobId| workflow::find(tx.index, *child)?.parent;
+    if std::iter::successors(caller, parent_of).any(|ancestor| ancestor == jid) {
+        return Err(AutomationRefusal::ControlledByOwnStep { jid }.into());
+    }
+
+    let is_for_all = request.state_id == ALL_STATES;
+    match request.control {
+        Control::Pause if is_for_all && request.duration_seconds.is_none() => {
+            set_paused(tx, &open, true, by)?;
+        }
+        Control::Pause | Control::SoftKill => set_mark(tx, &open, request)?,
+        Control::Resume if is_for_all => {
+            remove_marks(tx, &open, |_, _| true)?;
+            resume(tx, &open, by)?;
+        }
+        Control::Resume => remove_marks(tx, &open, |id, _| id == request.state_id)?,
+    }
+    Ok(())
+}
+
+/// Stores the pause or the soft kill in `request`. As in Salt, a pause never replaces a soft kill.
+///
+/// Fails if the orchestration has too many marks.
+fn set_mark(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    request: &ControlRequest,
+) -> Result<(), ApplyError> {
+    let jid = workflow.jid;
+    let mut record = load(tx, jid)?;
+    let present = record.marks.get(&request.state_id);
+    if present.is_some_and(|present| present.is_kill) {
+        return Ok(());
+    }
+    if present.is_none() && record.marks.len() >= MARKS_MAX {
+        return Err(AutomationRefusal::TooManyMarks { jid, max: MARKS_MAX }.into());
+    }
+
+    let mark = Mark {
+        is_kill: request.control == Control::SoftKill,
+        duration_seconds: request.duration_seconds,
+        results_before: present.map_or(record.results, |present| present.results_before),
+    };
+    record.marks.insert(request.state_id.clone(), mark);
+
+    // A change that the leader has already proposed may start the marked state, so invalidate it.
+    workflow::touch(tx, workflow);
+    Ok(store(tx, &mut record)?)
+}
+
+/// Removes the marks that `is_selected` accepts, given their state's ID.
+fn remove_marks(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    is_selected: impl Fn(&str, &Mark) -> bool,
+) -> Result<(), StoreError> {
+    let mut record = load(tx, workflow.jid)?;
+    let count_before = record.marks.len();
+    record.marks.retain(|id, mark| !is_selected(id, mark));
+    if record.marks.len() == count_before {
+        return Ok(());
+    }
+
+    workflow::touch(tx, workflow);
+    store(tx, &mut record)
+}
+
+/// Resumes an orchestration on behalf of the operator `by`, and removes its pauses before states.
+/// If the orchestration itself is not paused, this resumes the paused batch jobs of its steps
+/// instead.
 pub(super) fn resume(
     tx: &mut Transaction<'_>,
     workflow: &Workflow,
     by: &str,
 ) -> Result<(), StoreError> {
+    remove_marks(tx, workflow, |_, mark| !mark.is_kill)?;
     if load(tx, workflow.jid)?.summary.paused_by.is_some() {
         return set_paused(tx, workflow, false, by);
     }
@@ -479,6 +580,7 @@ fn end(
     table::delete_list::<String>(&mut tx.overlay, jid, std::mem::take(&mut record.journal_len));
     record.key = None;
     record.paused_with.clear();
+    record.marks.clear();
 
     let summary = &mut record.summary;
     summary.status = status;

@@ -1,16 +1,18 @@
 //! Runner and wheel calls that go through the log.
 //!
-//! A call that changes keys, clears the mine or sends an event is complete within its log entry.
-//! Any other call becomes an automation of its own, which the leader finishes with a later step.
+//! A call that changes keys, clears the mine, controls an orchestration or sends an event is
+//! complete within its log entry. Any other call becomes an automation of its own, which the leader
+//! finishes with a later step.
+//!
 //! Each call sends the event `salt/run/JID/new` and, exactly once, `salt/run/JID/ret`. The tags of
 //! wheel calls begin with `salt/wheel`.
 
 use super::{cloud, history, orchestration, shares, workflow};
 use crate::command::{CommandError, Effect, KeyCommand, Reply};
 use crate::error::StoreError;
-use crate::machine::{ApplyError, Transaction, access, audit, event, key, mine};
+use crate::machine::{ApplyError, Transaction, access, audit, event, gateway, key, mine};
 use crate::table::{automation, job};
-use saltern_model::access::{Actor, Denied, Grant, Role};
+use saltern_model::access::{Actor, Denied, Grant, Identity, Role};
 use saltern_model::audit::AuditTarget;
 use saltern_model::automation::orchestration::ORCHESTRATE;
 use saltern_model::automation::reaction::{ActionOutcome, ReactionRecord};
@@ -26,10 +28,13 @@ use saltern_wire::opaque::Opaque;
 use saltern_wire::runner::{Client, Form, KeyChange};
 use saltern_wire::sensitive::Sensitive;
 use saltern_wire::{JobId, Map, MinionId, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The runner that needs a permission for its URL instead of its name.
 const HTTP_QUERY: &str = "http.query";
+
+/// The runner that returns the ids of the minions whose keys it deletes.
+const MANAGE_DOWN: &str = "manage.down";
 
 /// The maximum size of a runner call's arguments in its events, in bytes. The return value
 /// has the same limit, so that an event with both stays below the maximum size of an event.
@@ -46,6 +51,7 @@ pub(super) fn authorize(
         RunnerWork::Keys { keys, .. } => {
             keys.iter().try_for_each(|(minion, _)| granted.may_change_key(caller, minion))
         }
+        RunnerWork::AcceptNewKey(new) => granted.may_change_key(caller, &new.minion),
         RunnerWork::SendEvent { tag, .. } => granted.may_send_event(caller, tag),
         RunnerWork::Start if action.call.function == HTTP_QUERY => {
             // Both ways to pass the URL are checked, so that neither can hide the other.
@@ -66,9 +72,10 @@ pub(super) fn authorize(
         }
         // The function runs with the permissions in `granted`, which limit what it reads.
         RunnerWork::Read => Ok(()),
-        RunnerWork::Start | RunnerWork::UpdateFiles | RunnerWork::ClearMine { .. } => {
-            granted.may_start_runner(caller, &action.call.function)
-        }
+        RunnerWork::Start
+        | RunnerWork::UpdateFiles
+        | RunnerWork::Control(_)
+        | RunnerWork::ClearMine { .. } => granted.may_start_runner(caller, &action.call.function),
     }
 }
 
@@ -95,6 +102,13 @@ pub(super) fn describe(action: &RunnerAction) -> (&'static str, AuditTarget) {
                 KeyChange::Delete => "key.delete",
             };
             (name, audit::describe_keys(keys))
+        }
+        RunnerWork::AcceptNewKey(new) => {
+            ("key.accept", audit::describe_keys(&[(new.minion.clone(), new.key.fingerprint())]))
+        }
+        RunnerWork::Control(request) => {
+            let words = format!("{}, {}, {}", action.call.function, action.jid, request.jid);
+            ("runner.start", AuditTarget::Name(words))
         }
         RunnerWork::SendEvent { tag, .. } => ("event.send", AuditTarget::name(tag)),
         RunnerWork::Start
@@ -140,8 +154,9 @@ pub(super) fn run_for(
 /// Runs or starts an authorized call whose jid is free. The caller is `actor`, or the rule in
 /// `cause`, and has the permissions `grant`.
 ///
-/// Fails, and changes nothing, if the event is invalid, the keys cannot be accepted, or the
-/// orchestration or the operation on machines cannot start.
+/// Fails, and changes nothing, if the event is invalid, the keys cannot be accepted, the
+/// orchestration cannot be controlled, or the orchestration or the operation on machines cannot
+/// start.
 pub(super) fn run(
     tx: &mut Transaction<'_>,
     action: &RunnerAction,
@@ -163,6 +178,8 @@ pub(super) fn run(
             check_custom_tag(tag).map_err(CommandError::Event)?;
             event::check(tag, data)?;
         }
+        RunnerWork::AcceptNewKey(new) => gateway::check_new_key(tx.index, new)?,
+        RunnerWork::Control(request) => orchestration::control(tx, &started, grant, request)?,
         RunnerWork::Orchestrate(start) => orchestration::start(tx, &started, start)?,
         RunnerWork::Machines(request) => cloud::start(tx, &started, grant, request)?,
         RunnerWork::Start
@@ -181,8 +198,18 @@ pub(super) fn run(
             if let Some(cause) = &started.cause {
                 tx.effect_causes.push((first_effect..tx.effects.len(), cause.clone()));
             }
-            lists.into()
+            if action.call.function == MANAGE_DOWN {
+                let ids: BTreeSet<&str> = keys.iter().map(|(minion, _)| minion.as_str()).collect();
+                Opaque::of(&ids)
+            } else {
+                lists.into()
+            }
         }
+        RunnerWork::AcceptNewKey(new) => {
+            gateway::accept_new_key(tx, new, started.user())?;
+            Opaque::mapping([("pub", Opaque::of(&new.key.0))])
+        }
+        RunnerWork::Control(_) => Value::Null.into(),
         RunnerWork::SendEvent { tag, data } => {
             send(tx, &started, tag.clone(), data.clone());
             Opaque::of(&true)
@@ -447,13 +474,14 @@ fn report(
     history::put_result(tx, started.jid, outcome)
 }
 
-/// Returns the fields that both events of a call have, as in Salt.
+/// Returns the fields that both events of a call have, as in Salt. Only the origin of the events
+/// names the user's provider.
 fn event_fields(started: &StartedRunner) -> Vec<(String, Opaque)> {
     let arguments = Opaque::of(&started.call.public_arguments());
     vec![
         ("fun".into(), Opaque::of(&started.call.name())),
         ("jid".into(), Opaque::of(&started.jid.to_string())),
-        ("user".into(), Opaque::of(&started.user())),
+        ("user".into(), Opaque::of(&Identity::without_provider(started.user()))),
         ("fun_args".into(), history::omit_if_larger(arguments, EVENT_VALUE_BYTES_MAX)),
     ]
 }

@@ -176,7 +176,9 @@ async fn stopped_automations(
     }
 
     // A pillar target would match only among the pillars that the caller may read, and so miss
-    // minions. For a viewer it fails instead, which leaves the minions unknown.
+    // minions. Such a caller therefore resolves as a viewer, who matches the keys in
+    // `pillar_target_keys` among all minions. Any other pillar target then fails, which leaves the
+    // minions unknown.
     let actor = if pillar_scope.is_some_and(ReadScope::is_unrestricted) {
         operator.actor()
     } else {

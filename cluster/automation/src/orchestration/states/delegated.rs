@@ -157,10 +157,12 @@ pub(super) fn state(call: &StateCall, surroundings: &Surroundings<'_>) -> Invoca
     }
     high[state.id.as_str()] = json!({ state.module.as_str(): items });
 
-    // The state waits for a run that is in progress on the minion, such as a parallel state.
+    // The minion performs one run at a time, so a parallel state needs a concurrent run. Any other
+    // state waits for a run that is in progress.
+    let turn = if state.flag("parallel") == Some(true) { "concurrent" } else { "queue" };
     let pillar = Some(surroundings.pillar).filter(|pillar| !pillar.is_empty());
     let keywords = [
-        ("queue", Some(Value::Bool(true))),
+        (turn, Some(Value::Bool(true))),
         ("test", call.test.then_some(Value::Bool(true))),
         ("saltenv", call.arguments.get("__env__").cloned()),
         ("pillarenv", surroundings.pillarenv.map(Value::from)),
@@ -250,7 +252,7 @@ fn is_error(function: &str, retcode: i32, value: &Value) -> bool {
 }
 
 /// Returns the id of the orchestration minion's job, with the minion's return and its value.
-fn only_return(
+pub(super) fn only_return(
     surroundings: &Surroundings<'_>,
     finished: Finished,
 ) -> Result<(JobId, Returned, Value), String> {
@@ -286,7 +288,8 @@ fn only_return(
     }
 }
 
-fn failure(jid: JobId, value: &Value) -> String {
+/// Describes the failure of the job `jid`, which has returned `value`.
+pub(super) fn failure(jid: JobId, value: &Value) -> String {
     format!("the job {jid} on the orchestration minion has failed: {}", reasons(value).join("; "))
 }
 

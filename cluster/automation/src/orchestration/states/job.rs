@@ -37,6 +37,8 @@ const KEYWORDS_MARK: &str = "__kwarg__";
 pub(super) struct JobStep {
     pub(super) request: SubmitJobRequest,
     pub(super) deadline: Option<Duration>,
+    /// The job that is opened instead of `request`, if the state has `ssh: True`.
+    pub(super) over_ssh: Option<Box<SubmitJobRequest>>,
     /// Whether this is `salt.state`.
     runs_states: bool,
     /// Whether the minions only predict their changes.
@@ -150,7 +152,7 @@ pub(super) fn parse_function(args: &Args, call: &StateCall) -> Result<Task, Argu
 /// is written as `name=value`, or if it is a mapping with `__kwarg__`.
 ///
 /// Fails if a keyword is given twice.
-pub(super) fn with_keywords(
+pub(crate) fn with_keywords(
     function: String,
     items: Vec<Value>,
     mut keywords: Map,
@@ -173,7 +175,7 @@ pub(super) fn with_keywords(
 }
 
 /// Returns the request for a job that makes `call` on `target`, with the default options.
-pub(super) fn plain_request(target: Target, call: Invocation) -> SubmitJobRequest {
+pub(crate) fn plain_request(target: Target, call: Invocation) -> SubmitJobRequest {
     SubmitJobRequest {
         target,
         function: call.function,
@@ -202,8 +204,15 @@ impl JobStep {
     }
 
     /// Parses the arguments that both functions have, with the defaults of `salt.function`.
-    fn new(args: &Args, call: Invocation, warnings: Vec<String>) -> Result<Self, ArgumentError> {
+    fn new(
+        args: &Args,
+        call: Invocation,
+        mut warnings: Vec<String>,
+    ) -> Result<Self, ArgumentError> {
         salt_states::refuse_unsupported(args)?;
+        if args.non_empty("roster").is_some() && !args.flag("ssh", false)? {
+            warnings.push("`roster` has no effect; add `ssh: True`, or remove it".into());
+        }
 
         let size = args.non_empty_text("batch")?.map(|size| size.parse::<BatchSize>());
         let size = size.transpose().map_err(|error| ArgumentError(error.to_string()))?;
@@ -233,6 +242,7 @@ impl JobStep {
         Ok(Self {
             request,
             deadline,
+            over_ssh: None,
             runs_states: false,
             test: false,
             expect_minions: args.flag("expect_minions", false)?,

@@ -4,6 +4,7 @@
 //!   Call ── prepare ──▶ Work ── (the engine performs it) ──▶ Finished ── conclude ──▶ Outcome
 //!
 //!   salt.state, salt.function                      one job
+//!   the same with `ssh: True`                      one job for the `orchestration_minion`
 //!   salt.runner, salt.wheel, parallel_runners      runner calls
 //!   salt.wait_for_event                            a wait for events
 //!   test.*                                         evaluated in place
@@ -19,13 +20,15 @@ mod job;
 mod results;
 mod runners;
 mod size;
+mod ssh;
 #[cfg(test)]
 mod tests;
 mod wait;
 
 pub(crate) use delegated::with_full_result;
+pub(crate) use job::{plain_request, with_keywords};
 pub(crate) use results::JobResults;
-pub(crate) use size::RESULT_BYTES_MAX;
+pub(crate) use size::{RESULT_BYTES_MAX, list};
 pub(crate) use wait::EventWait;
 
 use job::JobStep;
@@ -204,7 +207,8 @@ impl Task {
         match self {
             Self::Done(result) => Work::Done(Outcome::State(size::bounded(result))),
             Self::Job(step) => {
-                Work::Job { deadline: step.deadline, request: Box::new(step.request) }
+                let JobStep { request, deadline, over_ssh, .. } = *step;
+                Work::Job { request: over_ssh.unwrap_or_else(|| Box::new(request)), deadline }
             }
             Self::Runner(call) => Work::Runners(vec![call]),
             Self::Parallel(calls) => {
@@ -223,6 +227,9 @@ impl Task {
         finished: Finished,
     ) -> Result<StateResult, String> {
         match (self, finished) {
+            (Self::Job(step), finished) if step.over_ssh.is_some() => {
+                ssh::conclude(*step, surroundings, finished)
+            }
             (Self::Job(step), Finished::Job(results)) => step.conclude(results),
             (Self::Job(step), Finished::NoMinions) => Ok(step.without_minions(state)),
             (Self::Runner(call), Finished::Runners(mut results)) if results.len() == 1 => {
@@ -342,6 +349,12 @@ fn parse(call: &StateCall, surroundings: &Surroundings<'_>) -> Result<Task, Argu
                 && surroundings.is_automatic
             {
                 step.queue_by_default(&args);
+            }
+
+            if let Task::Job(step) = &mut task
+                && args.flag("ssh", false)?
+            {
+                step.over_ssh = Some(ssh::request(step, &args, surroundings)?);
             }
             Ok(task)
         }

@@ -102,10 +102,6 @@ fn runner_call(
     let takes_environment = match Runner::find(&function) {
         // `cloud.map_run` refuses an environment if it reads no file.
         Some(_) if has_inline_map => state.chunk.contains_key("saltenv"),
-        // In these functions `saltenv` selects the pillar, so Salt passes no default for it.
-        Some(Runner { work: Work::ShowPillar | Work::ReadPillarFiles(_), .. }) => {
-            state.chunk.contains_key("saltenv")
-        }
         Some(runner) => {
             let position = runner.parameters.iter().position(|known| known.name == "saltenv");
             position.is_some_and(|position| position >= arguments.len())

@@ -50,7 +50,7 @@ pub(super) fn changes_or_note(changes: Value, jid: JobId) -> Value {
 }
 
 /// Joins `names` with commas. A long list ends with the number of names that it leaves out.
-pub(super) fn list(names: &[impl AsRef<str>]) -> String {
+pub(crate) fn list(names: &[impl AsRef<str>]) -> String {
     let mut text = String::new();
     for (position, name) in names.iter().enumerate() {
         if position > 0 && text.len() > NAMES_BYTES_MAX {

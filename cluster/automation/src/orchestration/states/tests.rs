@@ -111,7 +111,17 @@ fn invalid_states_are_named_before_any_state_runs() {
         ("salt.state", json!({"sls": "b"}), "missing required argument tgt"),
         ("salt.state", job("slss", json!("b")), "\"slss\"; the function's arguments are name"),
         ("salt.state", job("allow_fail", json!("few")), "allow_fail must be an integer"),
-        ("salt.state", job("ssh", json!(true)), "argument ssh is not supported; masters start no"),
+        ("salt.function", job("ssh", json!(true)), "name the minion that runs `ssh: True`"),
+        (
+            "salt.state",
+            json!({"tgt": "*", "sls": "b", "ssh": true, "batch": 1}),
+            "argument batch is not supported with `ssh: True`",
+        ),
+        (
+            "salt.state",
+            json!({"tgt": "a:b", "sls": "b", "ssh": true, "tgt_type": "grain"}),
+            "a roster cannot be matched by the tgt_type",
+        ),
         ("salt.function", job("ret_config", json!("b")), "define a second returner"),
         ("salt.function", job("fail_function", json!("a.b")), "make the function itself fail"),
         ("salt.function", job("name", json!("ping")), "invalid function name"),
@@ -224,6 +234,17 @@ fn the_arguments_of_a_state_run_reach_its_job() {
 
     let result = run_in_place("salt.state", json!({"tgt": "*"}), false);
     assert_eq!(result, StateResult::failure("No highstate or sls specified, no execution made"));
+}
+
+#[test]
+fn only_a_parallel_state_runs_beside_other_runs_on_the_orchestration_minion() {
+    for (parallel, present, absent) in
+        [(true, "concurrent", "queue"), (false, "queue", "concurrent")]
+    {
+        let (work, _) = run_one("cmd.run", json!({ "parallel": parallel }), Finished::NoMinions);
+        let keywords = request_of(work).keywords;
+        assert_eq!((keywords.get(present), keywords.get(absent)), (Some(&json!(true)), None));
+    }
 }
 
 #[test]
@@ -432,6 +453,47 @@ fn test_states_run_in_place_with_the_pillar_of_the_rendering() {
     high["b"] = json!({"test.succeed_with_changes": []});
     let results = run(high, false, |work| panic!("unexpected {work:?}"));
     assert_eq!(results[1].changes, json!({"Requisites with changes": ["test: b"]}));
+}
+
+#[test]
+fn a_state_over_ssh_is_one_job_whose_return_is_judged_by_host() {
+    let arguments = json!({
+        "tgt": ["a", "b", "c"], "tgt_type": "list", "sls": "web", "pillar": {"port": 80},
+        "ssh": true, "roster": "flat", "fail_minions": "c",
+    });
+    let hosts = json!({
+        "a": {"return": states(true, json!({"pid": 1})), "retcode": 0},
+        "b": {"return": "cannot log in", "retcode": 255},
+        "c": {"return": states(false, json!({})), "retcode": 2},
+    });
+
+    let (work, result) = run_one("salt.state", arguments, ended(&[("helper", 1, hosts)], &[]));
+
+    let request = request_of(work);
+    assert_eq!(request.target.expression, "helper");
+    assert_eq!(request.function, "saltutil.ssh");
+    assert_eq!(request.arguments, [json!("a,b,c"), json!("state.sls")]);
+    assert_eq!(request.keywords["arg"], json!(["web"]));
+    assert_eq!(request.keywords["pillar"], json!({"port": 80}));
+    assert_eq!(request.keywords["kwarg"].get("pillar"), None);
+
+    assert!(result.is_failure(), "{result:?}");
+    assert!(result.comment.starts_with("Run failed on minions: b\nMinion b returned 'cannot log"));
+    assert_eq!(result.changes["ret"]["a"], states(true, json!({"pid": 1})));
+}
+
+#[test]
+fn a_state_over_ssh_fails_without_results_of_hosts() {
+    for (value, comment) in [
+        (json!({}), "it has named no host"),
+        (json!("the roster is invalid"), "minion has failed: the roster is invalid"),
+    ] {
+        let arguments = json!({"name": "test.ping", "tgt": "*", "ssh": true});
+
+        let (_, result) = run_one("salt.function", arguments, ended(&[("helper", 1, value)], &[]));
+
+        assert!(result.is_failure() && result.comment.contains(comment), "{result:?}");
+    }
 }
 
 #[test]

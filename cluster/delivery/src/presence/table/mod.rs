@@ -178,6 +178,8 @@ struct Peer {
     last_update_at: Duration,
     /// Whether any update was ever received from the peer.
     has_reported: bool,
+    /// The monotonic time of the peer's first update since it was last silent.
+    responsive_since: Duration,
     /// The boot id (a random id of the peer's process) and the sequence number of the last update
     /// that was accepted from the peer.
     last_accepted: Option<(u64, u64)>,
@@ -356,6 +358,9 @@ impl PresenceTable {
     ) -> (PresenceAck, PresenceChange) {
         let mut change = PresenceChange::default();
         let Some(peer) = self.peers.get_mut(&from) else { return (PresenceAck::Gap, change) };
+        if !has_recent_update(peer, now) {
+            peer.responsive_since = now;
+        }
         peer.last_update_at = now;
         peer.has_reported = true;
         peer.attach_capacity = update.room;
@@ -638,6 +643,15 @@ impl PresenceTable {
             self.peers.values().filter(|peer| has_recent_update(peer, now)).count();
         let count = |peers: usize| cast::saturating::<u32>(peers + 1);
         Coverage { responsive: count(responsive_peers), all: count(self.peers.len()) }
+    }
+
+    /// Returns the time for which all peers have been responsive, or `None` if one is silent.
+    /// Returns `Duration::MAX` if there are no peers.
+    pub fn complete_for(&self, now: Duration) -> Option<Duration> {
+        self.peers.values().try_fold(Duration::MAX, |shortest, peer| {
+            let responsive_for = now.saturating_sub(peer.responsive_since);
+            has_recent_update(peer, now).then_some(shortest.min(responsive_for))
+        })
     }
 
     /// Returns all minions that are attached to this master or to a responsive peer.

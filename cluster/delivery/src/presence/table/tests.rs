@@ -337,3 +337,17 @@ fn a_stock_minion_on_all_masters_arrives_once_and_never_moves() {
     first.detach(&web, at(3));
     assert_eq!(lost(&sync(&mut first, &mut second, SECOND)), [web].into());
 }
+
+#[test]
+fn a_table_is_complete_only_since_its_peers_were_last_silent() {
+    let [mut one, mut two] = tables();
+    assert_eq!(one.complete_for(SECOND), None);
+
+    sync(&mut two, &mut one, SECOND);
+    sync(&mut two, &mut one, 2 * SECOND);
+    assert_eq!(one.complete_for(3 * SECOND), Some(2 * SECOND));
+    assert_eq!(one.complete_for(100 * SECOND), None);
+
+    sync(&mut two, &mut one, 100 * SECOND);
+    assert_eq!(one.complete_for(101 * SECOND), Some(SECOND));
+}

@@ -20,6 +20,10 @@ use serde_json::json;
 struct EchoRunners;
 
 impl saltern_render::ReadingRunners for EchoRunners {
+    fn read_for_pillar(&self, call: RunnerCall) -> BoxFuture<'static, Result<Value, ApiError>> {
+        self.read(call, Grant::viewer())
+    }
+
     fn read(&self, call: RunnerCall, _: Grant) -> BoxFuture<'static, Result<Value, ApiError>> {
         Box::pin(std::future::ready(Ok(call.function.into())))
     }
@@ -66,7 +70,10 @@ async fn ask(minion: &mut Minion, request: PeerRequest) -> Result<PeerResponse, 
     let CallResponse::Peer(response) = response.map_err(|error| error.to_string())? else {
         panic!("the response does not fit the request")
     };
-    if let PeerResponse::Busy(reason) = response { Err(reason) } else { Ok(response) }
+    if let PeerResponse::Busy(reason) | PeerResponse::Denied(reason) = response {
+        return Err(reason);
+    }
+    Ok(response)
 }
 
 async fn assert_refused(minion: &mut Minion, request: PeerRequest, expected: &str) {
@@ -133,7 +140,7 @@ async fn a_forbidden_call_is_refused_with_its_reason_and_opens_no_job() {
 
     assert_refused(&mut callee, ping(1, "db-1"), "minion db-1 is not allowed to call").await;
     assert_refused(&mut caller, ping(2, "*"), "the target includes minions on which").await;
-    assert_refused(&mut callee, runner("manage.up"), "allow it under `peer_run`").await;
+    assert_refused(&mut callee, runner("manage.up"), "reads, allow it under `peer_run`").await;
     assert_refused(&mut caller, runner("key.accept"), "a minion cannot call the runner").await;
     assert_eq!(ask(&mut caller, ping(3, "db-9")).await, Ok(PeerResponse::NoMatch));
     let up = ask(&mut caller, runner("manage.up")).await;
@@ -147,6 +154,87 @@ async fn a_forbidden_call_is_refused_with_its_reason_and_opens_no_job() {
     let proposed = master.consensus.proposed_commands();
     assert!(!proposed.iter().any(|command| matches!(command, Command::Job(_))));
     assert_eq!(master.rejections.refused(Reason::PeerCall), 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_call_that_salt_refuses_too_is_denied_without_an_error() {
+    let cluster = start(1, Settings::default()).await;
+    let _callee = cluster.join(0, "db-1").await;
+    let (mut caller, _) = cluster.join(0, "web-1").await;
+    let publish = |function: &str| PeerRequest::Publish {
+        id: PeerCallId([1; 16]),
+        target: Target::glob("db-1"),
+        call: call_of(function),
+        timeout_ms: 0,
+    };
+    let removing = Invocation { arguments: vec![true.into()], ..call_of("manage.down") };
+
+    for (request, is_denied) in [
+        (publish("test.version"), true),
+        (ping(1, "*"), true),
+        (publish("saltutil.revoke_auth"), false),
+        (PeerRequest::Runner(call_of("key.gen")), false),
+        (PeerRequest::Runner(removing), false),
+    ] {
+        let response = caller.call(Call::Peer(Box::new(request))).await.1;
+        if is_denied {
+            assert!(matches!(response, Ok(CallResponse::Peer(PeerResponse::Denied(_)))));
+        } else {
+            assert!(matches!(response, Err(CallError::Invalid(_))), "{response:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wheel_function_needs_a_pattern_that_begins_with_wheel() {
+    let cluster = start(1, Settings::default()).await;
+    let (mut caller, _) = cluster.join(0, "web-1").await;
+    let wheel = |function: &str| PeerRequest::Wheel(call_of(function));
+
+    assert_refused(&mut caller, wheel("key.list_all"), "to call wheel.key.list_all").await;
+
+    push(&cluster, &json!({"peer_run": {"web-1": ["wheel.*"]}}));
+    let listed = ask(&mut caller, wheel("key.list_all")).await;
+    assert_eq!(listed, Ok(PeerResponse::Value("key.list_all".into())));
+    for function in ["key.accept", "key.gen", "pillar_roots.read"] {
+        assert_refused(&mut caller, wheel(function), "a minion cannot call the runner").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_deletes_its_own_key_once_and_under_its_own_name() {
+    let cluster = start(1, Settings::default()).await;
+    let replica = cluster.masters[0].consensus.replica();
+    let is_accepted = |name: &str| replica.tables().ordinal_of(&id(name)).is_some();
+    let revoke = |is_check| Call::RevokeKey { id: PeerCallId([1; 16]), is_check };
+    let _other = cluster.join(0, "db-1").await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
+
+    assert_eq!(minion.call(revoke(true)).await.1, Ok(CallResponse::Done));
+    assert!(is_accepted("web-1"));
+
+    // The session may end before the response.
+    minion.send(ToMaster::Call { sequence: 99, deadline_ms: 10_000, call: revoke(false) }).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(!is_accepted("web-1") && is_accepted("db-1"));
+    let audit = replica.tables().audit(None, None, 1, &|entry| entry.action == "key.delete");
+    assert_eq!(audit.expect("readable").entries[0].actor, "minion web-1");
+
+    let (mut again, _) = cluster.join(0, "web-1").await;
+    assert_eq!(again.call(revoke(false)).await.1, Ok(CallResponse::Done));
+    assert!(is_accepted("web-1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_setting_forbids_minions_to_delete_their_keys() {
+    let settings = Settings { allow_minion_key_revoke: false, ..Settings::default() };
+    let cluster = start(1, settings).await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
+
+    let revoke = Call::RevokeKey { id: PeerCallId([1; 16]), is_check: false };
+    let refusal = minion.call(revoke).await.1.expect_err("forbidden").to_string();
+
+    assert!(refusal.contains("allow_minion_key_revoke"), "{refusal}");
 }
 
 #[tokio::test(start_paused = true)]

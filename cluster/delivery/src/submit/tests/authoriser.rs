@@ -150,7 +150,7 @@ impl Scene {
 
         Self {
             revisions: consensus.tables().revisions(),
-            orchestration: start_orchestration(&consensus, &token, jobs.new_jid()),
+            orchestration: start_orchestration(&consensus, &token, jobs.new_jid(), Form::Sls),
             rollout: start_rollout(&consensus, &token, jobs.new_jid(), ordinal),
             operation: start_operation(&consensus, &token, jobs.new_jid()),
             run: ScheduledRun { name: "hourly".into(), due_ms: 1, metadata: Map::new() },
@@ -362,10 +362,16 @@ fn define_automations(consensus: &MemoryReplica, functions: &[&str]) -> [(Cause,
     })
 }
 
-fn start_orchestration(consensus: &MemoryReplica, starter: &Actor, jid: JobId) -> Workflow {
+fn start_orchestration(
+    consensus: &MemoryReplica,
+    starter: &Actor,
+    jid: JobId,
+    form: Form,
+) -> Workflow {
+    let function = if form == Form::Execute { "salt.execute" } else { "state.orchestrate" };
     let revisions = consensus.tables().revisions();
-    let start = OrchestrationStart { form: Form::Sls, name: "app".into(), test: false, revisions };
-    let call = RunnerCall { function: "state.orchestrate".into(), ..RunnerCall::default() };
+    let start = OrchestrationStart { form, name: "app".into(), test: false, revisions };
+    let call = RunnerCall { function: function.into(), ..RunnerCall::default() };
     let action = RunnerAction { jid, call, work: RunnerWork::Orchestrate(Box::new(start)) };
     apply(consensus, Some(starter), Command::Automation(AutomationCommand::Run(action))).unwrap();
 
@@ -463,6 +469,7 @@ fn every_origin_gets_the_decision_of_its_row_for_both_kinds_of_minion() {
         ("event.*", r#"event.fire_master {} a/b preload={"cmd":"_mine"}"#, Neither),
         ("state.apply", "state.apply localconfig=/tmp/minion", Neither),
         ("test.get_opts", "test.get_opts", Neither),
+        ("saltutil.ssh test.*", "saltutil.ssh db1 test.ping", Neither),
         // Functions without a row.
         ("custom.deploy", "custom.deploy shop", Both),
         ("custom.*", "custom.deploy shop", Neither),
@@ -498,6 +505,27 @@ fn an_undeclared_parameter_of_a_new_function_is_refused_to_every_limited_caller(
             check(functions, "later.show", Reaches::Neither);
         }
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_permission_for_salt_execute_allows_no_further_job() {
+    for (line, expected) in [
+        ("service.restart nginx", Reaches::Both),
+        ("service.restart a;id", Reaches::Neither),
+        ("cmd.run id", Reaches::Neither),
+    ] {
+        let scene = Scene::new("service.*");
+        let jid = scene.jobs.new_jid();
+        let workflow = start_orchestration(&scene.consensus, &scene.token, jid, Form::Execute);
+        let origin = JobOrigin::OrchestrationStep {
+            workflow: &workflow,
+            step_name: "salt.execute",
+            grant: &scene.grant,
+            revisions: &scene.revisions,
+        };
+
+        assert_eq!(scene.submit(origin, line).await, expected, "{line}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,6 +69,11 @@ pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
             "the key type 'hc_vault' is not allowed",
         ),
         ("a: 1\n{{ 'a' }}: 2", "gold.sls:2", "conflicting ID 'a'"),
+        (
+            "a: {{ salt['saltutil.runner']('manage.up', tgt='me:x', tgt_type='pillar') }}",
+            "gold.sls:1",
+            "a target by pillar cannot be used here",
+        ),
         ("a: {{ salt['cmd.run']('touch $LAB/started') }}", "gold.sls:1", "pillar_host_access"),
     ] {
         let pushed = lab.push("pillar", &[("gold.sls", text)])?;

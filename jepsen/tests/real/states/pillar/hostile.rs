@@ -31,7 +31,7 @@ pub fn gets_nothing_of_another(lab: &mut PillarLab) -> Result<()> {
     lab.run("saltern config set file_recv_bytes_max 1000")?;
     by_files(&thief)?;
 
-    // A mine query that targets by pillar would reveal values, so it is refused.
+    // A mine query that targets by an unlisted pillar key would reveal values, so it is refused.
     for (kind, expression) in
         [(TargetKind::Pillar, "private:o*"), (TargetKind::Compound, "* and not J@private:o")]
     {
@@ -39,7 +39,7 @@ pub fn gets_nothing_of_another(lab: &mut PillarLab) -> Result<()> {
         ensure_refused(
             &thief,
             Call::MineGet { target, function: "leak".into() },
-            "only jobs can be targeted by pillar",
+            "is not listed for targets",
         )?;
     }
 

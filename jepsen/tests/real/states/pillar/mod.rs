@@ -6,6 +6,7 @@ mod broken;
 pub mod caches;
 mod controls;
 mod hostile;
+mod listed_keys;
 mod secrets;
 mod selection;
 mod sensitive;
@@ -116,6 +117,7 @@ async fn a_minion_gets_exactly_its_own_pillar_and_no_secret_leaks() -> Result<()
     .await?;
     pillar_is_rendered_and_explained(&lab)?;
     pillar_can_be_targeted(&lab)?;
+    listed_keys::can_be_targeted_by_everyone(&lab)?;
     only_affected_pillar_is_rendered_again(&lab)?;
     secrets::never_leak(&lab)?;
     authors::stay_in_their_environment(&lab)?;
@@ -203,8 +205,7 @@ fn pillar_can_be_targeted(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         &lab.as_operator("a", "--function test.ping --target '*'", ping),
         0,
-        &["targeting by pillar requires permission to read the pillar: a is not allowed to run \
-           pillar.items"],
+        &["is not listed for targets", "or get permission to run pillar.items"],
     )?;
     let seen = lab.check_output(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
     ensure!(!seen.contains("minion-1"), "{seen}");

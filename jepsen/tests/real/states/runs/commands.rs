@@ -111,7 +111,7 @@ fn a_broken_template_fails_its_state_and_a_failed_master_the_run(
         ("undefined", "\n{{ nothing.at.all }}", "undefined.jinja:2"),
         ("import", "{% import 'gone.jinja' as gone %}", "gone.jinja"),
         ("malformed", "{{ salt['mine.get']('(', 'test.echo', 'pcre') }}", "mine.get: "),
-        ("private", "{{ salt['mine.get']('a:b', 'test.echo', 'pillar') }}", "targeted by pillar"),
+        ("private", "{{ salt['mine.get']('a:b', 'test.echo', 'pillar') }}", "pillar_target_keys"),
         ("arguments", "{{ salt['mine.get']('*') }}", "missing required argument fun"),
         // Only the masters know which node groups exist.
         ("mine", "{{ salt['mine.get']('absent', 'test.echo', 'nodegroup') }}", "mine.get: "),
@@ -227,6 +227,9 @@ fn files_are_copied(lab: &StateLab) -> anyhow::Result<()> {
         ("get_file salt://../pillar/top.sls /a", 1, "could lead outside the file root"),
         ("is_cached 'salt://x?saltenv=../..'", 1, "invalid environment name"),
         ("get_dir salt://web/site /srv", 0, "/srv/site/em pty"),
+        ("get_dir salt://web/site /srv/", 0, "/srv//site/em pty"),
+        ("get_dir salt://absent '' --out=json --out-indent=-1", 1, "[]"),
+        ("cache_dir salt://web ''", 0, "/files/base/web/init.sls"),
         ("get_dir /etc /srv", 1, "the source of a directory must be a salt:// URL"),
         ("recv_chunked /torn %", 1, "chunk is not valid base64"),
         ("push srv", 1, "must be absolute and must not contain"),

@@ -55,6 +55,18 @@ fn get_template_renders_with_its_keyword_arguments() {
 }
 
 #[test]
+fn an_empty_destination_stands_for_the_cache() {
+    let host = Sandbox::new("touch srv/f srv/t");
+    let copy = format!("{CACHE}/files/base/f");
+    assert_eq!(host.call("cp.cache_dest salt://f"), json!(copy));
+    assert_eq!(host.call("cp.get_file salt://f ''"), json!(copy));
+
+    let rendered = format!("{CACHE}/extrn_files/base/t");
+    assert_eq!(host.call("cp.get_template salt://t ''"), json!(rendered));
+    assert_eq!(host.call("cp.is_cached salt://t"), json!(rendered));
+}
+
+#[test]
 fn source_list_and_get_source_sum_resolve_their_arguments() {
     let host = Sandbox::new("touch srv/a; echo b > srv/b; cd srv; sha256sum a b > ../SUMS");
     assert_eq!(host.call("file.source_list salt://no x base"), json!(["salt://no", "x"]));

@@ -86,7 +86,6 @@ fn an_invalid_beacon_is_refused_with_the_reason() {
             json!([{"beacon_module": "memusage", "percent": 1, "intervall": 5}]),
             "invalid beacon \"ram\": unknown option intervall; use onchangeonly, percent",
         ),
-        ("diskusage", json!([{"interval": 5}]), "no mount point is listed"),
         ("diskusage", json!([{"intervall": 5}]), "intervall; a mount point begins with a slash"),
         ("load", json!([{"averages": {"1m": [2, 1]}}]), "put the lower value first"),
         ("load", json!([{"averages": {"2m": [1, 2]}}]), "averages has the unknown period 2m"),
@@ -106,6 +105,16 @@ fn an_invalid_beacon_is_refused_with_the_reason() {
     ] {
         let error = parse(name, &config).expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_beacon_that_watches_nothing_is_valid_but_its_checks_fail() {
+    let host = machine();
+    for (name, expected) in
+        [("diskusage", "no mount point is listed"), ("network_settings", "no interface is listed")]
+    {
+        assert!(Beacon::new(name, json!([{}])).fails(&host, expected).is_empty());
     }
 }
 

@@ -102,6 +102,19 @@ fn the_data_store_keeps_values_between_calls() {
 }
 
 #[test]
+fn a_temporary_file_or_directory_is_new_and_private() {
+    let host = host("Debian", "mkdir scratch");
+
+    host.call("temp.file .conf parent=/scratch");
+    host.call("temp.dir prefix=build- parent=/scratch");
+
+    assert_eq!(host.sh("stat -c %A scratch/tmp????????.conf"), "-rw-------");
+    assert_eq!(host.sh("stat -c %A scratch/build-????????"), "drwx------");
+    host.assert_call_fails("temp.file prefix=../a parent=/scratch", "must not contain a slash");
+    host.assert_call_fails("file.touch /absent/file", "No such file or directory");
+}
+
+#[test]
 fn a_variable_reaches_the_later_commands_of_the_run() {
     let host = host("Debian", "");
     let echo = json!({"name": "echo ${A-unset} ${HOME-unset} $LC_TIME"});

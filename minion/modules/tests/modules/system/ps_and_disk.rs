@@ -85,5 +85,5 @@ fn memory_cpu_and_disk_figures_match_the_kernel() {
     assert!(host.call("disk.percent /").as_str().expect("a text").ends_with('%'));
 
     host.assert_call_fails("disk.percent /nonesuch", "is not a mount point");
-    host.assert_call_fails("disk.usage x", "invalid df flags");
+    host.assert_call_fails("disk.usage x", "Invalid flag passed to disk.usage");
 }

@@ -1,7 +1,8 @@
 //! Stands in for the agent and the masters during a call without a cluster.
 //!
-//! Requests for files and pillar go to the caller. Grains are kept on this host. Everything else
-//! needs a cluster or a running agent, and fails with a message that says so.
+//! Requests for files, the pillar, the mine and calls of other hosts go to the caller. Grains are
+//! kept on this host. Everything else needs a cluster or a running agent, and fails with a message
+//! that says so.
 
 use crate::config::Config;
 use crate::dir::MinionDataDir;
@@ -10,16 +11,23 @@ use crate::modules::Args;
 use parking_lot::Mutex;
 use saltern_sls::data::unpack;
 use saltern_sls::pillar::controls;
+use saltern_states::MineQuery;
 use saltern_states::masters::{MasterCallError, Masters, Pending, Request, Response};
 use saltern_tunnel::call::{ANSWER_BYTES_MAX, Answer, PillarQuestion, Question};
 use saltern_tunnel::{Tunnel, TunnelError};
 use saltern_wire::fetch::{FileRequest, FileResponse, Revisions};
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::FACTS_BYTES_MAX;
+use saltern_wire::peer::{PeerRequest, PeerResponse, PeerReturn, without_ssh_keywords};
 use saltern_wire::pillar::{Pillar, PillarPart, PillarRequest};
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{Map, MinionId, Value, catalog, decode, master_options};
+use std::collections::BTreeMap;
 use tokio::runtime::Handle;
+
+/// The message for an answer that does not fit its question.
+const UNEXPECTED_ANSWER: &str =
+    "salt-ssh sent an unexpected answer; this is a bug, please report it";
 
 /// A question in flight. Calling the closure blocks until there is an answer, or a reason why there
 /// is none.
@@ -37,11 +45,20 @@ pub(super) struct Caller {
     options: Map,
     /// The facts about this host, which are collected once unless a function refreshes them.
     facts: Mutex<Map>,
+    /// Whether the result of the call goes to another host instead of the operator.
+    is_for_host: bool,
+    /// The returns of published calls that have not been read yet, by the id of the call.
+    peer_returns: Mutex<BTreeMap<[u8; 16], Vec<PeerReturn>>>,
 }
 
 impl Caller {
     /// Collects the facts about this host. Must be called on the runtime of `tunnel`.
-    pub(super) fn new(tunnel: Tunnel, config: &Config, dir: MinionDataDir) -> Self {
+    pub(super) fn new(
+        tunnel: Tunnel,
+        config: &Config,
+        dir: MinionDataDir,
+        is_for_host: bool,
+    ) -> Self {
         Self {
             tunnel,
             runtime: Handle::current(),
@@ -50,6 +67,8 @@ impl Caller {
             options: config.states.options.clone(),
             facts: Mutex::new(grains::facts_for_call(&dir)),
             dir,
+            is_for_host,
+            peer_returns: Mutex::default(),
         }
     }
 
@@ -89,8 +108,10 @@ impl Caller {
         } else if let Call::Freeze { .. } = call {
             // Only a cluster can freeze a host.
             return Box::new(|| Ok(CallResponse::Freezes(Default::default())));
+        } else if let Call::Peer(request) = call {
+            return Box::new(move || self.call_peers(*request).map(CallResponse::Peer));
         } else {
-            return Box::new(|| Err(needs_cluster("a call of other minions or of the masters")));
+            return Box::new(|| Err(needs_cluster("a call of the masters")));
         };
 
         let pending = self.ask(question);
@@ -104,7 +125,54 @@ impl Caller {
             // A master also sends null as the controls of a pillar that does not render.
             Answer::Refused(_) if is_for_controls => Ok(in_one_part(b"null".into())),
             Answer::Refused(reason) => Err(reason),
+            Answer::Returns(_) => Err(UNEXPECTED_ANSWER.into()),
         })
+    }
+
+    /// Sends `question`, and waits for the values of the other hosts.
+    fn ask_other_hosts(&self, question: Question) -> Result<Vec<PeerReturn>, String> {
+        match self.ask(question)()? {
+            Answer::Returns(returns) => Ok(returns),
+            Answer::Refused(reason) => Err(reason),
+            Answer::Revisions(_) | Answer::Parts(_) | Answer::Pillar(_) => {
+                Err(UNEXPECTED_ANSWER.into())
+            }
+        }
+    }
+
+    /// Answers one request of a `publish.*` call in place of a master. A `Publish` request waits
+    /// for all hosts, and stores their returns for the `Returns` request that follows.
+    fn call_peers(&self, request: PeerRequest) -> Result<PeerResponse, String> {
+        if let PeerRequest::Publish { id, target, call, .. } = request {
+            let returns = self.ask_other_hosts(Question::Publish { target, call })?;
+            self.peer_returns.lock().insert(id.0, returns);
+            Ok(PeerResponse::Opened)
+        } else if let PeerRequest::Returns { id, .. } = request {
+            let returns = self.peer_returns.lock().remove(&id.0).unwrap_or_default();
+            Ok(PeerResponse::Returns { returns, next: None })
+        } else if matches!(request, PeerRequest::IsFinished(_)) {
+            Ok(PeerResponse::Finished(true))
+        } else {
+            Err(needs_cluster("a call of a runner"))
+        }
+    }
+
+    /// Implements `mine.get`.
+    fn read_mine(&self, call: &Invocation) -> Result<Value, String> {
+        let keywords = without_ssh_keywords(&call.keywords).map_err(|error| error.to_string())?;
+        let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
+        let args = Args::bind(parameters, &call.arguments, &keywords);
+        let args = args.map_err(|error| error.to_string())?;
+        let query = MineQuery::from_args(&args).map_err(|error| error.to_string())?;
+
+        let mut found = Vec::new();
+        for name in &query.functions {
+            let question = Question::Mine { target: query.target.clone(), name: name.clone() };
+            let returns = self.ask_other_hosts(question)?.into_iter();
+            let values: Map = returns.map(|each| (each.minion.to_string(), each.value)).collect();
+            found.push((name.clone(), values));
+        }
+        Ok(query.result(&self.id, found))
     }
 
     /// Lets the roster's options win over the caller's, because they are meant for this host.
@@ -125,6 +193,9 @@ impl Caller {
             }
             // There are no beacons to refresh, and states call this function after a change.
             "saltutil.refresh_beacons" => Ok(true.into()),
+            "mine.get" => self.read_mine(call),
+            // The caller computes each value when a host first asks for it.
+            "mine.update" => Ok(true.into()),
             function if grains::is_setter(function) => self.set_grains(call),
             function => Err(needs_cluster(function)),
         }
@@ -153,7 +224,7 @@ impl Caller {
 
 impl Masters for Caller {
     fn is_ssh_caller(&self) -> bool {
-        true
+        !self.is_for_host
     }
 
     fn request(&self, request: Request) -> Pending<'_, Response> {

@@ -3,12 +3,13 @@
 //! It is apart from the data directory of an installed agent, which may serve another id and
 //! another state tree. Only the lock of state runs is shared, so that two runs never overlap.
 
+use crate::cli::stdio::program_dir::ProgramDir;
 use crate::config::DATA_DIR_DEFAULT;
 use crate::config::source::Configured;
 use crate::dir::{MinionDataDir, RUN_LOCK_FILE};
 use saltern_states::StateSettings;
 use saltern_system::disk::SystemDisk;
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
@@ -30,22 +31,16 @@ const ERRORS_FILE: &str = "saltern-errors";
 
 /// The private directory into which the caller has copied this program.
 pub(super) struct CallDirectory {
-    parent: PathBuf,
+    parent: ProgramDir,
     data: MinionDataDir,
-    /// The open directory, on which each running call holds a shared lock. `None` if the directory
-    /// cannot be opened or locked.
-    usage: Option<File>,
 }
 
 impl CallDirectory {
     /// Returns the directory of the running program.
     ///
-    /// Fails with a message for the operator if the program's path is unknown.
+    /// Fails with a message for the operator if it is unknown, or no longer private.
     pub(super) fn beside_program() -> Result<Self, String> {
-        let program = std::env::current_exe().map_err(|error| {
-            format!("cannot find the directory of the program: {error}; mount /proc on the host")
-        })?;
-        Ok(Self::at(program.parent().unwrap_or(&program)))
+        ProgramDir::hold_own().map(Self::new)
     }
 
     /// Returns the data directory.
@@ -56,7 +51,7 @@ impl CallDirectory {
     /// Moves the cache into the data directory, so that a wipe removes it, and sets `thin_dir`.
     pub(super) fn configure(&self, settings: &mut StateSettings) {
         settings.cache_dir = Some(self.data.root().join("cache"));
-        settings.options.insert("thin_dir".into(), self.parent.to_string_lossy().into());
+        settings.options.insert("thin_dir".into(), self.parent.path().to_string_lossy().into());
     }
 
     /// Removes the uploaded programs and the data of calls. Also removes the directories that were
@@ -65,15 +60,17 @@ impl CallDirectory {
     ///
     /// Fails with a message for the operator if a file cannot be removed.
     pub(super) fn wipe(self) -> Result<bool, String> {
-        // Each call gives up its shared lock first, so the last of several wipes succeeds.
-        if let Some(usage) = &self.usage {
-            let _ = usage.unlock();
-            if matches!(usage.try_lock(), Err(TryLockError::WouldBlock)) {
-                return Ok(false);
-            }
+        if !self.parent.lock_exclusively() {
+            return Ok(false);
         }
 
-        let note = fs::read_to_string(self.parent.join(CREATED_FILE)).unwrap_or_default();
+        // If another call has just removed the directory, its name may belong to another user.
+        if !self.parent.is_in_place() {
+            return Ok(true);
+        }
+
+        let parent = self.parent.path();
+        let note = fs::read_to_string(parent.join(CREATED_FILE)).unwrap_or_default();
         let created_parents = note.lines().filter_map(|line| line.parse::<usize>().ok()).max();
         let created = created_parents.map_or(0, |parents| parents.saturating_add(1));
 
@@ -84,7 +81,7 @@ impl CallDirectory {
         };
         let remove = || -> io::Result<()> {
             unless_missing(fs::remove_dir_all(self.data.root()))?;
-            for entry in fs::read_dir(&self.parent)? {
+            for entry in fs::read_dir(parent)? {
                 let entry = entry?;
                 let name = entry.file_name().to_string_lossy().into_owned();
                 if is_uploaded_program(&name) || name == CREATED_FILE || name == ERRORS_FILE {
@@ -94,10 +91,10 @@ impl CallDirectory {
             Ok(())
         };
         unless_missing(remove()).map_err(|error| {
-            format!("cannot wipe {}: {error}; remove it by hand", self.parent.display())
+            format!("cannot wipe {}: {error}; remove it by hand", parent.display())
         })?;
 
-        for directory in self.parent.ancestors().take(created) {
+        for directory in parent.ancestors().take(created) {
             if fs::remove_dir(directory).is_err() {
                 break;
             }
@@ -120,12 +117,9 @@ impl CallDirectory {
         })
     }
 
-    fn at(parent: &Path) -> Self {
-        let data = MinionDataDir::at(Arc::new(SystemDisk), parent.join(DATA_DIR));
-
-        // Taking the shared lock waits for a wipe that is in progress.
-        let usage = File::open(parent).ok().filter(|file| file.lock_shared().is_ok());
-        Self { parent: parent.into(), data, usage }
+    fn new(parent: ProgramDir) -> Self {
+        let data = MinionDataDir::at(Arc::new(SystemDisk), parent.path().join(DATA_DIR));
+        Self { parent, data }
     }
 }
 
@@ -166,12 +160,16 @@ fn share_run_lock(root: &Path, agent_dir: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
+    fn directory_at(path: &Path) -> CallDirectory {
+        CallDirectory::new(ProgramDir::hold(path).unwrap())
+    }
+
     #[test]
     fn the_run_lock_is_shared_only_while_an_agent_has_a_directory() {
         let parent = tempfile::tempdir().unwrap();
         let agent = parent.path().join("agent");
         let target_of_lock = || {
-            let directory = CallDirectory::at(parent.path());
+            let directory = directory_at(parent.path());
             directory.create(&agent).unwrap();
             fs::read_link(directory.data().root().join(RUN_LOCK_FILE)).ok()
         };
@@ -196,7 +194,7 @@ mod tests {
         for name in others.into_iter().chain(["saltern-minion-x86_64-ba7816bf8f01cfea"]) {
             fs::write(parent.path().join(name), "").unwrap();
         }
-        let directory = CallDirectory::at(parent.path());
+        let directory = directory_at(parent.path());
         directory.create(Path::new("/missing")).unwrap();
 
         assert_eq!(directory.wipe(), Ok(true));
@@ -208,10 +206,10 @@ mod tests {
     #[test]
     fn only_the_last_call_wipes_and_keeps_a_directory_that_no_login_has_created() {
         let parent = tempfile::tempdir().unwrap();
-        let running = CallDirectory::at(parent.path());
+        let running = directory_at(parent.path());
         running.create(Path::new("/missing")).unwrap();
 
-        assert_eq!(CallDirectory::at(parent.path()).wipe(), Ok(false));
+        assert_eq!(directory_at(parent.path()).wipe(), Ok(false));
         assert!(running.data().root().exists());
 
         assert_eq!(running.wipe(), Ok(true));
@@ -225,19 +223,33 @@ mod tests {
         fs::create_dir_all(&thin_dir).unwrap();
         fs::write(thin_dir.join(CREATED_FILE), "1\n0\n").unwrap();
 
-        CallDirectory::at(&thin_dir).wipe().unwrap();
+        directory_at(&thin_dir).wipe().unwrap();
 
         assert_eq!(fs::read_dir(root.path().join("old")).unwrap().count(), 0);
     }
 
     #[test]
     fn a_directory_that_cannot_be_created_or_wiped_is_named() {
-        let directory = CallDirectory::at(Path::new("/dev/null"));
+        let parent = tempfile::tempdir().unwrap();
+        fs::write(parent.path().join(DATA_DIR), "").unwrap();
+        let directory = directory_at(parent.path());
 
         let error = directory.create(Path::new("/missing")).err();
 
-        let expected = "cannot prepare the data directory /dev/null/saltern-call";
-        assert!(error.unwrap().starts_with(expected));
-        assert!(directory.wipe().unwrap_err().starts_with("cannot wipe /dev/null"));
+        assert!(error.unwrap().starts_with("cannot prepare the data directory /"));
+        assert!(directory.wipe().unwrap_err().starts_with("cannot wipe /"));
+    }
+
+    #[test]
+    fn a_wipe_leaves_a_directory_alone_that_has_taken_the_name() {
+        let root = tempfile::tempdir().unwrap();
+        let thin_dir = root.path().join("thin");
+        let directory = directory_at(&thin_dir);
+        fs::remove_dir(&thin_dir).unwrap();
+        fs::create_dir_all(thin_dir.join(DATA_DIR)).unwrap();
+
+        assert_eq!(directory.wipe(), Ok(true));
+
+        assert!(thin_dir.join(DATA_DIR).exists());
     }
 }

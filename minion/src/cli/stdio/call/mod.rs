@@ -6,6 +6,8 @@
 
 mod caller;
 mod directory;
+mod mine;
+mod wrappers;
 
 use super::log;
 use crate::cli::MinionCliError;
@@ -21,7 +23,6 @@ use saltern_tunnel::call::{CallReport, CallStart, LOG_LINES_MAX, REPORT_BYTES_MA
 use saltern_tunnel::{Stream, Tunnel};
 use saltern_wire::codec::check_limits;
 use saltern_wire::encode;
-use saltern_wire::function::Invocation;
 use saltern_wire::job::Outcome;
 use saltern_wire::value::check_return_depth;
 use serde_json::json;
@@ -83,7 +84,7 @@ async fn run_in(
     // The function must not wait for a caller that does not read.
     let finished = Notify::new();
     let function = async {
-        let outcome = run_function(config, start.call, directory, tunnel).await;
+        let outcome = run_function(config, start, directory, tunnel).await;
         finished.notify_one();
         outcome
     };
@@ -127,14 +128,16 @@ fn with_failed_wipe(result: Result<Outcome, String>, error: &str) -> Result<Outc
     Ok(Outcome { success: false, retcode: 1, value, ..outcome })
 }
 
-/// Runs `call`, and returns its outcome.
+/// Runs the call of `start`, and returns its outcome.
 async fn run_function(
     config: Config,
-    call: Invocation,
+    start: CallStart,
     directory: &CallDirectory,
     tunnel: &Tunnel,
 ) -> Outcome {
-    let caller = Arc::new(Caller::new(tunnel.clone(), &config, directory.data().clone()));
+    let CallStart { call, mine: order, is_for_host, .. } = start;
+    let dir = directory.data().clone();
+    let caller = Arc::new(Caller::new(tunnel.clone(), &config, dir, is_for_host));
     let context = Context {
         id: config.id,
         grains: Arc::new(caller.grains()),
@@ -143,13 +146,23 @@ async fn run_function(
         reference: config.reference,
         job: None,
     };
-    if call.function == SAMPLE_FUNCTION {
+    if call.function == SAMPLE_FUNCTION && order.is_none() {
         return sample_locally(config.collectors, context, call).await;
     }
 
     let data_dir = directory.data().root().to_owned();
     let location = RunLocation { masters: Some(caller), ..RunLocation::local(data_dir) };
-    with_reported_failure(saltern_states::run(context, config.states, location, call).await)
+    if let Some(order) = order {
+        let name = &call.function;
+        return mine::run(name, order, is_for_host, context, config.states, location).await;
+    }
+    if let Some(refusal) = wrappers::refusal(&call) {
+        return refusal;
+    }
+
+    let chunk = wrappers::low_chunk(&call);
+    let outcome = saltern_states::run(context, config.states, location, call).await;
+    wrappers::with_tag(with_reported_failure(outcome), chunk.as_ref())
 }
 
 /// Returns `outcome`, or a failure in its place if the caller would not accept it.

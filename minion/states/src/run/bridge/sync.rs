@@ -133,9 +133,9 @@ impl RunContext {
     /// A module that the `extmod_whitelist` or `extmod_blacklist` in `args` excludes is neither
     /// reported nor recorded. Jobs still load it, so the call warns.
     ///
-    /// Fails if an environment does not exist, if there are custom modules but the bridge to stock
-    /// Salt is disabled, if a module would replace a built-in beacon, or if a file cannot be read
-    /// or written.
+    /// Fails if an environment does not exist, if a module needs the bridge to stock Salt while it
+    /// is disabled (see [`CustomModules::sync_needs_bridge`]), if a module would replace a built-in
+    /// beacon, or if a file cannot be read or written.
     pub(in crate::run) fn sync(&self, kind: &str, args: &Args) -> FunctionResult {
         let requested = self.environment();
         let known = self.files().environments();
@@ -186,8 +186,14 @@ impl RunContext {
                 }
 
                 if !self.settings.salt.bridge {
-                    return Err(failed(
-                        SourceLocation::new(path.clone(), 1).needs_bridge("Python"),
+                    if custom_python.sync_needs_bridge(path) {
+                        return Err(failed(
+                            SourceLocation::new(path.clone(), 1).needs_bridge("Python"),
+                        ));
+                    }
+                    self.notes.warn(format!(
+                        "Jobs that use the modules in {dir} will fail; set `salt_bridge: true` to \
+                         run them with stock Salt"
                     ));
                 }
 

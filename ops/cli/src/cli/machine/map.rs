@@ -22,7 +22,8 @@ pub fn read(path: &Path) -> Result<Vec<MachineSpec>, CliError> {
 
     let clock = Arc::new(SystemClock::new());
     let entropy = Arc::new(SystemEntropy);
-    let host = TemplateHost { noun: "map", clock, entropy, inspect: warn_about_pillar };
+    let inspect = warn_about_pillar;
+    let host = TemplateHost { noun: "map", clock, entropy, inspect, renderer: None, gpg: None };
     let document = template::render(path, &source, &[], host).map_err(|error| {
         CliError::Usage(format!("{}: {}", template::origin(path, &error.location), error.message))
     })?;

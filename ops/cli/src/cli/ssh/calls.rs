@@ -4,14 +4,15 @@
 //! tried a second time, because the first attempt may have run.
 
 use super::hosts::{HostOptions, Selection};
+use super::regular_minions;
 use super::trees::CallOptions;
-use crate::cli::{CliError, EXIT_MISSING};
+use crate::cli::{CliError, EXIT_MISSING, Session};
 use crate::output::Screen;
 use crate::termination::termination_signal;
-use saltern_ssh::call::{self, HostResult, Trees};
-use saltern_ssh::login::{self, LoginError, Programs};
+use saltern_client::Client;
+use saltern_ssh::call::{self, HostResult, NeighbourSettings, Neighbours, RosterCall, Trees};
+use saltern_ssh::login::{self, LoginError, PrepareError, Programs, RawOutput};
 use saltern_ssh::roster::Host;
-use saltern_system::stdio::print_warning;
 use saltern_wire::function::{Invocation, WordRule, check_name};
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::text::plural;
@@ -20,6 +21,7 @@ use serde_json::json;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
 /// The exit code with which `ssh` reports an error of its own.
@@ -29,13 +31,17 @@ const EXIT_SSH_FAILED: i32 = 255;
 pub(crate) enum Action {
     /// A call of an execution function.
     Call(Invocation),
+    /// A call of `mine.get` or `publish.*`, which this process performs itself.
+    OfRoster(Box<RosterCall>),
     /// A command for the login shell, which needs no minion.
     Raw(String),
 }
 
 /// An action with everything that its hosts share.
 enum Work {
-    Call { invocation: Invocation, trees: Box<Trees>, wipe: bool },
+    Call(Invocation, Box<Neighbours>),
+    /// A call of `mine.get` or `publish.*`. It runs once, and all selected hosts share the result.
+    OfRoster(Box<RosterCall>, Box<Neighbours>, OnceCell<Outcome>),
     Raw(String),
 }
 
@@ -55,6 +61,8 @@ pub(crate) struct Replies {
     pub(crate) by_host: BTreeMap<MinionId, Reply>,
     /// The exit code for the signal that ended the command early, if there was one.
     pub(super) interruption: Option<u8>,
+    /// The hosts that were called for the mine or for `publish.*`, and that `--wipe` has missed.
+    not_wiped: Vec<MinionId>,
 }
 
 impl Action {
@@ -93,8 +101,37 @@ impl Action {
     pub(crate) fn function(&self) -> &str {
         match self {
             Self::Call(invocation) => &invocation.function,
+            Self::OfRoster(call) => &call.function,
             Self::Raw(_) => "ssh._raw",
         }
+    }
+
+    /// Makes this process perform the action with the operator's permissions, if it is a call of
+    /// `mine.get` or `publish.*`. Without this step, each host makes the call with its own
+    /// permissions.
+    ///
+    /// With `regular_minions=True`, immediately queries the cluster through `connect`, and prints
+    /// warnings to `messages`. Returns an exit code if a signal interrupts that query, and
+    /// otherwise `None`.
+    ///
+    /// Fails if an argument of such a call is invalid, or if `connect` or a request fails.
+    pub(crate) async fn act_as_operator(
+        &mut self,
+        connect: impl FnOnce() -> Result<Client, CliError>,
+        messages: Screen,
+    ) -> Result<Option<u8>, CliError> {
+        let Self::Call(invocation) = &*self else { return Ok(None) };
+        let parsed = RosterCall::parse(invocation)
+            .map_err(|error| CliError::Usage(format!("{}: {error}", invocation.function)))?;
+        let Some(mut call) = parsed else { return Ok(None) };
+
+        let mut interruption = None;
+        if call.audience.regular_minions {
+            let mut session = Session::new(connect()?, messages);
+            interruption = regular_minions::ask(&mut call, &mut session).await?;
+        }
+        *self = Self::OfRoster(Box::new(call));
+        Ok(interruption)
     }
 
     /// Runs the action on the selected hosts, and passes each result to `show` as it arrives.
@@ -103,18 +140,21 @@ impl Action {
     /// `show` fails. The hosts that have not begun by then are left alone.
     pub(crate) async fn run(
         self,
-        selection: Selection,
+        mut selection: Selection,
         options: &CallOptions,
         mut show: impl FnMut(&MinionId, &Reply) -> std::io::Result<()>,
     ) -> Result<Replies, CliError> {
         let programs = Programs::beside_current();
         let programs = programs.map_err(|error| CliError::Usage(error.to_string()))?;
+        let forces_pre_flight = options.forces_pre_flight(&selection)?;
         let work = Arc::new(match self {
-            Self::Call(invocation) => Work::Call {
-                invocation,
-                trees: Box::new(Trees::new(options.tree_settings(&selection)?, &programs)),
-                wipe: options.wipes(&selection)?,
-            },
+            Self::Call(invocation) => {
+                Work::Call(invocation, take_neighbours(&mut selection, options, &programs)?)
+            }
+            Self::OfRoster(call) => {
+                let neighbours = take_neighbours(&mut selection, options, &programs)?;
+                Work::OfRoster(call, neighbours, OnceCell::new())
+            }
             Self::Raw(command) => Work::Raw(command),
         });
 
@@ -123,10 +163,16 @@ impl Action {
         let mut running = BTreeSet::new();
         let mut tasks = JoinSet::new();
         let mut by_host = BTreeMap::new();
-        let interruption = loop {
+        for (id, reason) in selection.refused {
+            let reply = Reply::NotStarted(reason);
+            show(&id, &reply)?;
+            by_host.insert(id, reply);
+        }
+
+        let mut interruption = loop {
             for host in waiting.by_ref().take(selection.max_procs - running.len()) {
                 running.insert(host.id.clone());
-                tasks.spawn(Arc::clone(&work).run(host, programs.clone()));
+                tasks.spawn(Arc::clone(&work).run(host, programs.clone(), forces_pre_flight));
             }
 
             // Ctrl-C also ends each `ssh`, which must not make the next hosts start.
@@ -156,32 +202,87 @@ impl Action {
             show(&id, &reply)?;
             by_host.insert(id, reply);
         }
-        Ok(Replies { by_host, interruption })
+
+        let mut not_wiped = Vec::new();
+        if let Work::Call(_, neighbours) | Work::OfRoster(_, neighbours, _) = &*work {
+            if interruption.is_none() {
+                interruption = tokio::select! {
+                    biased;
+                    code = &mut signal => Some(code),
+                    () = neighbours.wipe() => None,
+                };
+            }
+            not_wiped.extend(neighbours.hosts_to_wipe().into_iter().map(|host| host.id));
+        }
+        Ok(Replies { by_host, interruption, not_wiped })
     }
 }
 
 impl Work {
-    /// Logs in to `host` and does the work there. The host's log goes to standard error.
-    async fn run(self: Arc<Self>, host: Host, programs: Programs) -> (MinionId, Reply) {
+    /// Does the work for `host`. The host's log goes to standard error.
+    async fn run(
+        self: Arc<Self>,
+        host: Host,
+        programs: Programs,
+        forces_pre_flight: bool,
+    ) -> (MinionId, Reply) {
+        let prepared = match &*self {
+            Self::Call(_, neighbours) => neighbours.prepare(&host, forces_pre_flight).await,
+            Self::OfRoster(..) => Ok(()),
+            Self::Raw(_) => login::prepare(&host, &programs, forces_pre_flight).await,
+        };
+        if let Err(error) = prepared {
+            let reply = match error {
+                PrepareError::Failed { output, .. } => raw_reply(Ok(output)),
+                PrepareError::Login(_) | PrepareError::Unreadable { .. } => {
+                    Reply::NotStarted(format!("cannot prepare the host: {error}"))
+                }
+            };
+            return (host.id, reply);
+        }
+
         let reply = match &*self {
-            Self::Call { invocation, trees, wipe } => {
-                let log = |line: &str| print_warning(format_args!("{}: {line}", host.id));
-                match call::run(&host, &programs, trees, invocation, *wipe, &log).await {
+            Self::Call(invocation, neighbours) => {
+                match call::run(&host, neighbours, invocation).await {
                     HostResult::Returned(outcome) => Reply::Returned(outcome),
                     HostResult::LoginFailed(error) => Reply::NotStarted(error.to_string()),
                     HostResult::NotStarted(reason) => Reply::NotStarted(reason),
                     HostResult::Unknown(reason) => Reply::Unknown(reason),
                 }
             }
-            Self::Raw(command) => run_raw(&host, &programs, command).await,
+            Self::OfRoster(call, neighbours, result) => {
+                Reply::Returned(result.get_or_init(|| call.run(neighbours)).await.clone())
+            }
+            Self::Raw(command) => raw_reply(login::raw(&host, &programs, command).await),
         };
         (host.id, reply)
     }
 }
 
-/// Runs a shell command, and returns its output under the keys that Salt uses.
-async fn run_raw(host: &Host, programs: &Programs, command: &str) -> Reply {
-    match login::raw(host, programs, command).await {
+/// Builds the state that the calls of one command share, and moves the roster from `selection` into
+/// it.
+///
+/// Fails if the settings of the trees cannot be used.
+fn take_neighbours(
+    selection: &mut Selection,
+    options: &CallOptions,
+    programs: &Programs,
+) -> Result<Box<Neighbours>, CliError> {
+    let trees = Trees::new(options.tree_settings(selection)?, programs);
+    let settings = NeighbourSettings {
+        wipe: options.wipes(selection)?,
+        roster: std::mem::take(&mut selection.roster),
+        defaults: selection.defaults.clone(),
+        peer: selection.settings.get("peer").clone(),
+        mine_functions: selection.settings.get("mine_functions").clone(),
+        max_procs: selection.max_procs,
+    };
+    Ok(Box::new(Neighbours::new(settings, programs.clone(), trees)))
+}
+
+/// Returns the `result` of a shell command, with its output under the keys that Salt uses.
+fn raw_reply(result: Result<RawOutput, LoginError>) -> Reply {
+    match result {
         Ok(output) if output.exit_code == EXIT_SSH_FAILED => Reply::Unknown(format!(
             "ssh exited with {EXIT_SSH_FAILED}, so either the link broke or the command chose that \
              code; its last error was {:?}",
@@ -221,7 +322,8 @@ impl Reply {
 
 impl Replies {
     /// Names the hosts without a success on standard error, and returns the exit code: that of a
-    /// signal, or 1 if a host has failed or was not reached, or 3 if a result is unknown, or 0.
+    /// signal, or 1 if a host has failed or was not reached or wiped, or 3 if a result is unknown,
+    /// or 0.
     ///
     /// Fails if standard error cannot be written.
     pub(crate) fn conclude(&self, screen: &mut Screen) -> Result<u8, CliError> {
@@ -247,7 +349,15 @@ impl Replies {
             ))?;
         }
 
-        let code = match (failed.is_empty(), unknown.is_empty()) {
+        if !self.not_wiped.is_empty() {
+            let ids: Vec<&str> = self.not_wiped.iter().map(MinionId::as_str).collect();
+            screen.error(&format!(
+                "files may be left on {}; run test.true with --wipe there",
+                ids.join(", ")
+            ))?;
+        }
+
+        let code = match (failed.is_empty() && self.not_wiped.is_empty(), unknown.is_empty()) {
             (false, _) => 1,
             (true, false) => EXIT_MISSING,
             (true, true) => 0,

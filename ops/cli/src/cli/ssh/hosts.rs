@@ -7,12 +7,15 @@ use super::key_deploy;
 use super::settings::{DEFAULT_KEYS, SaltSettings};
 use crate::cli::{CliError, target};
 use saltern_pubsub::zmq::raise_descriptor_limit;
-use saltern_ssh::roster::{Defaults, Host, HostKeys, Password, Roster, Scan, Setting};
+use saltern_ssh::roster::{
+    Defaults, FlatSettings, Host, HostKeys, Password, Roster, Scan, Setting,
+};
 use saltern_system::clock::{SystemClock, SystemEntropy};
 use saltern_system::stdio::print_warning;
 use saltern_system::terminal::prompt_secret;
-use saltern_wire::Value;
 use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::{MinionId, Value};
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -124,12 +127,18 @@ enum RosterKind {
 pub struct Selection {
     /// The hosts. There is at least one.
     pub hosts: Vec<Host>,
+    /// The matching hosts whose roster settings are invalid or unsupported, each with the reason.
+    pub refused: Vec<(MinionId, String)>,
     /// The number of hosts to work on at a time. It is at least 1.
     pub max_procs: usize,
     /// The settings from the Saltfile and from Salt's configuration.
     pub(crate) settings: SaltSettings,
     /// The roster and the private keys of all its hosts.
     pub(super) roster_files: Vec<PathBuf>,
+    /// The roster, from which calls can select further hosts.
+    pub(super) roster: Roster,
+    /// The settings of all hosts.
+    pub(super) defaults: Defaults,
 }
 
 impl HostArgs {
@@ -137,11 +146,39 @@ impl HostArgs {
     /// `--askpass`, it waits for the operator to type the password. It also raises the limit on
     /// open files, for the logins that follow.
     ///
-    /// Fails if no host matches, if a file cannot be read, or if a setting cannot be obeyed.
+    /// Fails if no host matches, if a file cannot be read, or if no host's settings can be obeyed.
     pub fn select(&self) -> Result<Selection, CliError> {
         let saltfile = self.options.saltfile.as_deref();
         let settings = SaltSettings::load(saltfile, self.config_dir.as_deref())?;
         self.options.select(&self.expression, settings)
+    }
+
+    /// Fails if the hosts would come from the default roster, and that file does not exist.
+    pub(super) fn require_roster(&self) -> Result<(), CliError> {
+        let options = &self.options;
+        let settings = SaltSettings::load(options.saltfile.as_deref(), self.config_dir.as_deref())?;
+        let is_named = options.roster_file.is_some() || settings.path("roster_file")?.is_some();
+        let default = settings.dir().join("roster");
+
+        let is_flat = options.kind(&settings)? == RosterKind::Flat;
+        if is_flat && !is_named && !default.try_exists().unwrap_or(true) {
+            return Err(CliError::Usage(format!(
+                "the roster {} does not exist; create it, or name its directory with \
+                 `ssh.config_dir` in the minion's `salt_options`",
+                default.display()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Selects hosts like [`Self::select`], but also fails if any matching host has an invalid or
+    /// unsupported roster setting.
+    pub fn select_all(&self) -> Result<Selection, CliError> {
+        let selection = self.select()?;
+        match selection.refused.first() {
+            Some((_id, reason)) => Err(CliError::Usage(reason.clone())),
+            None => Ok(selection),
+        }
     }
 }
 
@@ -154,7 +191,7 @@ impl HostOptions {
     ) -> Result<Selection, CliError> {
         let max_procs = self.max_procs(&settings)?;
         let mut target = self.target(expression, &settings)?;
-        let defaults = self.defaults(&settings)?;
+        let mut defaults = self.defaults(&settings)?;
         let asks_password = self.askpass || settings.is_on("ssh_askpass")?;
 
         // Each login needs several descriptors. If the limit stays too low, logins fail and say so.
@@ -174,23 +211,30 @@ impl HostOptions {
             }
             self.read_roster(&settings)?
         };
-        let mut hosts = roster.select(&target, &defaults)?;
 
-        // Unlike `roster_defaults`, this setting is merged with a host's own options.
-        let shared_options = settings.mapping("ssh_minion_opts")?;
-        for host in &mut hosts {
-            let own_options = std::mem::replace(&mut host.minion_opts, shared_options.clone());
-            host.minion_opts.extend(own_options);
+        let mut hosts = Vec::new();
+        let mut errors = Vec::new();
+        for (id, host) in roster.select_each(&target, &defaults)? {
+            match host {
+                Ok(host) => hosts.push(host),
+                Err(error) => errors.push((id, error)),
+            }
+        }
+        if hosts.is_empty() && !errors.is_empty() {
+            return Err(errors.remove(0).1.into());
+        }
+        let refused = errors.into_iter().map(|(id, error)| (id, error.to_string())).collect();
+
+        // A key in `roster_defaults` gives the same warning for every host.
+        for warning in hosts.iter().flat_map(|host| &host.warnings).collect::<BTreeSet<_>>() {
+            print_warning(warning);
         }
 
         // Ask only now, so that the operator does not type a password for a command that fails.
         if asks_password {
-            let password = ask_password()?;
-            let configured = settings.get("ssh_passwd").as_str().map(Password::new);
+            defaults.asked_password = Some(ask_password()?);
             for host in &mut hosts {
-                if host.passwd.is_none() || host.passwd == configured {
-                    host.passwd = Some(password.clone());
-                }
+                defaults.apply_asked_password(host);
             }
         }
 
@@ -198,7 +242,8 @@ impl HostOptions {
             key_deploy::assign_keys(&mut hosts, &settings)?;
         }
 
-        Ok(Selection { hosts, max_procs, settings, roster_files: roster.private_files(&defaults) })
+        let roster_files = roster.private_files(&defaults);
+        Ok(Selection { hosts, refused, max_procs, settings, roster_files, roster, defaults })
     }
 
     /// Reads the roster. It is empty if no file is named and the default file does not exist.
@@ -222,8 +267,12 @@ impl HostOptions {
         let exists = default.try_exists().unwrap_or(true);
         let Some(path) = named.or(exists.then_some(default)) else { return Ok(Roster::default()) };
 
-        let imports = settings.roots("file_roots")?.remove("base").unwrap_or_default();
-        Ok(Roster::flat(&path, &imports, Arc::new(SystemClock::new()), Arc::new(SystemEntropy))?)
+        let flat = FlatSettings {
+            file_roots: settings.roots("file_roots")?.remove("base").unwrap_or_default(),
+            renderer: settings.text("renderer")?,
+            gpg_keydir: settings.gpg_keydir()?,
+        };
+        Ok(Roster::flat(&path, flat, Arc::new(SystemClock::new()), Arc::new(SystemEntropy))?)
     }
 
     /// Returns the kind of roster. Fails if it is not supported.
@@ -314,7 +363,13 @@ impl HostOptions {
 
         let accepts_new = self.ignore_host_keys || settings.is_on("ignore_host_keys")?;
         let host_keys = if accepts_new { HostKeys::AcceptNew } else { HostKeys::Known };
-        Ok(Defaults { settings: all, host_keys })
+        Ok(Defaults {
+            settings: all,
+            host_keys,
+            minion_opts: settings.mapping("ssh_minion_opts")?,
+            asked_password: None,
+            configured_password: settings.get("ssh_passwd").as_str().map(Password::new),
+        })
     }
 
     /// Returns the roster keys that the command line sets.

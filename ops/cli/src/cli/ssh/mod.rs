@@ -9,6 +9,7 @@ pub(crate) mod calls;
 pub(crate) mod hosts;
 mod key_deploy;
 mod plan;
+mod regular_minions;
 mod run;
 pub(crate) mod settings;
 pub(crate) mod trees;
@@ -50,7 +51,7 @@ pub async fn run(
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
     match command {
-        SshCommand::Run(arguments) => run::run(arguments, screen).await,
+        SshCommand::Run(arguments) => run::run(arguments, global, entropy, screen).await,
         SshCommand::Plan(arguments) => plan::run(arguments, screen).await,
         SshCommand::Attach(arguments) => attach::run(arguments, global, entropy, screen).await,
     }

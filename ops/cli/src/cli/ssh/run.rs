@@ -4,15 +4,17 @@
 use super::HostArgs;
 use super::calls::{Action, Replies, Reply};
 use super::trees::CallOptions;
-use crate::cli::CliError;
+use crate::cli::{CliError, GlobalOptions};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, Screen, document, ndjson, nested};
 use saltern_wire::function::WordRule;
-use saltern_wire::{MinionId, Value};
+use saltern_wire::io::Entropy;
+use saltern_wire::{Decoder, Map, MinionId, Value};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The arguments of `saltern ssh run`.
 #[derive(Debug, Clone, clap::Args)]
@@ -41,6 +43,13 @@ pub struct RunArguments {
     /// program to the host
     #[arg(short, long, conflicts_with_all = ["file_root", "pillar_root", "wipe"])]
     raw: bool,
+    /// Read the function's arguments from standard input, where other users cannot see them. The
+    /// input is a JSON object with the list `arg` and the object `kwarg`
+    #[arg(long, conflicts_with_all = ["arguments", "raw"])]
+    stdin: bool,
+    /// Fail if there is no roster, instead of taking the target for an address
+    #[arg(long, hide = true)]
+    needs_roster: bool,
     /// Print all results together at the end
     #[arg(short = 's', long = "static")]
     at_end: bool,
@@ -48,6 +57,23 @@ pub struct RunArguments {
     call: CallOptions,
     #[command(flatten)]
     states: Highstate,
+}
+
+/// The arguments of the function, as `--stdin` reads them.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct InputArguments {
+    arg: Vec<Value>,
+    kwarg: Map,
+}
+
+/// Reads the arguments of `--stdin`. An error quotes nothing, because they may be secret.
+fn read_input_arguments() -> Result<InputArguments, CliError> {
+    let text = std::io::read_to_string(std::io::stdin()).ok();
+    text.and_then(|text| Decoder::ANSWER.json(&text).ok()).ok_or_else(|| {
+        let message = "standard input is invalid; write a JSON object with `arg` and `kwarg`";
+        CliError::Usage(message.into())
+    })
 }
 
 /// The results of a function on hosts that were reached over SSH.
@@ -105,14 +131,37 @@ struct RunOutput<'a> {
 ///
 /// Fails if the arguments, the settings or the roster are invalid, if no host matches, or if the
 /// output cannot be written.
-pub(super) async fn run(arguments: RunArguments, screen: &mut Screen) -> Result<u8, CliError> {
-    let RunArguments { hosts, function, arguments, raw, at_end, call, states } = arguments;
+pub(super) async fn run(
+    arguments: RunArguments,
+    global: &GlobalOptions,
+    entropy: Arc<dyn Entropy>,
+    screen: &mut Screen,
+) -> Result<u8, CliError> {
+    let needs_roster = arguments.needs_roster;
+    let RunArguments { hosts, function, arguments, raw, stdin, at_end, call, states, .. } =
+        arguments;
     let format = screen.format();
     crate::cli::run::check_state_options(states, format)?;
 
-    let action = Action::parse(WordRule::Saltern, &function, &arguments, raw, &hosts.options)?;
+    let mut action = Action::parse(WordRule::Saltern, &function, &arguments, raw, &hosts.options)?;
+    if stdin && let Action::Call(call) = &mut action {
+        let input = read_input_arguments()?;
+        call.arguments = input.arg;
+        call.keywords = input.kwarg;
+    }
     let function = action.function().to_owned();
     let states = states.for_function(&function).with_sources();
+
+    if needs_roster {
+        hosts.require_roster()?;
+    }
+    let selection = hosts.select()?;
+
+    // A call on standard input may come from an orchestration, which is not the operator.
+    let connect = || global.client(entropy);
+    if !stdin && let Some(code) = action.act_as_operator(connect, screen.for_messages()).await? {
+        return Ok(code);
+    }
 
     let streams = !at_end && matches!(format, Format::Nested | Format::Ndjson);
     let show = |id: &MinionId, reply: &Reply| match (streams, format == Format::Nested) {
@@ -120,7 +169,7 @@ pub(super) async fn run(arguments: RunArguments, screen: &mut Screen) -> Result<
         (true, false) => screen.write_data(&ndjson::line(&line(id, reply))),
         (false, _) => Ok(()),
     };
-    let replies = action.run(hosts.select()?, &call, show).await?;
+    let replies = action.run(selection, &call, show).await?;
 
     if !streams {
         screen.show(&RunOutput { function: &function, replies: &replies, states })?;

@@ -54,7 +54,7 @@ const OUTPUT_KEYS: [(&str, &str); 14] = [
 ];
 
 /// The remaining keys that a Saltfile may have. The last three ask for what always happens.
-const OTHER_KEYS: [&str; 25] = [
+const OTHER_KEYS: [&str; 26] = [
     "config_dir",
     "roster",
     "roster_file",
@@ -64,6 +64,7 @@ const OTHER_KEYS: [&str; 25] = [
     "ssh_max_procs",
     "max_procs",
     "ssh_wipe",
+    "ssh_run_pre_flight",
     "rand_thin_dir",
     "ssh_askpass",
     "ssh_key_deploy",
@@ -229,6 +230,12 @@ impl SaltSettings {
     /// to Salt's daemon. Fails if the value is not text.
     pub(super) fn saltfile_cache_dir(&self) -> Result<Option<PathBuf>, CliError> {
         Ok(self.path("cachedir")?.filter(|_| self.saltfile_keys.contains_key("cachedir")))
+    }
+
+    /// Returns the absolute directory of the keys for `gpg`. Fails if the setting is not text.
+    pub(super) fn gpg_keydir(&self) -> Result<PathBuf, CliError> {
+        let dir = self.path("gpg_keydir")?.unwrap_or_else(|| self.dir().join("gpgkeys"));
+        Ok(std::path::absolute(&dir).unwrap_or(dir))
     }
 
     /// Returns the directory of Salt's keys. Fails if `pki_dir` or `root_dir` is not text.

@@ -1,32 +1,40 @@
 //! The state and pillar trees that hosts get from this machine when there is no cluster.
 //!
-//! A setting that would give a host other files or another pillar than Saltern can provide is an
-//! error, because states that are applied with incomplete data can do damage.
+//! If Saltern does not support a setting that changes a host's files or pillar, the calls that read
+//! that tree fail, because applying states with incomplete data can do damage. Other calls still
+//! work.
 
 use super::hosts::Selection;
 use super::settings::{SaltSettings, expand_home};
 use crate::cli::CliError;
 use crate::cli::import::{check_master, load_master};
-use saltern_salt_config::SaltConfig;
+use crate::cli::installation::with_credentials;
+use saltern_config::Config;
+use saltern_config_loader::salt::{self, Handling, is_true};
+use saltern_import::{MasterConversion, SecretValue};
+use saltern_repository::remote::{Backend, Remote};
+use saltern_salt_config::Role;
 use saltern_ssh::call::TreeSettings;
+use saltern_ssh::roster::Host;
+use saltern_wire::ext_pillar::ExtPillar;
+use saltern_wire::files::TreeKind;
 use saltern_wire::migration::Roots;
-use saltern_wire::{Map, master_options};
+use saltern_wire::{Map, Value, master_options};
 use std::path::{Path, PathBuf};
 
 const HEADING: &str = "State options";
 
-const USE_A_CLUSTER: &str =
-    "use a cluster and `saltern ssh attach`, or name another configuration with --config-dir";
-
-/// The keys of Salt's master that add to the trees or take from them, each with the alternative.
-const UNSUPPORTED_KEYS: [(&str, &str); 7] = [
-    ("ext_pillar", USE_A_CLUSTER),
-    ("gitfs_remotes", USE_A_CLUSTER),
-    ("master_tops", "assign the states in the top file"),
+/// The unsupported Salt master settings that hide files of the state tree, each with an
+/// alternative.
+const UNSUPPORTED_FILE_KEYS: [(&str, &str); 2] = [
     ("file_ignore_regex", "exclude the files with `file_ignore_glob`"),
-    ("decrypt_pillar", "begin the pillar file with `#!yaml|gpg`"),
-    ("pillar_opts", "put the values that the states need into the pillar"),
     ("fileserver_ignoresymlinks", "exclude the links with `file_ignore_glob`"),
+];
+
+/// The unsupported Salt master settings that change the pillar, each with an alternative.
+const UNSUPPORTED_PILLAR_KEYS: [(&str, &str); 2] = [
+    ("decrypt_pillar", "begin the pillar file with `#!yaml|gpg`"),
+    ("exclude_ext_pillar", "remove the sources from `ext_pillar`"),
 ];
 
 /// The options of a command that runs functions on hosts without a cluster.
@@ -45,6 +53,9 @@ pub struct CallOptions {
     /// The same as --wipe, because the directory on a host is private and needs no random name
     #[arg(short = 'W', long, help_heading = HEADING)]
     rand_thin_dir: bool,
+    /// Run the roster's `ssh_pre_flight` even on hosts that have been used before
+    #[arg(long, help_heading = HEADING)]
+    pre_flight: bool,
 }
 
 impl CallOptions {
@@ -55,31 +66,22 @@ impl CallOptions {
         Ok(self.wipe || self.rand_thin_dir || is_configured)
     }
 
+    /// Returns whether `ssh_pre_flight` runs on every host. Fails if the setting is not a boolean.
+    pub(super) fn forces_pre_flight(&self, selection: &Selection) -> Result<bool, CliError> {
+        Ok(self.pre_flight || selection.settings.is_on("ssh_run_pre_flight")?)
+    }
+
     /// Returns the directories and options of the trees.
     ///
-    /// Fails if a named directory is missing, or if a setting cannot be obeyed.
+    /// Fails if a named directory is missing, if a setting has the wrong type, or if an option for
+    /// rendering cannot be obeyed.
     pub(super) fn tree_settings(&self, selection: &Selection) -> Result<TreeSettings, CliError> {
         let settings = &selection.settings;
-        settings.refuse_any(&UNSUPPORTED_KEYS)?;
-        if *settings.get("fileserver_followsymlinks") == false {
-            let cause = "`fileserver_followsymlinks: False` is not supported over SSH; exclude the \
-                         links with `file_ignore_glob`";
-            return Err(settings.invalid_setting("fileserver_followsymlinks", cause.into()));
-        }
-
-        let backends = settings.texts("fileserver_backend")?;
-        if let Some(backend) = backends.iter().find(|backend| *backend != "roots") {
-            let cause =
-                format!("the backend {backend:?} is not supported over SSH; {USE_A_CLUSTER}");
-            return Err(settings.invalid_setting("fileserver_backend", cause));
-        }
-
         let paths = |key| -> Result<Vec<PathBuf>, CliError> {
             Ok(settings.texts(key)?.iter().map(|path| absolute(Path::new(path))).collect())
         };
-        let gpg_keydir = settings.path("gpg_keydir")?;
-        let gpg_keydir = absolute(&gpg_keydir.unwrap_or_else(|| settings.dir().join("gpgkeys")));
-        Ok(TreeSettings {
+        let gpg_keydir = settings.gpg_keydir()?;
+        let mut trees = TreeSettings {
             file_roots: roots(&self.file_root, "file_roots", settings)?,
             pillar_roots: roots(&self.pillar_root, "pillar_roots", settings)?,
             file_link_targets: paths("file_link_targets")?,
@@ -90,8 +92,172 @@ impl CallOptions {
             pillar_host_access: settings.is_on("pillar_host_access")?,
             gpg_keydir: Some(gpg_keydir),
             cache_dir: settings.saltfile_cache_dir()?.as_deref().map(absolute),
-        })
+            ..TreeSettings::default()
+        };
+
+        let added = add_file_sources(&mut trees, settings, !self.file_root.is_empty());
+        trees.files_refusal = added.err().map(|error| error.to_string());
+        let added = add_pillar_sources(&mut trees, selection, !self.pillar_root.is_empty());
+        trees.pillar_refusal = added.err().map(|error| error.to_string());
+
+        let remotes = trees.file_remotes.iter().chain(&trees.pillar_remotes);
+        let keys = remotes.filter_map(|remote| remote.options.privkey.as_deref());
+        trees.private.extend(keys.map(absolute));
+
+        // A pillar repository on this machine may lie inside `file_roots`.
+        let urls = trees.pillar_remotes.iter().map(|remote| remote.url.as_str());
+        let paths = urls.map(|url| Path::new(url.strip_prefix("file://").unwrap_or(url)));
+        trees.private.extend(paths.filter(|path| path.is_absolute()).map(Path::to_path_buf));
+        Ok(trees)
     }
+}
+
+/// Applies `fileserver_backend` and the keys of gitfs to `trees`, unless the command line has
+/// `replaced` the sources. Fails if a setting about files cannot be obeyed.
+fn add_file_sources(
+    trees: &mut TreeSettings,
+    settings: &SaltSettings,
+    replaced: bool,
+) -> Result<(), CliError> {
+    settings.refuse_any(&UNSUPPORTED_FILE_KEYS)?;
+    if *settings.get("fileserver_followsymlinks") == false {
+        let cause = "`fileserver_followsymlinks: False` is not supported over SSH; exclude the \
+                     links with `file_ignore_glob`";
+        return Err(settings.invalid_setting("fileserver_followsymlinks", cause.into()));
+    }
+    if replaced {
+        return Ok(());
+    }
+
+    let mut backends: Vec<Backend> = Vec::new();
+    for name in settings.texts("fileserver_backend")? {
+        let Ok(backend) = serde_json::from_value(name.as_str().into()) else {
+            let cause = format!(
+                "the backend {name:?} is not supported over SSH; move its files to a directory or \
+                 a git repository"
+            );
+            return Err(settings.invalid_setting("fileserver_backend", cause));
+        };
+        backends.push(backend);
+    }
+
+    if !Backend::Roots.is_enabled_by(&backends) {
+        trees.file_roots.clear();
+    }
+    if backends.contains(&Backend::Gitfs) {
+        let keep = |key: &str| key == "fileserver_backend" || key.starts_with("gitfs_");
+        let (conversion, config) = convert(settings, "gitfs_remotes", keep)?;
+        trees.file_remotes = remotes(&conversion, &config, TreeKind::Files);
+        trees.remotes_first = Backend::are_remotes_first(&backends);
+    }
+    Ok(())
+}
+
+/// Applies `ext_pillar` and `master_tops` to `trees`. Git remotes are left out if the command line
+/// has `replaced` the directories. Fails if a setting about the pillar cannot be obeyed.
+fn add_pillar_sources(
+    trees: &mut TreeSettings,
+    selection: &Selection,
+    replaced: bool,
+) -> Result<(), CliError> {
+    let settings = &selection.settings;
+    settings.refuse_any(&UNSUPPORTED_PILLAR_KEYS)?;
+    if is_true(settings.get("pillar_opts")) {
+        trees.pillar_warnings.push(format!(
+            "{} is ignored, because hosts would get the master's passwords; put the values that \
+             the states need into the pillar",
+            settings.origin("pillar_opts")
+        ));
+    }
+
+    let sources = &mut trees.pillar_sources;
+    sources.tops = settings.mapping("master_tops")?;
+    sources.bridge = settings.is_on("salt_bridge")?;
+    sources.python = settings.path("salt_python")?;
+    if sources.bridge {
+        sources.salt_options = module_options(settings)?;
+    }
+    if !sources.tops.is_empty() && is_true(settings.get("master_tops_first")) {
+        trees.pillar_warnings.push(format!(
+            "{} is ignored; the states of `master_tops` come after those of the top file",
+            settings.origin("master_tops_first")
+        ));
+    }
+
+    let entries = settings.get("ext_pillar");
+    if !is_true(entries) {
+        return Ok(());
+    }
+
+    // Ignore the settings of modules that no entry uses, so that they cannot fail the pillar.
+    let entries = entries.as_array().map_or(std::slice::from_ref(entries), Vec::as_slice);
+    let has = |module: &str| entries.iter().any(|entry| entry.get(module).is_some());
+    let keep = |key: &str| {
+        key.starts_with("ext_pillar")
+            || (key.starts_with("git_pillar_") && has("git"))
+            || (key == "vault" && has("vault"))
+    };
+    let (conversion, config) = convert(settings, "ext_pillar", keep)?;
+
+    let keys = &conversion.config.keys;
+    let external = keys.get("ext_pillar").and_then(Value::as_array).into_iter().flatten();
+    sources.external = external.filter_map(Value::as_object).cloned().collect();
+    sources.external_first = config.pillar.external_first;
+    sources.isolates_repositories = config.pillar.isolates_repositories;
+    sources.vault = keys.get("vault").and_then(Value::as_object).cloned();
+    if let Some(vault) = &config.pillar.vault
+        && let Some(secret) = conversion.secrets.iter().find(|one| one.name == vault.token_secret)
+        && let SecretValue::Text(token) = &secret.value
+    {
+        sources.vault_token = Some(token.clone());
+    }
+
+    if !replaced {
+        trees.pillar_remotes = remotes(&conversion, &config, TreeKind::Pillar);
+    }
+    trees.pillar_warnings.extend(forgeable_url_warnings(&config.pillar.external, &selection.hosts));
+    Ok(())
+}
+
+/// Returns a warning for each grain that selects the URL of one of `sources`, unless the roster
+/// sets that grain for all `hosts`.
+fn forgeable_url_warnings(sources: &[ExtPillar], hosts: &[Host]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for source in sources {
+        for grain in source.forgeable_grains() {
+            let key = grain.split(':').next().unwrap_or(grain);
+            let can_forge = |host: &&Host| !host.configured_grains().contains_key(key);
+            let Some(host) = hosts.iter().find(can_forge) else { continue };
+            warnings.push(format!(
+                "ext_pillar ({}): the grain {grain} selects the URL, but {} can forge it to get \
+                 another host's data; set it under `grains` in the roster",
+                source.name, host.id
+            ));
+        }
+    }
+    warnings
+}
+
+/// Returns the keys that only Salt's Python modules read. Fails if a directory is not text.
+fn module_options(settings: &SaltSettings) -> Result<Map, CliError> {
+    let mut options = settings.config.options.clone();
+    options.retain(|key, _| {
+        salt::classify(Role::Master, key)
+            .is_none_or(|row| matches!(row.handling, Handling::SaltOption | Handling::Kept))
+    });
+
+    if let Some(dir) = settings.path("extension_modules")? {
+        // As in Salt, a relative directory starts at `root_dir`.
+        let dir = settings.path("root_dir")?.unwrap_or_else(|| "/".into()).join(dir);
+        options.insert("extension_modules".into(), absolute(&dir).to_string_lossy().into());
+    }
+    Ok(options)
+}
+
+/// Returns the git remotes of `tree`, with their credentials.
+fn remotes(conversion: &MasterConversion, config: &Config, tree: TreeKind) -> Vec<Remote> {
+    let remotes = config.sources.remotes(tree).iter();
+    remotes.map(|remote| with_credentials(remote.clone(), conversion)).collect()
 }
 
 /// Returns `dirs` as the environment `base`, or the roots in the setting `key` if there are none.
@@ -107,30 +273,44 @@ fn roots(dirs: &[PathBuf], key: &str, settings: &SaltSettings) -> Result<Roots, 
     Ok([("base".to_owned(), dirs.iter().map(|dir| absolute(dir)).collect())].into())
 }
 
-/// Returns the options for rendering states and pillar, converted as `saltern import` does.
-fn rendering_options(settings: &SaltSettings) -> Result<Map, CliError> {
-    let mut options = settings.config.options.clone();
-    options.retain(|key, _| key == "nodegroups" || master_options::names().any(|name| name == key));
-    if options.is_empty() {
-        return Ok(options);
-    }
+/// Converts the keys that `keep` selects as `saltern import` does.
+///
+/// Fails if one of them cannot be obeyed. If they contradict each other, the error names the file
+/// that sets `main_key`.
+fn convert(
+    settings: &SaltSettings,
+    main_key: &str,
+    keep: impl Fn(&str) -> bool,
+) -> Result<(MasterConversion, Config), CliError> {
+    let mut salt = settings.config.clone();
+    salt.options.retain(|key, _| keep(key));
 
     // Without roots of its own, the conversion would walk through Salt's default directories.
-    let mut salt = SaltConfig { options: options.clone(), ..settings.config.clone() };
     salt.options.insert("file_roots".into(), Map::new().into());
     salt.options.insert("pillar_roots".into(), Map::new().into());
-    let conversion = saltern_import::convert_master(&salt, &check_master).config;
-    for finding in conversion.unsupported() {
+    let conversion = saltern_import::convert_master(&salt, &check_master);
+    for finding in conversion.config.unsupported() {
         let key = finding.key.split(':').next().unwrap_or_default();
-        if options.contains_key(key) && finding.affects_runs() {
+        if keep(key) && settings.config.options.contains_key(key) && finding.affects_runs() {
             return Err(settings.invalid_setting(key, finding.to_string()));
         }
     }
 
-    let config = load_master(&conversion.to_yaml())
-        .map_err(|cause| settings.invalid_setting("nodegroups", cause))?;
+    let config = load_master(&conversion.config.to_yaml())
+        .map_err(|cause| settings.invalid_setting(main_key, cause))?;
+    Ok((conversion, config))
+}
+
+/// Returns the options for rendering states and pillar. Fails if one cannot be obeyed.
+fn rendering_options(settings: &SaltSettings) -> Result<Map, CliError> {
+    let keep = |key: &str| key == "nodegroups" || master_options::names().any(|name| name == key);
+    if !settings.config.options.keys().any(|key| keep(key)) {
+        return Ok(Map::new());
+    }
+
+    let (conversion, config) = convert(settings, "nodegroups", keep)?;
     let mut converted = config.seeds.master_options();
-    if let Some(groups) = conversion.keys.get("nodegroups") {
+    if let Some(groups) = conversion.config.keys.get("nodegroups") {
         converted.insert("nodegroups".into(), groups.clone());
     }
     Ok(converted)

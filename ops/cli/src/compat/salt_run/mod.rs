@@ -3,9 +3,10 @@
 //! Only `state.event` runs in this process, because it prints a stream.
 
 mod event;
+mod survey;
 
 use super::auth::{AuthOptions, Authentication};
-use super::{CommonOptions, SaltOutput, UnsupportedFlag};
+use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::runner::Waiting;
 use crate::cli::{CliError, Session, files, runner};
 use saltern_model::automation::runner_response::RunnerResponse;
@@ -53,8 +54,8 @@ pub struct Arguments {
     /// Do not show the progress of an orchestration
     #[arg(long)]
     quiet: bool,
-    /// Give the call this id instead of a new one. It must be unused, and its time must be within
-    /// 24 hours of the present
+    /// Give the call this id instead of a new one. It must be unused, and its time, in UTC, must
+    /// be at most 24 hours in the past and 5 minutes in the future
     #[arg(long, value_name = "JID")]
     jid: Option<JobId>,
     /// Print the id of the call before its result, if it has one
@@ -134,16 +135,24 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         }
     };
 
-    if arguments.show_jid
-        && !arguments.is_async
-        && let Some(jid) = response.jid
-    {
-        arguments.common.print_message(&format!("jid: {jid}"), session)?;
+    if arguments.show_jid && !arguments.is_async {
+        let mut jid = response.jid;
+        if jid.is_none() {
+            jid = runner::record_read(&call, session).await;
+        }
+
+        // As in Salt, the line precedes every output format, also JSON.
+        if let Some(jid) = jid {
+            session.screen.write_data(&format!("jid: {jid}\n"))?;
+        }
     }
 
-    // In Salt, this function prints to the terminal of `salt-run`.
+    // In Salt, these functions print to the terminal of `salt-run`.
     if call.function == "test.stdout_print" && response.value == "bar" {
         session.screen.write_data("foo\n")?;
+    }
+    if let ("survey.diff", Some(pools)) = (call.function.as_str(), response.value.as_array()) {
+        session.screen.write_data(&survey::differences(pools))?;
     }
 
     // Like Salt's `nested` outputter, print nothing at all for an empty result.

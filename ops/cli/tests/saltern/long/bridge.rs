@@ -59,6 +59,36 @@ test_with_each_release! {
     misbehaving_module_fails_only_its_own_state,
     a_state_function_gets_no_key_of_the_engine,
     what_salt_lacks_too_fails_without_advice_to_enable_the_bridge,
+    config_get_resolves_an_sdb_url_that_an_author_wrote,
+}
+
+fn config_get_resolves_an_sdb_url_that_an_author_wrote(python: &str) {
+    let files = "
+-- pillar/top.sls
+base: {'*': [a]}
+-- pillar/a.sls
+{db: {driver: env}, in_pillar: 'sdb://db/HOME'}
+-- salt/a.sls
+TMP/out: {file.managed: [contents: {{ salt['config.get']('k') | json }}]}";
+    let settings = settings_for(python)
+        + "salt_options: {osenv: {driver: env}, k: 'sdb://osenv/HOME'}\n\
+           grains: {in_grain: 'sdb://osenv/PATH'}\n";
+    let sandbox = MinionSandbox::new(&settings, files);
+
+    for key in ["k", "in_pillar", "k merge=recurse"] {
+        let line = format!("salt-call config.get {key} --out=txt | grep -Fx \"local: $HOME\"");
+        sandbox.assert_shell(&line, 0, &[]);
+    }
+    sandbox.assert_shell("salt-call state.apply a; grep -Fx \"$HOME\" out", 0, &[]);
+
+    // A caller can choose a default, and may be able to set a grain.
+    sandbox.assert_shell("salt-call config.get x sdb://osenv/HOME", 0, &["sdb://osenv/HOME"]);
+    for key in ["in_grain", "grains:in_grain"] {
+        sandbox.assert_shell(&format!("salt-call config.get {key} 2>&1"), 1, &["is in a grain"]);
+    }
+
+    let disabled = MinionSandbox::new(&(settings + "disable_modules: [sdb]"), files);
+    disabled.assert_shell("salt-call config.get k 2>&1", 1, &["`disable_modules` forbids it"]);
 }
 
 fn a_state_function_gets_no_key_of_the_engine(python: &str) {

@@ -44,7 +44,7 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
     sandbox.assert_shell(
         "salt-call saltutil.sync_all",
         1,
-        &["_modules/shop.py:1: Python is not built in"],
+        &["_grains/rack.py:1: Python is not built in"],
     );
     sandbox.assert_shell(
         "salt-call saltutil.sync_sdb saltenv=base,dve",
@@ -296,10 +296,11 @@ a:
     sandbox.assert_shell("saltern assess good --strict", 0, &expected);
 
     let expected = [
-        "remote.sls:2: state 'a' (salt.state): argument ssh is not supported",
+        "remote.sls:2: masters run no states or commands for an orchestration",
         "remote.sls:6: state 'b' (salt.function): unknown argument \"bacth\"",
         "remote.sls:10: state 'c' (salt.runner): the runner queue.insert is not supported",
-        "asks.sls:2: a template can call only the built-in runners that read, and not own.select",
+        "asks.sls:2: a template can call only the built-in runners that read or open a job, and \
+         not own.select",
     ];
     sandbox.assert_shell("saltern assess bad", 0, &expected);
     sandbox.assert_shell("saltern assess bad --strict", 1, &expected);

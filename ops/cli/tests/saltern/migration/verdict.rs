@@ -122,8 +122,9 @@ fn a_mine_function_that_is_not_built_in_is_a_no() {
 }
 
 #[test]
-fn a_mine_target_by_pillar_is_a_no() {
-    let reason = "only jobs can be targeted by pillar";
+fn a_mine_target_by_pillar_needs_a_setting_in_states_and_is_a_no_in_pillar() {
+    let reason = "a target by pillar cannot be used here";
+    let setting = ["pillar_target_keys", "fails until this setting lists its pillar keys"];
     for arguments in [
         "'role:x', 'ip', 'pillar'",
         "'role:x', 'ip', expr_form='pillar'",
@@ -131,12 +132,16 @@ fn a_mine_target_by_pillar_is_a_no() {
         "'not J@role:x', 'ip', 'compound'",
     ] {
         let call = format!("a: {{{{ salt['mine.get']({arguments}) }}}}");
-        assess(&call, "{}", NO, &["a.sls:1: ", reason]);
-        assess(&with_template(&call), "{}", NO, &["x:1: ", reason]);
+        let in_state = format!("{{% do salt['mine.get']({arguments}) %}}\na: test.nop");
+        assess(&in_state, "{}", YES, &setting);
+        assess(&with_template(&call), "{}", YES, &setting);
 
         let in_pillar = format!("a: test.nop\n-- pillar/a.sls\n{call}");
         assess(&in_pillar, "{}", NO, &["pillar:a.sls:1: ", reason]);
     }
+
+    let by_regex = with_template("{{ salt['mine.get']('role:x.*', 'ip', 'pillar_pcre') }}");
+    assess(&by_regex, "{}", NO, &["x:1: ", "cannot match pillar with a regular expression"]);
 
     assess(&with_template("{{ salt['mine.get']('G@role:x', 'ip', 'compound') }}"), "{}", YES, &[]);
 }

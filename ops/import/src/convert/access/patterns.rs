@@ -54,6 +54,19 @@ pub(super) fn target_globs(target: &str) -> Result<Vec<String>, String> {
     let unsupported =
         || format!("the target {target:?} is not a list of globs; name its minions by their ids");
 
+    // The masters can tell which minions such a target matches today.
+    let uses = |prefixes: &[&str]| prefixes.iter().any(|prefix| target.contains(prefix));
+    let advice = format!(
+        "list today's ids with `saltern minion list -C '{target}'`, and put them or a glob into \
+         `targets`"
+    );
+    if uses(&["G@", "P@", "S@"]) {
+        return Err(format!("a minion chooses its own grains, so they limit no user; {advice}"));
+    }
+    if uses(&["I@", "J@", "N@"]) {
+        return Err(format!("the target {target:?} is not a list of globs; {advice}"));
+    }
+
     let mut globs = Vec::new();
     for term in target.split(" or ").map(str::trim) {
         if term.contains(char::is_whitespace) || term.contains(['(', ')']) {

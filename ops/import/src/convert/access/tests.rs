@@ -77,6 +77,8 @@ fn an_entry_that_rules_cannot_express_gives_nothing_and_is_named() {
         ("'*'", "\"*\" has no glob"),
         ("'(?!cmd).*'", "\"(?!cmd).*\" has no glob"),
         ("'G@os:Debian': [test.ping]", "pam:a:G@os:Debian:test.ping`: it was left out"),
+        ("'web* and G@os:Debian': [test.ping]", "a minion chooses its own grains"),
+        ("'I@role:web': [test.ping]", "list today's ids with `saltern minion list -C"),
         ("'* and not db': [test.ping]", "is not a list of globs"),
         ("'L@*': [test.ping]", "is not a list of globs"),
         ("{a: [test.ping], b: [test.ping]}", "it is malformed"),

@@ -9,6 +9,8 @@
 //! caller: keep                        or `replace`, which asks for a new upload
 //! caller: THIN_DIR                    an empty line for the default
 //! caller: NAME:SIZE...                one ARCHITECTURE-ID for each minion that it has
+//! caller: SET_PATH                    an empty line for the default
+//! caller: CMD_UMASK                   in octal, or an empty line for the default
 //! host:   saltern-login upload NAME   only if the host lacks its minion
 //! caller: SIZE SHA256
 //! host:   saltern-login ready
@@ -206,7 +208,9 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Dialogue<R, W> {
         let minions = programs.minions().iter();
         let names: Vec<String> =
             minions.map(|minion| format!("{}:{}", minion.name, minion.size_bytes)).collect();
-        let request = format!("{action}\n{directory}\n{}\n", names.join(" "));
+        let path = host.set_path.as_deref().unwrap_or_default();
+        let umask = host.cmd_umask.map(|bits| format!("{bits:03o}")).unwrap_or_default();
+        let request = format!("{action}\n{directory}\n{}\n{path}\n{umask}\n", names.join(" "));
 
         // Writing fails if `ssh` has exited, which the reader notices too.
         let _ = self.writer.write_all(request.as_bytes()).await;
@@ -347,8 +351,13 @@ async fn send_password<W: AsyncWrite + Unpin>(
 
 /// Returns the script as one line, without comments.
 fn script_line() -> String {
+    without_comments(SCRIPT)
+}
+
+/// Returns the code of `script`, which follows the rules of `start.sh`, as one line.
+pub(super) fn without_comments(script: &str) -> String {
     let is_code = |line: &&str| !line.is_empty() && !line.starts_with('#');
-    SCRIPT.lines().map(str::trim).filter(is_code).collect::<Vec<_>>().join(" ")
+    script.lines().map(str::trim).filter(is_code).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns `thin_dir` without `.` components and extra slashes, which would hide from the script

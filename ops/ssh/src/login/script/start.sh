@@ -16,7 +16,7 @@ login=$1;
 # A password that sudo has not read must never be taken for a directory.
 read -r action || exit 1;
 case "$action" in keep|replace) ;; *) exit 1;; esac;
-IFS= read -r wanted && read -r names || exit 1;
+IFS= read -r wanted && read -r names && IFS= read -r search && read -r mask || exit 1;
 
 system=$(uname -sm) || fail tool uname;
 name=;
@@ -181,6 +181,10 @@ done;
 
 # States are written for a Bourne shell, whatever the login shell is.
 case "${SHELL##*/}" in sh|bash|dash|ash|ksh|ksh93|mksh|zsh) ;; *) export SHELL=/bin/sh;; esac;
+
+# The minion passes these on to its commands. As in Salt, the shell expands `set_path`.
+[ -z "$search" ] || { eval "SALTERN_SSH_PATH=$search" </dev/null; export SALTERN_SSH_PATH; };
+[ -z "$mask" ] || export SALTERN_SSH_UMASK="$mask";
 
 # From here on, only the minion may write to standard output, or to a terminal.
 reply start "$directory";

@@ -157,6 +157,21 @@ fn every_argument_that_is_run_is_checked() {
         ),
         ("a: {salt.function: [name: cmd.run, arg: ['cmd=ls {{ x }}']]}", "a;id", "adds a command"),
         ("a: {salt.function: [name: test.arg, arg: [{{ x }}]]}", "a=b", "would add an argument"),
+        (
+            "a: {salt.runner: [name: survey.hash, arg: [b, cmd.run, 'ls {{ x }}']]}",
+            "a;id",
+            "adds a command",
+        ),
+        (
+            "a: {salt.runner: [name: salt.execute, arg: [b, test.arg, [{{ x }}]]]}",
+            "a=b",
+            "would add an argument",
+        ),
+        (
+            "a: {module.run: [saltutil.runner: [a.b, arg: ['{{ x }}']]]}",
+            "tgt=*",
+            "would add an argument",
+        ),
         ("a: {file.absent: [names: [{{ x }}]]}", "{b: [name: /etc]}", "would add an argument"),
         ("a: {salt.state: [pillar: '{{ x }}']}", "{a: b}", "is not a mapping named"),
         ("a: {{ x }}", "cmd.run", "chooses a function"),
@@ -172,6 +187,25 @@ fn every_argument_that_is_run_is_checked() {
         ("{{ x }}: [b]", "include", "has a special meaning"),
     ] {
         assert_refused(state, &x.into(), reason);
+    }
+}
+
+#[test]
+fn a_value_in_the_arg_of_a_peer_call_may_become_only_a_number_or_a_boolean() {
+    let publishing = |arg: &str| {
+        format!("a: {{module.run: [publish.publish: [b, test.arg, {{{{ {arg} | json }}}}]]}}")
+    };
+
+    for (arg, x) in [("x", "a b"), ("[x]", "007"), ("['a=' ~ x]", "off")] {
+        assert_as_in_salt(&publishing(arg), &x.into());
+    }
+    for (arg, x, reason) in [
+        ("[x]", r#""\x2e\x2e""#, "a second time"),
+        ("x", "[a, b]", "a second time"),
+        ("['a=' ~ x]", "None", "a second time"),
+        ("[x]", "runas=root", "would add an argument"),
+    ] {
+        assert_refused(&publishing(arg), &x.into(), reason);
     }
 }
 

@@ -72,6 +72,15 @@ fn foreign_text_stays_foreign_however_a_command_is_assembled() {
 }
 
 #[test]
+fn what_a_foreign_url_leads_to_is_foreign() {
+    for function in ["cp.get_url", "cp.get_file_str", "cp.cache_file"] {
+        let call = format!("salt['{function}']('https://example.org/' ~ x)['web-5']");
+        let command = running(&format!("echo {{{{ {call} }}}}"));
+        assert_refused(&command, &json!("a;id"), "adds a command");
+    }
+}
+
+#[test]
 fn the_authors_text_stays_the_authors_however_a_command_is_assembled() {
     // The second value also occurs in the author's text.
     for x in ["web-5.example", "echo"] {

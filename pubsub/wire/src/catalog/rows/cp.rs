@@ -5,6 +5,12 @@ use crate::parameters;
 
 pub(super) const ROWS: &[Entry] = &[
     Entry {
+        name: "cp.cache_dest",
+        parameters: parameters!("url @text, saltenv=None @path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly, Flag::NeedsRevisions],
+    },
+    Entry {
         name: "cp.cache_dir",
         parameters: parameters!(
             "path @text, saltenv=None @path, include_empty=False @flag, include_pat=None @text, \
@@ -83,6 +89,12 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cp.is_cached",
         parameters: parameters!("path @text, saltenv=None @path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly, Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "cp.list_master_symlinks",
+        parameters: parameters!("saltenv=None @path, prefix='' @text"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::NeedsRevisions],
     },

@@ -343,7 +343,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.high",
         parameters: parameters!(
             "data: any, test: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, time_limit: any=None"
+             pillar: any=None, time_limit: any=None, concurrent=False"
         ),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
@@ -391,7 +391,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.low",
         parameters: parameters!("data: any, queue: any=None"),
         runner: Runner::Engine,
-        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains],
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains, Flag::ReturnsStates],
     },
     Entry {
         name: "state.plan",

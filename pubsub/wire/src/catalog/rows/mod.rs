@@ -52,6 +52,7 @@ mod status;
 mod sys;
 mod sysctl;
 mod system;
+mod temp;
 mod test;
 mod timezone;
 mod virt;
@@ -100,6 +101,7 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     sys::ROWS,
     sysctl::ROWS,
     system::ROWS,
+    temp::ROWS,
     test::ROWS,
     timezone::ROWS,
     virt::ROWS,

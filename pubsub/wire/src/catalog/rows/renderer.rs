@@ -187,6 +187,24 @@ pub(super) const ROWS: &[Entry] = &[
         flags: READS,
     },
     Entry {
+        name: "jinja.import_json",
+        parameters: parameters!("path"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "jinja.import_yaml",
+        parameters: parameters!("path"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "jinja.load_map",
+        parameters: parameters!("path, value"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
         name: "log.critical",
         parameters: parameters!("message @text"),
         runner: Runner::Engine,

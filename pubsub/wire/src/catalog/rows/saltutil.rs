@@ -77,6 +77,22 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::Constant],
     },
     Entry {
+        name: "saltutil.revoke_auth",
+        parameters: parameters!("!preserve_minion_cache=False"),
+        runner: Runner::Agent,
+        flags: &[],
+    },
+    // Like `publish.*`, this function and `saltutil.wheel` act with the minion's own permissions.
+    Entry {
+        name: "saltutil.runner",
+        parameters: parameters!(
+            "name, arg: any=None, kwarg: any=None, full_return=False, saltenv='base', ~jid=None, \
+             **kwargs"
+        ),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
         name: "saltutil.running",
         parameters: &[],
         runner: Runner::Agent,
@@ -86,6 +102,15 @@ pub(super) const ROWS: &[Entry] = &[
         name: "saltutil.signal_job",
         parameters: parameters!("jid @word, sig @word"),
         runner: Runner::Agent,
+        flags: &[],
+    },
+    Entry {
+        name: "saltutil.ssh",
+        parameters: parameters!(
+            "tgt: any, fun, arg: any=None, kwarg: any=None, tgt_type='glob', roster=None, \
+             pillar: any=None"
+        ),
+        runner: Runner::Module,
         flags: &[],
     },
     unused_sync("saltutil.sync_clouds", SYNC),
@@ -113,6 +138,12 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!("jid @word"),
         runner: Runner::Agent,
         flags: &[],
+    },
+    Entry {
+        name: "saltutil.wheel",
+        parameters: parameters!("name, *args, **kwargs"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
     },
 ];
 

@@ -7,8 +7,9 @@ mod record;
 mod wording;
 
 pub use record::{
-    Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest, OrchestrationStart,
-    SealedPart, StateEntry, StateEvent, StepRecord, StepUpdate, Wait,
+    ALL_STATES, ControlRequest, Ending, Mark, OrchestrationChange, OrchestrationRecord,
+    OrchestrationRequest, OrchestrationStart, SealedPart, StateEntry, StateEvent, StepRecord,
+    StepUpdate, Wait,
 };
 
 use crate::access::ReadScope;

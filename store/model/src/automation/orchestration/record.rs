@@ -10,11 +10,13 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Cursor;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::opaque::Opaque;
-use saltern_wire::runner::Form;
-use saltern_wire::runner::RunnerCall;
+use saltern_wire::runner::{Control, Form, RunnerCall};
 use saltern_wire::{JobId, LogicalTime, Value};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The state ID that stands for every state in [`OrchestrationRecord::marks`], as in Salt.
+pub const ALL_STATES: &str = "__all__";
 
 /// The facts about a new orchestration that the state machine cannot read from its runner call.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -71,6 +73,33 @@ pub struct OrchestrationRecord {
     pub running: BTreeSet<u32>,
     /// The batch jobs and orchestrations that were paused together with this orchestration.
     pub paused_with: Vec<JobId>,
+    /// The states before which the run waits or ends, by their ID or [`ALL_STATES`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub marks: BTreeMap<String, Mark>,
+}
+
+/// A call of `state.pause`, `state.resume` or `state.soft_kill`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ControlRequest {
+    /// The id of the orchestration.
+    pub jid: JobId,
+    /// The instruction.
+    pub control: Control,
+    /// The ID of the state that the instruction is about, or [`ALL_STATES`].
+    pub state_id: String,
+    /// The length of a pause, or `None` if it lasts until it is taken back.
+    pub duration_seconds: Option<u32>,
+}
+
+/// A pause or a soft kill that takes effect when the run reaches a state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    /// Whether the run ends. Otherwise it waits.
+    pub is_kill: bool,
+    /// The length of the wait, or `None` if it lasts until the mark is removed.
+    pub duration_seconds: Option<u32>,
+    /// The number of states that had finished when the mark was set. It does not apply to them.
+    pub results_before: u32,
 }
 
 /// The stored form of one step.

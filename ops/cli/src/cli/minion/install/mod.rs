@@ -62,7 +62,7 @@ pub struct InstallArgs {
 /// Fails if the roster is invalid or no host matches, if the cluster's status or keys cannot be
 /// read, or if the output cannot be written.
 pub(super) async fn run(args: InstallArgs, session: &mut Session) -> Result<u8, CliError> {
-    let selection = args.hosts.select()?;
+    let selection = args.hosts.select_all()?;
     let programs =
         Programs::beside_current().map_err(|error| CliError::Usage(error.to_string()))?;
 

@@ -29,7 +29,8 @@ const PAUSE_FIRST: Duration = Duration::from_secs(1);
 /// The longest pause before a new login. A host that has rebooted is back within this time.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The pause after the host has refused the credentials. Frequent attempts could lock the account.
+/// The longest pause after the host has refused a key. Frequent attempts could get this machine
+/// banned.
 const PAUSE_DENIED: Duration = Duration::from_secs(600);
 
 /// The number of seconds for which a host has to be attached before its failures are forgotten.
@@ -454,12 +455,21 @@ impl Ending {
     }
 }
 
-/// Returns whether `failure` may mean that sudo has refused the password of `host`. A PAM module
-/// such as faillock counts each refusal, and the password stays the same while the command runs.
+/// Returns whether `failure` may mean that sshd or sudo has refused the password of `host`. A PAM
+/// module such as faillock counts each refusal, and the password stays the same while the command
+/// runs.
 fn could_lock_account(failure: &Failure, host: &Host) -> bool {
     // With `passwd_tries=1`, sudo exits instead of asking a second time.
     host.passwd.is_some()
-        && matches!(failure, Failure::Login(LoginError::SudoPassword | LoginError::Sudo(_)))
+        && matches!(
+            failure,
+            Failure::Login(
+                LoginError::Denied(_)
+                    | LoginError::Unanswered(_)
+                    | LoginError::SudoPassword
+                    | LoginError::Sudo(_)
+            )
+        )
 }
 
 /// Returns the pause before the next login, after `failure` and `earlier` failures before it.
@@ -588,6 +598,17 @@ mod tests {
         let agent = agent_after(1, None, Some(KeyStatus::Rejected));
 
         assert!(matches!(check(&agent, false), Err(Failure::Key(_))));
+    }
+
+    #[test]
+    fn a_refused_login_is_repeated_only_without_a_password() {
+        let denied = Failure::Login(LoginError::Denied(String::new()));
+        let mut host = Host::new(MinionId::new("web1").unwrap(), "web1");
+        assert!(!could_lock_account(&denied, &host));
+
+        host.passwd = Some(saltern_ssh::roster::Password::new("sprats"));
+        assert!(could_lock_account(&denied, &host));
+        assert!(!could_lock_account(&Failure::NoMaster, &host));
     }
 
     #[test]

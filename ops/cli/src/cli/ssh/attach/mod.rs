@@ -89,7 +89,7 @@ pub(super) async fn run(
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
-    let selection = arguments.hosts.select()?;
+    let selection = arguments.hosts.select_all()?;
     let programs =
         Programs::beside_current().map_err(|error| CliError::Usage(error.to_string()))?;
     let mut client = global.client(entropy)?;

@@ -1,4 +1,4 @@
-//! The master's HTTP client, for OIDC, remote write, returners, runners and `ext_pillar`.
+//! The HTTP client for OIDC, remote write, returners, runners and `ext_pillar`.
 //!
 //! Each request runs one `curl` process, with the caller's limits on time and size. A request is a
 //! list of `curl` options, which [`saltern_system::curl`] describes. They are passed through

@@ -1,0 +1,180 @@
+//! The sources of a pillar besides `pillar_roots`: the entries of `ext_pillar`, and all that
+//! `salt-ssh` tells the process that renders a host's pillar about them.
+
+use crate::migration::PillarSource;
+use crate::pillar::LABELS_GRAIN;
+use crate::{Map, Value};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// The sources from which `salt-ssh` makes a pillar, besides `pillar_roots`. It has no `Debug`
+/// output, because it may contain passwords.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct PillarSources {
+    /// The checkouts of the git repositories, in the order in which they are merged.
+    pub repositories: Vec<PillarRepository>,
+    /// Whether each repository sees only its own files.
+    pub isolates_repositories: bool,
+    /// The `saltenv` that the operator has chosen, which selects the branch `__env__`.
+    pub saltenv: Option<String>,
+    /// The entries of `ext_pillar` other than `git`, each of which converts to an [`ExtPillar`].
+    pub external: Vec<Map>,
+    /// Whether repositories and external sources are read before `pillar_roots`.
+    pub external_first: bool,
+    /// The settings of the Vault server, which deserialize to a [`Vault`].
+    pub vault: Option<Map>,
+    /// The token for that server.
+    pub vault_token: Option<String>,
+    /// The `master_tops` modules with their arguments.
+    pub tops: Map,
+    /// Whether stock Salt may run the modules that are not built in (`salt_bridge`).
+    pub bridge: bool,
+    /// The Python that has stock Salt. If `None`, the bridge looks for one.
+    pub python: Option<PathBuf>,
+    /// The options that only those modules see.
+    pub salt_options: Map,
+}
+
+/// The checkout of one git repository with pillar files.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PillarRepository {
+    /// The URL of the repository.
+    pub url: String,
+    /// The directories with its files.
+    pub source: PillarSource,
+    /// The environments that could not be checked out, each with the reason.
+    pub failed: BTreeMap<String, String>,
+}
+
+/// One entry of `ext_pillar`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Map")]
+pub struct ExtPillar {
+    /// The name of the source's module, such as `cmd_json`.
+    pub name: String,
+    /// The kind of source, with its arguments.
+    pub source: ExtPillarSource,
+    /// Whether the source's values are masked like secrets. `secret: false` turns this off.
+    pub is_secret: bool,
+}
+
+/// Returns the names of the placeholders in `pattern`, each of which is enclosed by `open` and
+/// `close`.
+pub fn placeholder_names(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
+    pattern.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
+}
+
+/// The kind of an `ext_pillar` source, with its arguments.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub enum ExtPillarSource {
+    /// A shell command that prints JSON or YAML.
+    Command(String),
+    /// A URL that returns JSON or YAML.
+    Http(Http),
+    /// A secret in Vault or OpenBao.
+    Vault(VaultPath),
+    /// A module of stock Salt that is not built in, with its arguments.
+    Module(Value),
+}
+
+/// The arguments of the sources `http_json` and `http_yaml`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Http {
+    /// The URL to fetch.
+    pub url: String,
+    /// Whether each `<name>` in the URL is replaced by the minion's grain of that name.
+    #[serde(default)]
+    pub with_grains: bool,
+    /// Additional request headers.
+    #[serde(default)]
+    pub header_dict: BTreeMap<String, String>,
+    /// The user for HTTP authentication.
+    pub username: Option<String>,
+    /// The password for HTTP authentication.
+    pub password: Option<String>,
+}
+
+/// The arguments of the source `vault`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct VaultPath {
+    /// The path of the secret. It may contain placeholders in braces.
+    #[serde(alias = "conf")]
+    pub path: String,
+    /// The pillar key under which the secret appears. If `None`, its keys are at the top level.
+    pub nesting_key: Option<String>,
+}
+
+/// The connection settings for a Vault or OpenBao server.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Vault {
+    /// The base URL of the server.
+    pub url: String,
+    /// The name of the secret that holds the token.
+    pub token_secret: String,
+    /// The Vault namespace, if the server uses namespaces.
+    pub namespace: Option<String>,
+    /// A file with the server's CA certificate, if the system does not trust that CA.
+    pub verify: Option<String>,
+}
+
+impl ExtPillar {
+    /// Returns the grains that select the URL of this source and that a minion can forge, such as
+    /// `role` or `site:rack`.
+    pub fn forgeable_grains(&self) -> Vec<&str> {
+        let ExtPillarSource::Http(Http { url, with_grains: true, .. }) = &self.source else {
+            return Vec::new();
+        };
+        let is_verified =
+            |grain: &str| matches!(grain.split(':').next(), Some("id" | LABELS_GRAIN));
+        placeholder_names(url, ['<', '>']).filter(|grain| !is_verified(grain)).collect()
+    }
+}
+
+impl TryFrom<Map> for ExtPillar {
+    type Error = String;
+
+    fn try_from(mut entry: Map) -> Result<Self, String> {
+        let is_secret = entry.shift_remove("secret").map_or(Some(true), |flag| flag.as_bool());
+        let is_secret = is_secret.ok_or("`secret` in `ext_pillar` must be true or false")?;
+
+        let mut keys = entry.into_iter();
+        let (Some((name, arguments)), None) = (keys.next(), keys.next()) else {
+            return Err(
+                "each entry of `ext_pillar` must have exactly one key besides `secret`, as in \
+                 `- cmd_json: COMMAND`"
+                    .into(),
+            );
+        };
+
+        let source = match (name.as_str(), arguments) {
+            ("cmd_yaml" | "cmd_json", line) => {
+                serde_json::from_value(line).map(ExtPillarSource::Command)
+            }
+            ("http_yaml" | "http_json", http) => {
+                serde_json::from_value(http).map(ExtPillarSource::Http)
+            }
+            ("vault", Value::String(path)) => {
+                Ok(ExtPillarSource::Vault(VaultPath { path, nesting_key: None }))
+            }
+            ("vault", path) => serde_json::from_value(path).map(ExtPillarSource::Vault),
+            ("git", _) => {
+                return Err(
+                    "`git` is not supported in `ext_pillar`; list these remotes under the key \
+                     `git_pillar` instead"
+                        .into(),
+                );
+            }
+            (_, arguments) => Ok(ExtPillarSource::Module(arguments)),
+        };
+        Ok(Self {
+            source: source
+                .map_err(|error| format!("invalid `ext_pillar` entry {name}: {error}"))?,
+            name,
+            is_secret,
+        })
+    }
+}
