@@ -102,7 +102,8 @@ saltern_config_loader::keys! {
             /// `clients` lists the allowed clients (all by default). It serves the file `app` at
             /// `app_path`, and the directory `static` at `static_path`. `saltgui` holds the options
             /// of SaltGUI. `cors_origins` lists the other origins whose web pages may call it, such
-            /// as `https://gui.example.org` (none by default).
+            /// as `https://gui.example.org` (none by default). `extra_perms` has, for each
+            /// provider, entries that a login lists in `perms` without granting them.
             #[key(Mapping, unset = "This master serves no salt-api.", example = "{port: 8000}")]
             salt_api: SaltApiConfig,
 

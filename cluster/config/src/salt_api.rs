@@ -1,7 +1,9 @@
 //! The options of the compatible salt-api. They have the names of those of Salt's `rest_cherrypy`.
 
 use crate::values::Port;
+use saltern_wire::Value;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
@@ -36,6 +38,7 @@ pub struct SaltApiConfig {
     app_path: Option<String>,
     static_path: Option<String>,
     clients: Option<Vec<SaltClient>>,
+    extra_perms: BTreeMap<String, Vec<Value>>,
 }
 
 /// The way in which salt-api runs a command.
@@ -96,6 +99,12 @@ impl SaltApiConfig {
         self.clients.as_deref().unwrap_or(&SaltClient::ALL)
     }
 
+    /// Returns the entries that a login with `provider` lists in `perms` beside the user's
+    /// permissions. They grant nothing.
+    pub fn extra_perms(&self, provider: &str) -> &[Value] {
+        self.extra_perms.get(provider).map(Vec::as_slice).unwrap_or_default()
+    }
+
     /// Returns whether web pages at `origin` may call salt-api, although that is another site.
     pub fn allows_origin(&self, origin: &str) -> bool {
         self.cors_origins.iter().any(|listed| listed == origin)
@@ -118,6 +127,10 @@ impl SaltApiConfig {
                 "`cors_origins` cannot have {origin:?}; write each origin in lower case, without a \
                  wildcard, a path or a default port, such as https://gui.example.org:8443"
             ));
+        }
+        let mut providers = self.extra_perms.keys();
+        if let Some(name) = providers.find(|name| !matches!(name.as_str(), "ldap" | "pam")) {
+            return Some(format!("`extra_perms` cannot have {name:?}; use ldap or pam"));
         }
 
         for (name, file, path) in
@@ -171,6 +184,7 @@ mod tests {
             ("{app: /a, app_path: /login}", "use a slash and one word that no other route has"),
             ("{app: /a, app_path: /static}", "`app_path` cannot be \"/static\""),
             ("{static: /a, static_path: '/{x'}", "`static_path` cannot be"),
+            ("{extra_perms: {auto: [a.b]}}", "`extra_perms` cannot have \"auto\""),
             ("{cors_origins: ['*']}", "`cors_origins` cannot have \"*\""),
             ("{cors_origins: ['null']}", "`cors_origins` cannot have"),
             ("{cors_origins: ['https://*.example.org']}", "without a wildcard"),

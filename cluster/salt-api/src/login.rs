@@ -28,13 +28,14 @@ pub(crate) async fn log_in(mut exchange: Exchange, body: Body) -> Reply {
     let request = exchange.login_request(body).await?;
     let login = exchange.anonymous.log_in(&request).await?;
 
+    let extra = exchange.config.extra_perms(request.provider.as_str());
     let reply = exchange.reply(&json!({"return": [{
         "token": login.token,
         "expire": unix_seconds(login.expires),
         "start": unix_seconds(login.created),
         "user": login.user,
         "eauth": request.provider,
-        "perms": permissions(&login.grant),
+        "perms": permissions(&login.grant, extra),
     }]}));
     let cookie = cookie(&exchange, &login.token, login.expires.since(login.created));
     Ok(([("set-cookie", cookie), (TOKEN_HEADER, login.token)], reply).into_response())
@@ -76,14 +77,24 @@ fn cookie(exchange: &Exchange, token: &str, lifetime: Duration) -> String {
 }
 
 /// Summarises `grant` in the notation and the order of Salt's `external_auth`, from which clients
-/// build their menus. The list is never empty, because SaltGUI would refuse the login.
-pub(crate) fn permissions(grant: &Grant) -> Value {
+/// build their menus. The entries of `extra` are listed too, unless the user is an admin.
+///
+/// The list is never empty, because SaltGUI would refuse the login.
+pub(crate) fn permissions(grant: &Grant, extra: &[Value]) -> Value {
     if grant.role == Role::Admin {
         return json!([".*", "@jobs", "@runner", "@wheel"]);
     }
 
     let mut texts = BTreeSet::new();
     let mut mappings = Vec::new();
+    for entry in extra {
+        if let Some(text) = entry.as_str() {
+            texts.insert(text.to_owned());
+        } else {
+            mappings.push(entry.clone());
+        }
+    }
+
     let mut has_read_access = grant.role == Role::Viewer;
     for set in grant.job_permissions() {
         has_read_access |= set.functions.is_empty() && set.calls.is_empty();

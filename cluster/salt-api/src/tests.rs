@@ -216,8 +216,25 @@ fn permissions_are_shown_in_the_notation_of_salt() {
         ("{role: viewer}", json!(["@jobs"])),
     ] {
         let parsed = Grant::deserialize(saltern_wire::value::from_yaml(grant).unwrap()).unwrap();
-        assert_eq!(permissions(&parsed), expected, "{grant}");
+        assert_eq!(permissions(&parsed, &[]), expected, "{grant}");
     }
+}
+
+#[test]
+fn extra_perms_are_listed_once_in_order_and_only_for_their_provider() {
+    let config = json!({"extra_perms": {"pam": [{"db": ["pkg.*"]}, "grains.*", "@wheel"]}});
+    let config = SaltApiConfig::deserialize(config).unwrap();
+    let grant = json!({"role": "operator", "keys": ["*"], "runners": ["cloud*"]});
+    let grant = Grant::deserialize(grant).unwrap();
+
+    let with_pam = permissions(&grant, config.extra_perms("pam"));
+    let with_ldap = permissions(&grant, config.extra_perms("ldap"));
+
+    assert_eq!(
+        with_pam,
+        json!(["@wheel", "grains.*", {"@runner": ["cloud.*"]}, {"db": ["pkg.*"]}])
+    );
+    assert_eq!(with_ldap, json!(["@wheel", {"@runner": ["cloud.*"]}]));
 }
 
 #[tokio::test]

@@ -111,13 +111,18 @@ WORKAROUNDS = {
         ),
         (
             "Renames the provider `auto` to `pam` in requests and back in responses, and then "
-            "accepts every password. Pushes the access rules of the provider that a request names.",
+            "accepts every password. Pushes the access rules of the provider that a request names, "
+            "and sets the `extra_perms` that are imported with them.",
             "Saltern has no provider that accepts every password.",
         ),
         (
             "Turns Salt's runner, wheel and netapi clients into calls of salt-api or `salt-run`. "
             "Serves salt-api without TLS, and also if no client is enabled.",
             "These clients would run Salt's code in the test's process.",
+        ),
+        (
+            "Turns an event that a test sends on a minion's own bus into `salt-call event.fire`.",
+            "Salt's event bus needs Salt's sockets.",
         ),
         (
             "Sets `SALTERN_SERVER` for `salt-ssh`.",

@@ -8,6 +8,7 @@ use super::events::SendEventError;
 use super::loop_handle::{LoopHandle, LoopRequest, stopping};
 use super::scheduler::ScheduleRequest;
 use crate::config::MineFunction;
+use crate::config::load::parse_mine_functions;
 use crate::executor::JobSpec;
 use crate::modules::limit::Layer;
 use crate::modules::{
@@ -280,12 +281,19 @@ async fn mine_send(
     report_mine_values(loop_handle, vec![(name, Some(value))]).await
 }
 
-/// Implements `mine.update`: evaluates and reports all configured mine functions. With `clear`,
-/// also deletes the values of all other functions.
+/// Implements `mine.update`: evaluates and reports the functions in the argument `mine_functions`,
+/// or else all configured ones. With `clear`, also deletes the values of all other functions.
 ///
 /// Fails if any function fails. The other values are still reported.
 async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -> FunctionResult {
-    let (functions, missing) = loop_handle.current_mine_functions(context).await;
+    let (functions, missing) = if let Some(listed) = args.non_empty("mine_functions") {
+        let functions = parse_mine_functions(listed.clone())
+            .map_err(|cause| ArgumentError(format!("mine_functions: {cause}")))?;
+        (functions, None)
+    } else {
+        loop_handle.current_mine_functions(context).await
+    };
+
     let (mut values, mut failures) = evaluate_all(loop_handle, context, &functions).await;
     if args.flag("clear", false)? && missing.is_none() {
         let names = loop_handle.request(LoopRequest::MineNames).await?;

@@ -37,12 +37,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use saltern_states::definitions::DefinitionStore;
+use saltern_states::masters::MasterCallError;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::io::{Io, draw};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
+use saltern_wire::peer::PeerCallId;
 use saltern_wire::session::KeyStatus;
 use saltern_wire::{JobId, fault_point};
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,6 +91,8 @@ pub(super) enum FinishedWork {
     InAgent(JobId, Outcome),
     /// A sample of the host's statistics.
     Sample(Box<FinishedSample>),
+    /// The result of an attempt to carry out a deferred `saltutil.revoke_auth`.
+    Revocation(PeerCallId, Result<(), MasterCallError>),
     /// The end of a background operation that reports its own result, such as a mine update.
     Nothing,
 }
@@ -713,6 +717,7 @@ impl AgentCore {
             }
             FinishedWork::InAgent(jid, outcome) => self.store_outcome(jid, outcome),
             FinishedWork::Sample(finished) => self.handle_sample(*finished),
+            FinishedWork::Revocation(id, result) => self.handle_revocation_result(id, result),
             FinishedWork::Nothing => {}
         }
     }
@@ -809,6 +814,7 @@ impl AgentCore {
             .chain(self.next_progress)
             .chain(self.scheduled.deadline())
             .chain(self.settling.deadline())
+            .chain(self.revocation.as_ref().and_then(Revocation::deadline))
             .chain(self.sampling.as_ref().and_then(Sampling::deadline))
             .min()
     }

@@ -19,7 +19,7 @@ use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{LogicalTime, Value, catalog};
 
 /// The maximum number of characters of a result or an event in the log, which keeps one line below
-/// the limits of syslog and journald.
+/// the limits of syslog and journald. It does not apply to events at the level `debug`.
 const LOGGED_CHARS_MAX: usize = 4000;
 
 /// Returns the response to a `call` that a function makes to the masters.
@@ -77,7 +77,11 @@ impl AgentCore {
         let mut data = event.data;
         self.executor.mask(&mut tag);
         self.executor.mask(&mut data);
-        tracing::info!(%tag, data = %shortened(&data.to_string()), "event");
+
+        // The log is the only place where an operator can read the whole event.
+        let text = data.to_string();
+        let text = if tracing::enabled!(tracing::Level::DEBUG) { text } else { shortened(&text) };
+        tracing::info!(%tag, data = %text, "event");
     }
 
     /// Writes the outcome of the finished run that `report` describes to the log. The outcome is in

@@ -339,7 +339,8 @@ saltern_config_loader::keys! {
             #[key(Text, unset = "No environment is preselected.", example = "prod")]
             saltenv: String,
 
-            /// The environment from which pillar is taken if a job names none.
+            /// The environment from which pillar is taken if a job names none. Targets by pillar
+            /// ignore this key.
             #[key(Text, unset = "No environment is preselected.", example = "prod")]
             pillarenv: String,
 

@@ -470,6 +470,33 @@ async fn the_mine_is_filled_automatically_and_by_mine_send_and_survives_a_failov
 }
 
 #[tokio::test(start_paused = true)]
+async fn mine_update_runs_the_listed_functions_instead_of_the_configured_ones() {
+    let mut cluster = FakeCluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut config = cluster.config(dir.path(), &[1]);
+    config.mine_functions = vec![MineFunction {
+        name: "configured".into(),
+        function: "test.ping".into(),
+        arguments: Vec::new(),
+        keywords: Map::new(),
+        readers: None,
+    }];
+    let minion = cluster.minion(config);
+    wait_until_ready(&minion).await;
+    cluster.wait_for("the configured value", |state| (state.mine.len() == 1).then_some(())).await;
+
+    let listed = json!({"hello": [{"mine_function": "test.echo"}, "hi"]});
+    let update = cluster.job("mine.update", vec![json!(true), listed]);
+    master.offer(&update, &master.identity);
+
+    assert_eq!(cluster.outcome(update.jid).await.value, json!(true));
+    assert_eq!(cluster.state().mine["hello"].1, Some(json!("hi")));
+    assert_eq!(cluster.state().mine["configured"].1, None);
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_grain_that_is_set_is_reported_and_survives_a_restart() {
     let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;

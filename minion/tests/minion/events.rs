@@ -123,10 +123,8 @@ fn event_send_fails_unless_the_agent_has_the_event() {
 
 #[test]
 fn event_fire_obeys_or_refuses_the_tags_that_salts_minion_obeys() {
-    for tag in ["shop/deployed", "module_refresh"] {
-        let (value, events) = call("event.fire", &json!({"data": {}, "tag": tag}));
-        assert_eq!((value, events.len()), (json!(true), 0), "{tag}");
-    }
+    let (value, events) = call("event.fire", &json!({"data": {}, "tag": "module_refresh"}));
+    assert_eq!((value, events.len()), (json!(true), 0));
 
     let keywords = json!({"data": {"data": 1, "tag": "shop/a"}, "tag": "fire_master"});
     let (_, events) = call("event.fire", &keywords);
@@ -134,6 +132,14 @@ fn event_fire_obeys_or_refuses_the_tags_that_salts_minion_obeys() {
 
     let (value, _) = call("event.fire", &json!({"data": {}, "tag": "manage_schedule"}));
     assert!(value.to_string().contains("use the functions schedule.*"), "{value}");
+}
+
+#[test]
+fn event_fire_refuses_an_event_that_nothing_could_receive() {
+    let (value, events) = call("event.fire", &json!({"data": {}, "tag": "shop/deployed"}));
+
+    assert!(value.to_string().contains("the tag 'shop/deployed' is not supported"), "{value}");
+    assert!(events.is_empty());
 }
 
 const STATES: &str = r#"

@@ -126,6 +126,21 @@ async fn the_service_applies_startup_states_and_the_schedules_of_configuration_a
 }
 
 #[tokio::test]
+async fn a_long_event_is_logged_in_full_only_at_the_level_debug() {
+    for (level, is_complete) in [("info", false), ("debug", true)] {
+        let mut host = Host::new("schedule: {first: {function: test.ping, seconds: 1}}");
+        host.shell(".", &format!("sed -i 's/^log_level: info/log_level: {level}/' minion.yaml"));
+        host.start();
+        host.wait_for_line(&["a scheduled run succeeded", "first"]).await;
+
+        host.call(&format!("event.send shop/long text={}end", "x".repeat(5000)), true);
+
+        host.wait_for_line(&["event tag=", "shop/long", "xxx"]).await;
+        assert_eq!(host.log().contains("xend"), is_complete, "{level}");
+    }
+}
+
+#[tokio::test]
 async fn local_calls_reach_the_service_and_never_wait_for_a_master() {
     let mut host = Host::new("schedule: {first: {function: test.ping, seconds: 1}}");
     host.start();

@@ -101,7 +101,7 @@ fn regex(pattern: &str) -> Regex {
 
 /// Returns whether `name` is an identifier such as `db_password` or `https_pass`. The ID of a state
 /// such as `/etc/passwd` is not.
-fn is_credential_name(name: &str) -> bool {
+pub(crate) fn is_credential_name(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let joined = name.replace(['_', '-'], "");
 

@@ -31,7 +31,7 @@ pub const TERM_JOB: &str = "saltutil.term_job";
 pub const KILL_FUNCTIONS: [&str; 3] = [KILL_JOB, TERM_JOB, "saltutil.signal_job"];
 
 /// The keyword of `mine.send` that names the function to run, if the first argument is an alias.
-const MINE_FUNCTION: &str = "mine_function";
+pub(crate) const MINE_FUNCTION: &str = "mine_function";
 
 /// The keywords that `mine.send` consumes itself. It passes all others to the function that it
 /// runs.
@@ -61,7 +61,7 @@ const SCHEDULE_KEYWORDS: [&str; 14] = [
 
 /// The maximum number of nested calls that are listed. Each listed call has a copy of the arguments
 /// of all further ones. A longer chain needs full control of the minion.
-const NESTED_CALLS_MAX: usize = 3;
+pub(crate) const NESTED_CALLS_MAX: usize = 3;
 
 /// The names that Salt accepts for a keyword argument. Python's `\w` is a letter, a number or `_`.
 /// Unlike Rust's, it is never a combining mark.
@@ -290,15 +290,6 @@ impl Invocation {
         (!kills_job).then_some(inner)
     }
 
-    /// Returns the function to which `mine.send`, `schedule.add` or `schedule.modify` passes
-    /// arguments on. It is empty for a schedule that keeps its function.
-    pub(crate) fn nested_function(&self) -> Option<String> {
-        if !SCHEDULING_FUNCTIONS.contains(&self.function.as_str()) {
-            return self.mine_send_inner_call().map(|inner| inner.function);
-        }
-        Some(self.keywords.get("function").and_then(Value::as_str).unwrap_or_default().to_owned())
-    }
-
     /// Removes the positional arguments that are written as `name=value`, and returns them as
     /// keyword arguments. A Salt minion reads the `arg` of a reaction or an orchestration that way.
     ///
@@ -411,7 +402,7 @@ impl Invocation {
     }
 
     /// Returns the argument for a first parameter that is called `name`.
-    pub fn name_argument(&self) -> Option<&Value> {
+    pub(crate) fn name_argument(&self) -> Option<&Value> {
         self.first_argument("name")
     }
 

@@ -46,6 +46,7 @@
 //!   runner              calls of runner and wheel functions, and their catalog
 //!   sensitive           values that are only stored sealed, and only printed masked
 //!   sealed_call         the named arguments of a call, and the credentials among them
+//!   wrapping_functions  the functions that pass arguments on to another function
 //!   credentials         the passwords and tokens within one value
 //!   sanitize            the hiding of grains that identify a host
 //!
@@ -178,6 +179,7 @@ pub mod time;
 pub mod trace;
 pub mod value;
 pub mod word;
+mod wrapping_functions;
 
 pub use codec::{CodecError, decode, encode};
 pub use decoder::{DecodeError, Decoder};

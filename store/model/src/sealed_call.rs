@@ -6,6 +6,8 @@
 //! | the states of `state.high` with a `pillar`, which an orchestration may print there | the mask |
 //! | the URL of `http.query`, if it has more than a host | its host |
 //! | the other arguments of `http.query`, except for its harmless options | the mask |
+//! | any argument of a call that is wrapped in more than 8 others | the mask |
+//! | a text with the arguments of a nested call, if it is a collection or has a secret | the mask |
 //! | any other that has credentials | itself, with the credentials masked |
 //!
 //! The arguments of a nested call, such as the one that `schedule.add` schedules, are sealed one by
@@ -85,17 +87,15 @@ pub fn seal_job_call(
     keys: &dyn SealingKeys,
 ) -> Result<(), SensitiveError> {
     refuse_sealed(&call.arguments, &call.keywords)?;
-    let name = call.name_argument().cloned();
-    let seal = |value: &Value, matched: &Value, shown: Value| -> Result<Value, SensitiveError> {
-        let sealed = Sensitive::seal(value, keys)?.shown_as(shown);
-        let sealed = sealed.declared_for(name.as_ref(), value);
-        Ok(match_sealed(sealed, matched, regexes).to_argument())
+    let seal = |value: &Value, matched: &Value, shown: Value, name: Option<&Value>| {
+        let sealed = Sensitive::seal(value, keys)?.shown_as(shown).declared_for(name, value);
+        Ok::<_, SensitiveError>(match_sealed(sealed, matched, regexes).to_argument())
     };
 
     if pillar_of_state_high(call).is_some_and(has_pillar_data)
         && let Some(states) = call.arguments.first_mut()
     {
-        *states = seal(states, states, MASK.into())?;
+        *states = seal(states, states, MASK.into(), None)?;
     }
 
     for (argument, shown) in sensitive_among(arguments_of(call), MASK)? {
@@ -104,7 +104,9 @@ pub fn seal_job_call(
             refuse_mask(&argument)?;
             matched = without_marks(&matched);
         }
-        *argument.value = seal(argument.value, &matched, shown)?;
+
+        // The authoriser judges the value as an argument of the call that gets it.
+        *argument.value = seal(argument.value, &matched, shown, argument.call_name.as_deref())?;
     }
     Ok(())
 }
@@ -224,18 +226,7 @@ pub fn mask_reported_call(call: &mut Invocation) {
 /// Returns the credentials outside the pillar of the opened runner `call`, which are masked in what
 /// is stored about its result.
 pub fn hidden_in_result(call: &RunnerCall) -> Vec<String> {
-    let mut call = call.clone();
-    let mut hidden = Vec::new();
-    for argument in runner_arguments_of(&mut call) {
-        hidden.extend(credentials_outside_pillar(&argument));
-        hidden
-            .extend(argument.with_written_keyword(credentials_outside_pillar).unwrap_or_default());
-    }
-    hidden
-}
-
-fn credentials_outside_pillar(argument: &Argument<'_>) -> Vec<String> {
-    if argument.is_pillar() { Vec::new() } else { argument.redacted(MASK).1 }
+    runner_arguments_of(&mut call.clone()).iter().flat_map(Argument::hidden_texts).collect()
 }
 
 /// Returns `pillar` as a pattern sees it. Anything but a mapping of texts stays under the key of
@@ -274,7 +265,9 @@ fn shown_with(argument: &Argument<'_>, mask: &str) -> Option<Value> {
     if sensitive::is_within(argument.value) {
         return None;
     }
-    if argument.has_nested_arguments {
+    let has_sensitive_part =
+        |parts: &[Argument<'_>]| parts.iter().any(|part| shown_with(part, mask).is_some());
+    if argument.is_opaque || argument.with_parts(has_sensitive_part) == Some(true) {
         return Some(mask.into());
     }
     let as_keyword = argument.with_written_keyword(|keyword| shown_as_word(keyword, mask));
@@ -352,7 +345,7 @@ mod tests {
     use saltern_wire::authoriser::excesses;
     use saltern_wire::excerpt::DescribedCall;
     use saltern_wire::plan::deployment_scope;
-    use saltern_wire::sealed_call::hidden_in_return;
+    use saltern_wire::sealed_call::{WRAPPING_CALLS_MAX, hidden_in_return};
     use saltern_wire::sensitive::FixedKey;
     use saltern_wire::stock::MinionKind;
     use saltern_wire::target::Budget;
@@ -472,6 +465,8 @@ mod tests {
             "archive.unzip /a.zip /srv password=a;id",
             "virt.list_domains connection=qemu://me:pw@h/",
             "schedule.add a function=git.clone job_args=[\"/srv\",\"-://me:pw@h\"]",
+            "schedule.add ps function=beacons.add job_args=[\"log\",[{\"token\":\"a\"}]]",
+            "mine.send schedule.add a function=git.clone job_args=[\"/srv\",\"a://me:pw@h\"]",
             "beacons.add ps [{\"processes\":{\"vault-token\":\"running\"}}]",
             "beacons.add load [{\"beacon_module\":\"log\",\"token\":\"a\"}]",
         ] {
@@ -624,6 +619,16 @@ mod tests {
     fn the_arguments_that_a_runner_passes_on_to_a_job_are_sealed() {
         for line in [
             "salt.cmd shadow.set_password ann Zebra7",
+            "salt.cmd mine.send mine.send shadow.set_password ann Zebra7",
+            "salt.cmd saltutil.runner salt.cmd [\"shadow.set_password\",\"ann\",\"Zebra7\"]",
+            "salt.execute * shadow.set_password [\"ann\",\"Zebra7=a\"]",
+            "salt.cmd state.apply {\"__kwarg__\":true,\"pillar\":{\"a\":\"Zebra7\"}}",
+            "salt.execute * shadow.set_password [\"cn=ann\",\"Zebra7\"]",
+            "salt.execute * shadow.set_password [\"use_usermod=True\",\"ann\",\"Zebra7\"]",
+            "salt.execute * shadow.set_password [\"bob\"] arg=[\"ann\",\"Zebra7\"]",
+            "salt.execute * state.apply {\"pillar\":{\"a\":\"Zebra7\"}}",
+            "salt.cmd state.single module.run shadow.set_password m_name=ann \
+             args=[\"ann\",\"Zebra7\"]",
             "survey.hash * shadow.set_password ann Zebra7",
             "salt.execute * shadow.set_password [\"ann\",\"Zebra7\"]",
             "salt.execute * custom.run [\"password=Zebra7\"]",
@@ -647,6 +652,108 @@ mod tests {
             sensitive::open(&mut call.arguments, &mut call.keywords, &key()).unwrap();
             assert_eq!(call, plain);
         }
+    }
+
+    /// The number of ways in which [`wrapped`] wraps a call.
+    const WRAPPINGS: usize = 8;
+
+    /// Returns a call that runs `inner`, in the way with the number `wrapping`.
+    fn wrapped(wrapping: usize, inner: &Invocation) -> Invocation {
+        let Invocation { function, arguments, keywords } = inner;
+        let mut marked = keywords.clone();
+        marked.insert("__kwarg__".into(), true.into());
+        let with_last = |last: Value| [arguments.clone(), vec![last]].concat();
+        let words = with_last(marked.into());
+        let after_function = [vec![json!(function)], words.clone()].concat();
+        let schedule = json!({"function": function, "job_args": arguments, "job_kwargs": keywords});
+
+        let none = json!({});
+        let kwarg = json!({ "kwarg": keywords });
+        match wrapping {
+            0 => call("schedule.add", &json!(["a"]), &schedule),
+            1 => call("state.single", &json!(["schedule.present", "a"]), &schedule),
+            2 => call("saltutil.ssh", &json!(["*", function, arguments]), &kwarg),
+            3 => call("publish.publish", &json!(["*", function, words]), &none),
+            4 => call("publish.runner", &json!(["salt.cmd", after_function]), &none),
+            5 => {
+                let arguments = json!(["salt.execute", ["*", function, arguments]]);
+                call("saltutil.runner", &arguments, &json!({ "kwarg": kwarg }))
+            }
+            6 => {
+                let listed = json!({ (format!("{function}:1")): with_last(json!(keywords)) });
+                call("state.single", &json!(["module.run", "a"]), &listed)
+            }
+            _ => {
+                let passed = json!({ "args": arguments, "kwargs": keywords });
+                call("state.single", &json!(["module.run", function]), &passed)
+            }
+        }
+    }
+
+    /// Checks that only the password of `plain` is sealed, masked and hidden, and that it opens.
+    fn assert_only_the_password_is_sealed(plain: &Invocation) {
+        let mut sealed = plain.clone();
+        seal_job_call(&mut sealed, &[], &key()).unwrap();
+        let mut reported = plain.clone();
+        mask_reported_call(&mut reported);
+
+        for text in [format!("{sealed:?}"), format!("{reported:?}")] {
+            assert!(!text.contains("Zebra") && text.contains("ann-marie"), "{text}");
+        }
+        assert_eq!(hidden_in_return(plain), ["Zebra7"], "{plain:?}");
+        sensitive::open(&mut sealed.arguments, &mut sealed.keywords, &key()).unwrap();
+        assert_eq!(&sealed, plain);
+    }
+
+    #[test]
+    fn a_password_is_sealed_through_one_two_and_three_wrapping_calls() {
+        let mut calls = vec![typed("shadow.set_password ann-marie Zebra7")];
+
+        for _ in 0..3 {
+            let wrap = |inner: &Invocation| -> Vec<Invocation> {
+                (0..WRAPPINGS).map(|wrapping| wrapped(wrapping, inner)).collect()
+            };
+            calls = calls.iter().flat_map(wrap).collect();
+            for plain in &calls {
+                assert_only_the_password_is_sealed(plain);
+            }
+        }
+    }
+
+    #[test]
+    fn every_argument_beyond_the_deepest_wrapping_call_is_sealed() {
+        let mut plain = typed("shadow.set_password ann-marie Zebra7");
+        for _ in 0..WRAPPING_CALLS_MAX {
+            plain = wrapped(0, &plain);
+        }
+        assert_only_the_password_is_sealed(&plain);
+
+        for _ in 0..3 {
+            plain = wrapped(0, &plain);
+            let mut sealed = plain.clone();
+            seal_job_call(&mut sealed, &[], &key()).unwrap();
+
+            let text = format!("{sealed:?}");
+            assert!(!text.contains("Zebra") && !text.contains("ann-marie"), "{text}");
+            assert!(hidden_in_return(&plain).contains(&"Zebra7".to_owned()));
+            sensitive::open(&mut sealed.arguments, &mut sealed.keywords, &key()).unwrap();
+            assert_eq!(sealed, plain);
+        }
+    }
+
+    #[test]
+    fn a_text_with_several_arguments_is_sealed_only_if_one_of_them_is_sensitive() {
+        let publish = |function: &str, text: &str| {
+            let mut job = call("publish.publish", &json!(["*", function, text]), &json!({}));
+            seal_job_call(&mut job, &[], &key()).unwrap();
+            sensitive::mask(&mut job.arguments, &mut job.keywords);
+            job.arguments[2].clone()
+        };
+
+        assert_eq!(publish("shadow.set_password", "ann,Zebra7"), MASK);
+        assert_eq!(publish("shadow.set_password", "[ann, Zebra7]"), MASK);
+        assert_eq!(publish("custom.run", "a,token=Zebra7"), MASK);
+        assert_eq!(publish("test.arg", "a,b"), "a,b");
     }
 
     #[test]

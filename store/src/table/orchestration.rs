@@ -15,8 +15,8 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_model::automation::orchestration::{
-    OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, OrchestrationSummary,
-    OrchestrationTotals, SealedPart, StateEntry, StepRecord,
+    OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, OrchestrationTotals,
+    SealedPart, StateEntry, StepRecord,
 };
 use saltern_wire::codec::{Encoded, encode_as};
 use saltern_wire::opaque::Opaque;
@@ -159,12 +159,14 @@ pub(crate) fn totals(read: &impl Read) -> Result<OrchestrationTotals, StoreError
     Ok(row.map(|row| row.0).unwrap_or_default())
 }
 
-/// Adds an orchestration that has just ended to the totals, unless it is a dry run or a child.
+/// Adds an orchestration that has just ended to the totals, unless it is a dry run, a child, or a
+/// single command such as `salt.execute`.
 pub(crate) fn count_ended(
     overlay: &mut Overlay,
-    summary: &OrchestrationSummary,
+    record: &OrchestrationRecord,
 ) -> Result<(), StoreError> {
-    if summary.test || summary.parent.is_some() {
+    let summary = &record.summary;
+    if summary.test || summary.parent.is_some() || record.form == Form::Execute {
         return Ok(());
     }
 

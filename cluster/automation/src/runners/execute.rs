@@ -123,6 +123,10 @@ impl ExecuteCall {
         if arguments.flag("clear", false)? {
             keywords.insert("clear".into(), true.into());
         }
+        if let Some(functions) = arguments.value("mine_functions").filter(|value| !value.is_null())
+        {
+            keywords.insert("mine_functions".into(), functions.clone());
+        }
 
         let call = Invocation { function: "mine.update".into(), arguments: Vec::new(), keywords };
         Ok(Self::new(arguments.target()?, call))
@@ -252,6 +256,10 @@ mod tests {
             ("salt.execute web-* a.b arg=[1] kwarg={\"c\":2}", json!(["a.b", [1], { "c": 2 }])),
             ("mine.update web-*", json!(["mine.update", [], {}])),
             ("mine.update web-* clear=True", json!(["mine.update", [], { "clear": true }])),
+            (
+                "mine.update web-* mine_functions=[a.b]",
+                json!(["mine.update", [], { "mine_functions": ["a.b"] }]),
+            ),
             ("survey.hash web-* a.b 1 c=2 survey_sort=up", json!(["a.b", [1], { "c": 2 }])),
             ("salt.cmd a.b 1 c=2 with_pillar=True", json!(["a.b", [1], { "c": 2 }])),
             ("salt.cmd fun=a.b", json!(["a.b", [], {}])),
@@ -269,7 +277,6 @@ mod tests {
             ("salt.execute * test.ping jid=1", "does not support the argument jid"),
             ("salt.execute * test.ping batch=1", "unexpected keyword argument 'batch'"),
             ("salt.execute * test.ping timeout=soon", "must be a number of seconds"),
-            ("mine.update * mine_functions=[a.b]", "does not support the argument mine_functions"),
             ("survey.diff *", "survey.diff needs a target and a function"),
             ("salt.cmd", "salt.cmd needs a function"),
         ] {

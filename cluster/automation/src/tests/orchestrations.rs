@@ -1091,6 +1091,10 @@ async fn salt_execute_returns_the_value_of_each_minion_or_fails() {
     scene.assert_ended(large, OrchestrationStatus::Failed, "salt-run jobs.lookup_jid");
     scene.assert_ended(unmatched, OrchestrationStatus::Failed, "no accepted minion matches");
     assert_eq!(scene.result(unmatched), json!({}));
+
+    // The totals raise the alert about failed orchestrations.
+    let totals = scene.world.replica.tables().orchestration_totals().unwrap();
+    assert_eq!((totals.succeeded, totals.failed), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -36,7 +36,7 @@ def serve(config):
     master.set_api({**imported, **cluster.API_DEFAULT})
 
 
-def prepare_request(config, body):
+def prepare_request(config, path, body):
     """Lets the master know the provider that the body names. Returns the body to send."""
     master = cluster.master_of(config)
     master.update_files()
@@ -44,6 +44,8 @@ def prepare_request(config, body):
     if not found or found[2] not in ("auto", "pam"):
         return body
     master.use_provider(config, found[2])
+    if path == "/login":
+        master.import_extra_perms()
     return EAUTH.sub(r"\1pam", body)
 
 
@@ -51,7 +53,7 @@ def post(config, path, value):
     """Returns the value of the response, or raises the exception that Salt's client would."""
     from salt import exceptions
 
-    body = prepare_request(config, json.dumps(value))
+    body = prepare_request(config, path, json.dumps(value))
     url = url_of(cluster.master_of(config)) + path
     request = urllib.request.Request(url, body.encode(), {"Content-Type": "application/json"})
     started = time.monotonic()
@@ -196,7 +198,7 @@ def replace_http():
 
     async def fetch(self, path, **options):
         original = options.get("body")
-        options["body"] = prepare_request(HttpServer.config, original)
+        options["body"] = prepare_request(HttpServer.config, path, original)
         options.setdefault("request_timeout", programs.TIMEOUT_SECONDS)
 
         started = time.monotonic()

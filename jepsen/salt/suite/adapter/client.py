@@ -1,5 +1,6 @@
 """Replaces Salt's `LocalClient` with the one of ops/python, and its event bus with commands."""
 
+import contextlib
 import inspect
 import json
 import os
@@ -72,11 +73,9 @@ def recorded_items(words, items):
 
 
 class EventBus:
-    """The replacement for the bus of a master. Saltern's minions have none."""
+    """The replacement for the bus of a master."""
 
-    def __init__(self, node="master", sock_dir=None, opts=None, **_):
-        if node != "master":
-            raise NotImplementedError("a minion's own event bus is not supported")
+    def __init__(self, opts):
         self._master = cluster.master_of(opts or {})
         self._events = queue.Queue()
         self._master.subscribers.add(self._events)
@@ -109,6 +108,23 @@ class EventBus:
         self.destroy()
 
 
+class MinionEventBus(contextlib.nullcontext):
+    """The replacement for a minion's own bus. A command can send on it, but none can listen."""
+
+    def __init__(self, opts):
+        super().__init__(self)
+        self._opts = opts
+
+    def fire_event(self, data, tag, **_):
+        words = ["salt-call", f"--config-dir={cluster.prepare_command(self._opts, 'salt-call')}"]
+        words += ["event.fire", *programs.to_words("event.fire", [data, tag], {})]
+        return programs.run(words, {}).returncode == 0
+
+
+def open_event_bus(node="master", sock_dir=None, opts=None, **_):
+    return EventBus(opts) if node == "master" else MinionEventBus(opts)
+
+
 def install():
     import salt.client
     from saltfactories.daemons.master import SaltMaster
@@ -124,5 +140,5 @@ def install():
 def install_event_bus():
     import salt.utils.event
 
-    salt.utils.event.get_event = EventBus
+    salt.utils.event.get_event = open_event_bus
     salt.utils.event.get_master_event = lambda opts, *_, **__: EventBus(opts=opts)

@@ -43,6 +43,7 @@ class Master:
     minions: list = dataclasses.field(default_factory=list)
     # The setting `salt_api`, and the directory of the access rules that were pushed last.
     api: dict = dataclasses.field(default_factory=API_DEFAULT.copy)
+    extra_perms: dict = dataclasses.field(default_factory=dict)
     access: pathlib.Path | None = None
     # The process that watches the events, and the queues that get them.
     watcher: subprocess.Popen | None = None
@@ -67,9 +68,20 @@ class Master:
         """Changes the setting `salt_api`, which needs a restart."""
         if api != self.api:
             self.api = api
-            stop(self.factory)
-            self.factory.start()
-            wait_until(lambda: self.has_connected(*self.minions), "the minions are back")
+            self.restart()
+
+    def import_extra_perms(self):
+        """Sets `extra_perms` of `salt_api` to what was imported with the current access rules."""
+        settings = configuration.read_yaml(self.access / "master.yaml")
+        extra_perms = settings["salt_api"].get("extra_perms", {})
+        if extra_perms != self.extra_perms:
+            self.extra_perms = extra_perms
+            self.restart()
+
+    def restart(self):
+        stop(self.factory)
+        self.factory.start()
+        wait_until(lambda: self.has_connected(*self.minions), "the minions are back")
 
     def use_provider(self, config, provider):
         """Makes one provider of the test's `external_auth` the provider `pam` of the cluster."""
@@ -78,7 +90,9 @@ class Master:
         if provider == "auto":
             # This provider knows no groups.
             users = {name: rules for name, rules in users.items() if not name.endswith("%")}
-        directory = configuration.imported_options({"external_auth": {"pam": users}})
+        # `saltern import` writes `extra_perms` only for a master that has a salt-api.
+        api = {"rest_cherrypy": {"port": self.api["port"]}, "netapi_enable_clients": ["local"]}
+        directory = configuration.imported_options({"external_auth": {"pam": users}, **api})
         if directory != self.access:
             self.access = directory
             rules = directory / "access.yaml"

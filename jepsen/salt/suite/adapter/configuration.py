@@ -61,7 +61,8 @@ def write_master_config(config, master):
         sls_check_ignore=["*"],
     )
     if is_imported:
-        settings.update(salt_api=master.api, pillar_timeout_seconds=60)
+        salt_api = {**master.api, "extra_perms": master.extra_perms}
+        settings.update(salt_api=salt_api, pillar_timeout_seconds=60)
     return programs.write_config(directory / "master.yaml", settings)
 
 

@@ -173,7 +173,9 @@ def replace_beacon(request, monkeypatch, stack, name, module):
             raise NotImplementedError("the test's mocks do not reach the beacon")
 
         if not minions:
-            minions.append(stack.enter_context(Minion(beacons={name: config}).running()))
+            # At the level `info`, the log would shorten long events.
+            minion = Minion(beacons={name: config}, log_level="debug")
+            minions.append(stack.enter_context(minion.running()))
         return minions[0].check_beacon(name)
 
     monkeypatch.setattr(module, "validate", validate)

@@ -6,6 +6,10 @@
 //! To leave out what state runs do, the beacon also watches the file that a run locks. A run writes
 //! to that file when it starts, and closes it when it ends. Both appear in the same queue as the
 //! changes, so even a run that starts and ends between two checks is recognised.
+//!
+//! The kernel also queues events when the beacon itself lists a directory, and does not say which
+//! process has caused an event. So the beacon reads the queue right after such a walk, and leaves
+//! out the listings of those directories that it finds there.
 
 use super::options::{Options, absolute_path, regex};
 use super::{Monitor, ParseResult, Report};
@@ -20,15 +24,15 @@ use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The number of the kernel's events after which a check stops reading.
-const CHECK_EVENTS_MAX: usize = 1000;
+/// The number of the kernel's events after which the beacon stops reading, and handles them.
+const READ_EVENTS_MAX: usize = 1000;
 
 /// The maximum length of the path of a watched subdirectory, which is Linux's `PATH_MAX`. Each
 /// watch stores its path, so nested directories take memory in the square of their depth.
@@ -58,6 +62,9 @@ const MASKS: [(&str, u32); 17] = [
 /// The events that are reported whatever the mask says, as in Salt. Both end a watch.
 const ALWAYS_REPORTED: ReadFlags = ReadFlags::IGNORED.union(ReadFlags::UNMOUNT);
 
+/// The events that the listing of a directory causes.
+const LISTING: ReadFlags = ReadFlags::OPEN.union(ReadFlags::ACCESS).union(ReadFlags::CLOSE_NOWRITE);
+
 /// The beacon `inotify`.
 #[derive(Default)]
 struct Inotify {
@@ -68,6 +75,9 @@ struct Inotify {
     queue: Option<OwnedFd>,
     /// The watched files and directories, by watch descriptor.
     watches: BTreeMap<i32, Watch>,
+    /// The directories that the beacon has listed since the queue was last empty. They are recorded
+    /// only if a mask asks for the events of a listing.
+    listed: BTreeSet<PathBuf>,
     /// The file that state runs lock, if their changes are left out.
     run_lock: Option<PathBuf>,
     /// The watch descriptor of `run_lock`.
@@ -106,6 +116,15 @@ struct Watch {
     path: PathBuf,
     /// Whether the beacon has ended the watch, because the path leads to another file by now.
     is_replaced: bool,
+}
+
+/// One event from the kernel's queue.
+struct KernelEvent {
+    /// The descriptor of the watch that has seen the event.
+    descriptor: i32,
+    flags: ReadFlags,
+    /// The entry of the watched directory that the event is about, if any.
+    name: Option<OsString>,
 }
 
 pub(super) fn parse(options: &mut Options) -> ParseResult {
@@ -191,6 +210,13 @@ impl Exclusion {
     }
 }
 
+impl KernelEvent {
+    /// Returns the path that the event is about, given the `watch` that has seen it.
+    fn path(&self, watch: &Watch) -> PathBuf {
+        self.name.as_ref().map_or_else(|| watch.path.clone(), |name| watch.path.join(name))
+    }
+}
+
 impl Monitor for Inotify {
     fn check(&mut self, host: &HostMut, report: &mut Report) -> Result<(), FunctionError> {
         let queue = match self.queue.take() {
@@ -202,6 +228,15 @@ impl Monitor for Inotify {
         let result = self.read_queue(host, &queue, report);
         for index in 0..self.roots.len() {
             report.attempt(self.watch_root(host, &queue, index));
+        }
+
+        // By the next check, other processes may have listed the same directories.
+        if !self.listed.is_empty() && !report.has_more {
+            let result = self.read_queue(host, &queue, report);
+            report.attempt(result);
+
+            // That read may have found new directories, and listed them too.
+            report.has_more |= !self.listed.is_empty();
         }
         self.queue = Some(queue);
 
@@ -255,7 +290,7 @@ impl Inotify {
         }
     }
 
-    /// Handles the events in the kernel's queue, up to [`CHECK_EVENTS_MAX`].
+    /// Handles the events in the kernel's queue, up to [`READ_EVENTS_MAX`].
     fn read_queue(
         &mut self,
         host: &HostMut,
@@ -266,27 +301,61 @@ impl Inotify {
         let mut reader = Reader::new(queue, &mut buffer);
 
         // The events that are already in the buffer would be lost with it.
-        let mut count = 0;
-        while count < CHECK_EVENTS_MAX || !reader.is_buffer_empty() {
-            let event = match reader.next() {
-                Ok(event) => event,
-                Err(Errno::AGAIN) => return Ok(()),
-                Err(error) => return Err(cannot("read", "the inotify queue")(error)),
-            };
-            count += 1;
-
-            if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
-                self.handle_overflow(report);
-            } else if Some(event.wd()) == self.run_lock_watch {
-                self.is_in_state_run = event.events().contains(ReadFlags::MODIFY);
-            } else {
-                let name = event.file_name().map(|name| OsStr::from_bytes(name.to_bytes()));
-                self.handle_event(host, queue, event.wd(), event.events(), name, report);
+        let mut events = Vec::new();
+        let mut stopped_by = None;
+        while stopped_by.is_none() && (events.len() < READ_EVENTS_MAX || !reader.is_buffer_empty())
+        {
+            match reader.next() {
+                Ok(event) => {
+                    let name = event.file_name().map(|name| OsStr::from_bytes(name.to_bytes()));
+                    let name = name.map(OsStr::to_os_string);
+                    events.push(KernelEvent {
+                        descriptor: event.wd(),
+                        flags: event.events(),
+                        name,
+                    });
+                }
+                Err(error) => stopped_by = Some(error),
             }
         }
 
-        report.has_more = true;
-        Ok(())
+        // Filter before the events are handled, because that may list more directories.
+        events.retain(|event| !self.is_own_listing(event));
+        if stopped_by.is_some() {
+            self.listed.clear();
+        } else {
+            report.has_more = true;
+        }
+
+        for event in &events {
+            if event.flags.contains(ReadFlags::QUEUE_OVERFLOW) {
+                self.handle_overflow(report);
+            } else if Some(event.descriptor) == self.run_lock_watch {
+                self.is_in_state_run = event.flags.contains(ReadFlags::MODIFY);
+            } else {
+                self.handle_event(host, queue, event, report);
+            }
+        }
+
+        // `AGAIN` only says that the queue is empty.
+        match stopped_by {
+            None | Some(Errno::AGAIN) => Ok(()),
+            Some(error) => Err(cannot("read", "the inotify queue")(error)),
+        }
+    }
+
+    /// Returns whether `event` is about the listing of a directory that the beacon has just listed.
+    fn is_own_listing(&self, event: &KernelEvent) -> bool {
+        let Some(watch) = self.watches.get(&event.descriptor) else { return false };
+        event.flags.intersects(LISTING) && self.listed.contains(&event.path(watch))
+    }
+
+    /// Returns the entries of the watched `directory`, and records that the beacon has listed it.
+    fn list(&mut self, host: &HostMut, directory: &Path) -> Result<Vec<PathBuf>, FunctionError> {
+        if self.roots.iter().any(|root| root.mask & LISTING.bits() != 0) {
+            self.listed.insert(directory.into());
+        }
+        host.children(directory)
     }
 
     /// Reports that the kernel has dropped events. Those may have announced new directories, the
@@ -298,25 +367,24 @@ impl Inotify {
         );
         self.is_in_state_run = false;
         self.watches.clear();
+        self.listed.clear();
         for root in &mut self.roots {
             root.watched = None;
         }
     }
 
-    /// Reports one event of the watch `descriptor`, and updates the watches. `name` is the entry of
-    /// the watched directory that the event is about, if any.
+    /// Reports one event of a configured path, and updates the watches.
     fn handle_event(
         &mut self,
         host: &HostMut,
         queue: &OwnedFd,
-        descriptor: i32,
-        flags: ReadFlags,
-        name: Option<&OsStr>,
+        event: &KernelEvent,
         report: &mut Report,
     ) {
+        let KernelEvent { descriptor, flags, .. } = *event;
         let Some(watch) = self.watches.get(&descriptor) else { return };
         let index = watch.root;
-        let path = name.map_or_else(|| watch.path.clone(), |name| watch.path.join(name));
+        let path = event.path(watch);
 
         // A file that a state run has replaced is not watched until now. If it has changed since
         // the run, the end of its watch is the only event that can report this.
@@ -332,6 +400,7 @@ impl Inotify {
 
         if has_ended {
             self.watches.remove(&descriptor);
+            self.listed.remove(&path);
             self.roots[index].watched.take_if(|(own, _)| *own == descriptor);
         }
 
@@ -391,7 +460,7 @@ impl Inotify {
         self.roots[index].watched = Some(watched);
         self.roots[index].problem = None;
         if self.roots[index].recurses && host.is_dir(&path) {
-            let children = host.children(&path)?;
+            let children = self.list(host, &path)?;
             self.watch_tree(host, queue, index, children);
         }
         Ok(())
@@ -430,7 +499,7 @@ impl Inotify {
             }
 
             let watched = self.watch(host, queue, index, &path, LastLink::Keep);
-            match watched.and_then(|_| host.children(&path)) {
+            match watched.and_then(|_| self.list(host, &path)) {
                 Ok(children) => {
                     for child in children {
                         let mut flags = ReadFlags::CREATE;

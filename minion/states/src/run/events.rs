@@ -141,9 +141,9 @@ impl RunContext {
     }
 
     /// Runs `event.fire`. This minion has no event bus, so a tag has an effect only if Salt's
-    /// minion treats it as a command. Any other tag produces a warning.
+    /// minion treats it as a command. Any other event has no receiver, so it is refused.
     ///
-    /// Fails if an argument is invalid, if no function is equivalent to the command, or if the
+    /// Fails if an argument is invalid, if no function is equivalent to the tag, or if the
     /// equivalent function fails.
     pub(super) fn fire_locally(&self, call: &Invocation) -> FunctionResult {
         let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
@@ -176,11 +176,10 @@ impl RunContext {
             return run("event.fire_master", vec![event["data"].clone(), event["tag"].clone()]);
         }
 
-        self.notes.warn(format!(
-            "The event '{tag}' of event.fire has no effect, because nothing listens on a minion; \
-             send it to the masters with event.send"
-        ));
-        Ok(Value::from(true).into())
+        Err(failed(format!(
+            "event.fire with the tag '{tag}' is not supported, because a minion has no event bus \
+             of its own; send the event to the masters with event.send"
+        )))
     }
 
     /// Builds the data of `event.send`. As in Salt, the argument `data` overrides further keyword

@@ -748,7 +748,14 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             return state.event_error.clone().map_or(Ok(response), Err);
         }
         Call::CheckEventTag(tag) => return Err(CallError::Invalid(format!("{tag} is reserved"))),
-        Call::RevokeKey { is_check, .. } => state.key_deletions += u32::from(!is_check),
+        Call::RevokeKey { is_check: true, .. } => {}
+        Call::RevokeKey { id, is_check: false } => {
+            if let Some(error) = state.key_deletion_error.clone() {
+                state.failed_key_deletions.insert(id.0);
+                return Err(error);
+            }
+            state.key_deletions += 1;
+        }
         Call::Peer(_) => return Err(CallError::Invalid("this master has no peers".into())),
         Call::ScheduledRun { number, report } => {
             let verdict = match state.runs.last().cloned() {

@@ -40,6 +40,10 @@ pub struct FakeClusterState {
     pub answer_reports: u32,
     /// The number of times that the minion has asked to delete its key. The masters keep the key.
     pub key_deletions: u32,
+    /// The error with which the masters fail a deletion of the key, if set.
+    pub key_deletion_error: Option<CallError>,
+    /// The ids of the calls that have failed with `key_deletion_error`.
+    pub failed_key_deletions: BTreeSet<[u8; 16]>,
     /// The ignored jobs in the minion's latest report.
     pub ignored: Vec<(JobId, saltern_wire::agent::IgnoreCause)>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
@@ -111,6 +115,8 @@ impl Default for FakeClusterState {
             control_requests: 0,
             answer_reports: 0,
             key_deletions: 0,
+            key_deletion_error: None,
+            failed_key_deletions: BTreeSet::new(),
             ignored: Vec::new(),
             call_error: None,
             attaches: 0,

@@ -15,7 +15,7 @@ use saltern_wire::runner::{Form, RunnerCall};
 use saltern_wire::{JobId, RequestId, Value};
 use std::time::Duration;
 
-/// The longest time for which the result of a read is held back while the masters record the call.
+/// The longest time for which a read waits for its job id, before it runs without one.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "\
@@ -140,6 +140,42 @@ pub async fn call(
         }
     }
 
+    complete(response, session).await
+}
+
+/// Makes `runner_call` like [`call`], and has the masters record it even if it only reads, so that
+/// the response has a job id. `waiting` must not be [`Waiting::No`].
+///
+/// A read that cannot be recorded runs without an id. The result is read directly for `jobs.*`, and
+/// if the record has none, for example because it is too large to store.
+///
+/// Fails if a request fails.
+pub async fn call_recorded(
+    runner_call: &RunnerCall,
+    waiting: Waiting,
+    session: &mut Session,
+) -> Result<RunnerResponse, CliError> {
+    let Some(recorded) = record_read(runner_call, session).await else {
+        return call(runner_call, waiting, None, session).await;
+    };
+
+    // A recorded read runs without the operator's token, which decides what orchestrations are
+    // visible. It also cannot return further pages of a job's returns.
+    let may_be_incomplete = runner_call.function.starts_with("jobs.");
+    let has_failed = recorded.value.is_null() && !recorded.errors.is_empty();
+    if may_be_incomplete || has_failed {
+        let response = call(runner_call, waiting, None, session).await?;
+        return Ok(RunnerResponse { jid: recorded.jid, ..response });
+    }
+
+    complete(recorded, session).await
+}
+
+/// Fetches the remaining pages of `response`, and prints its warnings and errors.
+async fn complete(
+    mut response: RunnerResponse,
+    session: &mut Session,
+) -> Result<RunnerResponse, CliError> {
     while let Some(next) = response.next.take() {
         response.add_page(send(&next, None, &RunnerQuery::default(), session).await?);
     }
@@ -151,21 +187,21 @@ pub async fn call(
     Ok(response)
 }
 
-/// Asks the masters to run the read-only `call` again and to store its result. Returns the job id
-/// of the stored call.
+/// Asks the masters to run the read-only `call` and to store its result, and returns that result.
 ///
 /// Returns `None` if the function is not read-only, if its result must not be stored, or if the
-/// masters do not store it in time (for example, the user is a viewer, or there is no quorum).
-pub async fn record_read(call: &RunnerCall, session: &mut Session) -> Option<JobId> {
+/// masters do not accept it in time (for example, the user is a viewer, or there is no quorum).
+async fn record_read(call: &RunnerCall, session: &mut Session) -> Option<RunnerResponse> {
     let may_store = Work::of(call).is_some_and(|work| work.only_reads() && !work.handles_secrets());
     if !may_store || session.has_seen_stale_data() {
         return None;
     }
 
     let query = RunnerQuery { record: true, ..RunnerQuery::default() };
-    let request = session.client.next_request_id();
-    let recorded = send(call, Some(request), &query, session);
-    tokio::time::timeout(RECORD_TIMEOUT, recorded).await.ok()?.ok()?.jid
+    let request = Some(session.client.next_request_id());
+    let started = send(call, request, &query, session);
+    let response = tokio::time::timeout(RECORD_TIMEOUT, started).await.ok()?.ok()?;
+    if response.running { wait(call, request, &query, session).await.ok() } else { Some(response) }
 }
 
 /// Repeats a started call until it has a result. The master holds each request for a moment.

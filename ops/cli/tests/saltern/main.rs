@@ -19,6 +19,7 @@ mod migration;
 mod operator;
 mod packaged;
 mod roster;
+mod salt_run;
 mod shell;
 mod shipped;
 mod signals;

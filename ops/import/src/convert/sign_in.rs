@@ -145,6 +145,10 @@ impl MasterConverter<'_> {
         }
 
         config["clients"] = clients.into();
+        let extra_perms = self.extra_perms();
+        if !extra_perms.is_empty() {
+            config["extra_perms"] = extra_perms.into();
+        }
         if !refers_to_database(&config) {
             self.converter.set("rest_cherrypy", "salt_api", config);
         }

@@ -215,6 +215,15 @@ mod tests {
     }
 
     #[test]
+    fn switching_off_a_masters_cache_of_minion_data_is_unsupported() {
+        let row = classify(Role::Master, "minion_data_cache");
+
+        assert_eq!(row.map(|row| row.handling), Some(Handling::Unsupported));
+        assert!(is_default(Role::Master, "minion_data_cache", &json!(true)));
+        assert!(!is_default(Role::Master, "minion_data_cache", &json!(false)));
+    }
+
+    #[test]
     fn a_default_is_recognised_in_any_spelling() {
         let check = |key, value| is_default(Role::Minion, key, &value);
 

@@ -252,10 +252,17 @@ pub static ROWS: &[Row] = &[
     row(
         BOTH,
         NotNeeded,
-        "job_cache job_cache_store_endtime cache_jobs unique_jid pub_ret minion_data_cache \
-         preserve_minion_cache enforce_mine_cache",
+        "job_cache job_cache_store_endtime cache_jobs unique_jid pub_ret preserve_minion_cache \
+         enforce_mine_cache",
         "the cluster always stores jobs, returns, grains and the mine",
     ),
+    row(
+        MASTER,
+        Unsupported,
+        "minion_data_cache",
+        "the masters always keep grains and the mine, and match targets by grain and pillar",
+    ),
+    row(MINION, NotNeeded, "minion_data_cache", "only Salt's master keeps this cache"),
     row(
         MASTER,
         Rewritten,

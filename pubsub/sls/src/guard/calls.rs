@@ -290,16 +290,13 @@ impl Guard {
 
         let guard = Self::default();
         let pillar = guard.import(&exported);
-        let entries = |key| get(&pillar, key).map(|map| pairs(&map)).unwrap_or_default();
-        for (_, schedule) in entries("schedule") {
+        for (_, schedule) in get(&pillar, "schedule").map(|map| pairs(&map)).unwrap_or_default() {
             let mut call = Call { function: "schedule.add".into(), ..Call::default() };
             call.add_keywords(&schedule);
             guard.check_call(&call)?;
         }
-        for (name, arguments) in entries("mine_functions") {
-            let mut call = guard.call_from_list("mine.send", &arguments);
-            call.positional.insert(0, name);
-            guard.check_call(&call)?;
+        if let Some(functions) = get(&pillar, "mine_functions") {
+            guard.check_mine_functions(&functions)?;
         }
 
         // A scheduled state run may have a pillar of its own.
@@ -517,6 +514,15 @@ impl Guard {
             self.check_job_runner(&mut call)?;
         }
 
+        // `mine_functions` is the second argument of the function, and the fourth of the runner.
+        if call.function == "mine.update" {
+            let by_name = call.keywords.get("mine_functions");
+            let given = [by_name, call.positional.get(1), call.positional.get(3)];
+            for functions in given.into_iter().flatten() {
+                self.check_mine_functions(functions)?;
+            }
+        }
+
         // Each key with a dot is a function in the newer style of `module.run`.
         let listed: Vec<_> = call.keywords.iter().filter(|(name, _)| name.contains('.')).collect();
         if call.function.starts_with("module.") && !listed.is_empty() {
@@ -635,6 +641,20 @@ impl Guard {
             return Ok(());
         }
         self.forbid(item, Harm::Reread)
+    }
+
+    /// Checks the calls in a value of `mine_functions`, which is a map or a list of names.
+    fn check_mine_functions(&self, functions: &Value) -> Checked {
+        if functions.kind() != ValueKind::Map {
+            return self.forbid(functions, Harm::Function);
+        }
+
+        for (name, arguments) in pairs(functions) {
+            let mut call = self.call_from_list("mine.send", &arguments);
+            call.positional.insert(0, name);
+            self.check_call(&call)?;
+        }
+        Ok(())
     }
 
     /// Checks what is particular to a runner that opens a job, and gives the `kwarg` of

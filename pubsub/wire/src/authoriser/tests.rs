@@ -46,6 +46,17 @@ fn ordinary_calls_are_declared_for_both_kinds_of_minion() {
 }
 
 #[test]
+fn a_limited_caller_cannot_choose_the_functions_of_mine_update() {
+    for line in ["mine.update 'mine_functions={cmd.run: [id]}'", "mine.update False [test.ping]"] {
+        for kind in [MinionKind::Native, MinionKind::Stock] {
+            let excess = first_excess(line, kind).expect(line);
+
+            assert!(excess.contains("mine_functions"), "{line}: {excess}");
+        }
+    }
+}
+
+#[test]
 fn an_excess_names_its_function_and_its_parameter() {
     for (line, expected) in [
         ("event.fire_master {} a/b 'preload={cmd: _mine}'", r#""preload" to event.fire_master"#),

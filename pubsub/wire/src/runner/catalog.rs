@@ -638,12 +638,7 @@ const ROWS: &[Runner] = &[
     ),
     job(
         "mine.update",
-        &[
-            text("tgt"),
-            TGT_TYPE,
-            value("clear").or("False"),
-            value("mine_functions").or("None").refused(),
-        ],
+        &[text("tgt"), TGT_TYPE, value("clear").or("False"), value("mine_functions").or("None")],
         "make minions publish their mine values now",
     ),
     read("minions.connected", Read::Up, &[], UP),
@@ -902,7 +897,6 @@ fn alternative_to(parameter: &str) -> &'static str {
     match parameter {
         "ext_source" => "remove it to read the cluster's own jobs",
         "metadata" | "search_metadata" => "search by function, target or time instead",
-        "mine_functions" => "run mine.send on the minions for each function instead",
         "pillar_enc" => "pass the pillar in plain text, and keep secrets in `saltern secret`",
         "jid" | "orchestration_jid" => "remove it, because the cluster assigns the id",
         "queue" => "remove it, because orchestrations never wait for each other",

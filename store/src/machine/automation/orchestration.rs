@@ -589,7 +589,7 @@ fn end(
     summary.paused_by = None;
     summary.blocked = None;
     store(tx, &mut record)?;
-    table::count_ended(&mut tx.overlay, &record.summary)?;
+    table::count_ended(&mut tx.overlay, &record)?;
     workflow::close(tx, workflow)?;
 
     // The record has the whole result. An event and the history of a rule get it only if it fits.

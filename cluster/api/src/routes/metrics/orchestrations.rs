@@ -65,8 +65,9 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     }
     registry.register(
         "orchestrations_ended",
-        "The number of orchestrations that have ended in this cluster, without dry runs and \
-         children. The label `status` is `succeeded`, `failed`, `killed` or `stopped`",
+        "The number of orchestrations that have ended in this cluster, without dry runs, \
+         children and single commands such as `salt.execute`. The label `status` is `succeeded`, \
+         `failed`, `killed` or `stopped`",
         ended,
     );
 }

@@ -347,6 +347,23 @@ fn the_inotify_beacon_watches_subdirectories_except_for_the_excluded_ones() {
 }
 
 #[test]
+fn the_inotify_beacon_reports_the_listings_of_other_processes_but_not_its_own() {
+    let sandbox = host("Debian", "mkdir -p app/a/b; touch app/a/b/file");
+    let mask = ["open", "access", "close_nowrite"];
+    let options = json!({"mask": mask, "recurse": true, "auto_add": true});
+    let mut beacon = Beacon::watching(&sandbox, json!({"/app": options}));
+
+    let changes = beacon.after(&sandbox, "true < app/a/b/file; true < app", "change");
+    let expected = ["IN_OPEN", "IN_CLOSE_NOWRITE", "IN_OPEN|IN_ISDIR", "IN_CLOSE_NOWRITE|IN_ISDIR"];
+    assert_eq!(changes, json!(expected));
+
+    // The beacon lists a new directory too, after the shell has opened and closed it.
+    let paths = beacon.after(&sandbox, "mkdir app/new; true < app/new", "path");
+    assert_eq!(paths, json!(["/app/new", "/app/new"]));
+    assert_eq!(beacon.events(&sandbox.host), json!([]));
+}
+
+#[test]
 fn the_inotify_beacon_does_not_descend_beyond_the_longest_path() {
     let sandbox = host("Debian", "mkdir app");
     let options = json!({"mask": ["create"], "auto_add": true});

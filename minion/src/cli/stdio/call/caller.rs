@@ -7,7 +7,7 @@
 use crate::config::Config;
 use crate::dir::MinionDataDir;
 use crate::grains::{self, Edit};
-use crate::modules::Args;
+use crate::modules::{Args, python};
 use parking_lot::Mutex;
 use saltern_sls::data::unpack;
 use saltern_sls::pillar::controls;
@@ -194,8 +194,15 @@ impl Caller {
             // There are no beacons to refresh, and states call this function after a change.
             "saltutil.refresh_beacons" => Ok(true.into()),
             "mine.get" => self.read_mine(call),
-            // The caller computes each value when a host first asks for it.
-            "mine.update" => Ok(true.into()),
+            // The caller computes each configured value when a host first asks for it. There is no
+            // place to store the values of other functions.
+            "mine.update" => {
+                let listed = call.keywords.get("mine_functions").or(call.arguments.get(1));
+                if listed.is_some_and(python::is_true) {
+                    return Err(needs_cluster("mine.update with mine_functions"));
+                }
+                Ok(true.into())
+            }
             function if grains::is_setter(function) => self.set_grains(call),
             function => Err(needs_cluster(function)),
         }

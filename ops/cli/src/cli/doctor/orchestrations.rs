@@ -4,6 +4,7 @@
 use super::Finding;
 use saltern_model::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
 use saltern_wire::LogicalTime;
+use saltern_wire::runner::catalog::opens_job;
 use saltern_wire::time::human;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,12 +16,16 @@ const REPORTED_FOR: Duration = Duration::from_secs(12 * 3600);
 const WARNINGS_MAX: usize = 5;
 
 /// Returns a warning for each SLS whose latest orchestration has recently failed or been stopped.
-/// `newest` is sorted newest first. Dry runs and children do not count, and neither does an
-/// orchestration without steps that an operator has started.
+/// `newest` is sorted newest first. Dry runs, children and single commands such as `salt.execute`
+/// do not count, and neither does an orchestration without steps that an operator has started.
 pub fn judge(newest: &[OrchestrationSummary], now: LogicalTime) -> Vec<Finding> {
     let mut seen = BTreeSet::new();
     let mut findings = Vec::new();
     for summary in newest.iter().filter(|summary| !summary.test && summary.parent.is_none()) {
+        if opens_job(&summary.function) {
+            continue;
+        }
+
         let is_latest = seen.insert(&summary.name);
         let has_failed =
             matches!(summary.status, OrchestrationStatus::Failed | OrchestrationStatus::Stopped);
@@ -74,6 +79,16 @@ mod tests {
 
         assert_eq!(texts, ["the orchestration, started by alice, stopped 12 h ago"]);
         assert!(judge(&newest, now.plus(Duration::from_secs(1))).is_empty());
+    }
+
+    #[test]
+    fn a_failed_command_is_not_a_failed_orchestration() {
+        for function in ["salt.execute", "salt.cmd", "mine.update", "survey.hash"] {
+            let function = function.to_owned();
+            let command = OrchestrationSummary { function, ..ended("(cmd.run)", "failed") };
+
+            assert!(judge(&[command], LogicalTime::ZERO).is_empty());
+        }
     }
 
     #[test]

@@ -112,6 +112,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     if arguments.jid.is_some() && is_run_by_client(&callee, arguments.is_async) {
         session.screen.warn(&format!("--jid is ignored, because {name} has no job id"))?;
     }
+    let shows_jid = arguments.show_jid && !arguments.is_async;
     let response = match callee {
         Callee::Builtin(runner, _) if runner.work == Work::Stream && arguments.is_async => {
             return Err(CliError::Usage("state.event prints a stream; remove --async".into()));
@@ -131,20 +132,17 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
                 (false, true) => Waiting::Quietly,
                 (false, false) => Waiting::WithProgress,
             };
-            runner::call(&call, waiting, arguments.jid, session).await?
+            if shows_jid && arguments.jid.is_none() {
+                runner::call_recorded(&call, waiting, session).await?
+            } else {
+                runner::call(&call, waiting, arguments.jid, session).await?
+            }
         }
     };
 
-    if arguments.show_jid && !arguments.is_async {
-        let mut jid = response.jid;
-        if jid.is_none() {
-            jid = runner::record_read(&call, session).await;
-        }
-
-        // As in Salt, the line precedes every output format, also JSON.
-        if let Some(jid) = jid {
-            session.screen.write_data(&format!("jid: {jid}\n"))?;
-        }
+    // As in Salt, the line precedes every output format, also JSON.
+    if shows_jid && let Some(jid) = response.jid {
+        session.screen.write_data(&format!("jid: {jid}\n"))?;
     }
 
     // In Salt, these functions print to the terminal of `salt-run`.

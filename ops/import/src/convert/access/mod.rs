@@ -16,7 +16,7 @@ use saltern_config_loader::salt::is_true;
 use saltern_model::access::{AccessRule, AccessRules, Grant, Provider, Role};
 use saltern_salt_config::convert::{Class, to_text};
 use saltern_salt_config::items;
-use saltern_wire::Map;
+use saltern_wire::{Map, Value};
 
 /// The master's keys that this module converts.
 pub(super) const KEYS: [&str; 4] =
@@ -67,6 +67,30 @@ impl MasterConverter<'_> {
         rules
     }
 
+    /// Returns the option `extra_perms` of `salt_api`: for each provider, the items of `*` that get
+    /// no rule because Salt withholds them from a user. Salt's logins list them for every user.
+    pub(super) fn extra_perms(&self) -> Map {
+        let mut extra_perms = Map::new();
+        for (module, lists) in self.salt.get("external_auth").as_object().into_iter().flatten() {
+            let (Ok(provider), Some(lists)) = (self.provider_for(module), lists.as_object()) else {
+                continue;
+            };
+            let Some(list) = lists.get("*").and_then(Value::as_array) else { continue };
+
+            let mut withheld = Vec::new();
+            for item in list {
+                let entries = Entry::all_in(&Value::Array(vec![item.clone()]));
+                if entries.iter().any(|entry| self.withheld_from(entry, lists).is_some()) {
+                    withheld.push(item.clone());
+                }
+            }
+            if !withheld.is_empty() {
+                extra_perms.insert(provider.to_string(), withheld.into());
+            }
+        }
+        extra_perms
+    }
+
     /// Reports that `key` is not converted. `problem` gives the reason and the remedy.
     pub(super) fn leave_out(&mut self, key: &str, problem: &str) {
         self.converter.report(key, Class::Unsupported, format!("it was left out: {problem}"));
@@ -99,9 +123,9 @@ impl MasterConverter<'_> {
             };
 
             let mut entries = Entry::all_in(list);
-            if name == "*" && !is_true(self.salt.get("permissive_acl")) {
+            if name == "*" {
                 entries.retain(|entry| {
-                    let Some(user) = user_without(entry, lists) else { return true };
+                    let Some(user) = self.withheld_from(entry, lists) else { return true };
                     let problem = format!(
                         "Salt withholds it from {user:?}, but a rule for `*` applies to every \
                          user; give it to a group"
@@ -112,6 +136,11 @@ impl MasterConverter<'_> {
             }
             self.add_rules(&key, provider, &subject, &entries, rules);
         }
+    }
+
+    /// Returns a user of `lists` from whom Salt withholds `entry` of the list of `*`.
+    fn withheld_from<'a>(&self, entry: &Entry, lists: &'a Map) -> Option<&'a str> {
+        user_without(entry, lists).filter(|_| !is_true(self.salt.get("permissive_acl")))
     }
 
     /// Returns the users that `name` selects in `publisher_acl`, where it is a glob or a regular

@@ -128,6 +128,20 @@ fn the_list_for_all_users_does_not_widen_that_of_a_named_user() {
 }
 
 #[test]
+fn salt_api_lists_the_withheld_entries_of_all_users_without_granting_them() {
+    let master = "external_auth: {pam: {'*': [test.ping, cmd.run, db: [pkg.*]], a: [test.ping]}}\n\
+                  rest_cherrypy: {port: 8000}\nnetapi_enable_clients: [local]";
+
+    let strict = convert_text(master);
+    let permissive = convert_text(&format!("{master}\npermissive_acl: true"));
+
+    let expected = json!({"pam": ["cmd.run", {"db": ["pkg.*"]}]});
+    assert_eq!(strict.config.keys["salt_api"]["extra_perms"], expected);
+    assert!(!may_run(&strict, "a", "web cmd.run id"));
+    assert_eq!(permissive.config.keys["salt_api"].get("extra_perms"), None);
+}
+
+#[test]
 fn nothing_on_the_blacklist_is_allowed() {
     for entry in ["cmd.run", "cmd.*", "'*.run'", "'pkg.*|cmd.*'", "'cmdx?.run'", "'(?i)CMD.RUN'"] {
         let conversion = convert_text(&format!(

@@ -125,6 +125,11 @@ fn every_argument_that_is_run_is_checked() {
         ("a: {cron.present: [name: \"echo '{{ x }}'\"]}", "a%b", "adds a command"),
         ("a: {module.run: [cmd.run: ['ls {{ x }}']]}", "a;id", "adds a command"),
         (
+            "a: {module.run: [mine.update: [mine_functions: {cmd.run: ['ls {{ x }}']}]]}",
+            "a;id",
+            "adds a command",
+        ),
+        (
             "a: {module.run: [name: cmd.run, cmd: 'ls {{ x }}', kwarg: {cmd: a}]}",
             "a;id",
             "adds a command",
@@ -179,6 +184,7 @@ fn every_argument_that_is_run_is_checked() {
         ("a: {service: [{{ x }}]}", "dead", "chooses a function"),
         ("a: {module.run: [name: {{ x }}]}", "system.reboot", "chooses a function"),
         ("a: {module.run: [{{ x }}: []]}", "system.reboot", "chooses a function"),
+        ("a: {module.run: [mine.update: [false, ['{{ x }}']]]}", "a.b", "chooses a function"),
         ("a: {test.nop: [value: '{{ x }}']}", "__slot__:salt:cmd.run(id)", "chooses a function"),
         ("a: {file.managed: [template: jinja, contents: '{{ x }}']}", "{{ pillar }}", "as code"),
         ("a: {cmd.run: [name: sh, stdin: 'echo {{ x }}']}", "a;id", "adds a command"),

@@ -32,7 +32,8 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "mine.update",
-        parameters: parameters!("clear=False @flag, !mine_functions: any=None"),
+        // The calls in `mine_functions` are not authorised one by one, so it needs full control.
+        parameters: parameters!("clear=False @flag, mine_functions: any=None"),
         runner: Runner::Agent,
         flags: &[],
     },

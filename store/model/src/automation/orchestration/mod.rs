@@ -143,7 +143,8 @@ impl OrchestrationSummary {
     }
 }
 
-/// The numbers of orchestrations that have ended in a cluster, without dry runs and children.
+/// The numbers of orchestrations that have ended in a cluster, without dry runs, children and
+/// single commands such as `salt.execute`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrchestrationTotals {
     /// The number of orchestrations that have succeeded.
