@@ -152,15 +152,26 @@ fn drill_command(
 /// Runs the drill (scripted fault exercise) `scenario` to completion on the cluster whose id is
 /// `cluster`. Returns the command's output and its JSON report, which is `Null` if the command
 /// printed none.
+///
+/// On a busy machine the masters can lose touch for a moment, and a drill then aborts before its
+/// first fault. As its message advises, such a drill is repeated, at most twice.
 fn run_drill(
     test_cluster: &RealCluster,
     scenario: &Scenario,
     cluster: &str,
     extra_arguments: &[&str],
 ) -> anyhow::Result<(Output, Value)> {
-    let output = drill_command(test_cluster, scenario, cluster, extra_arguments)?.output()?;
-    let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
-    Ok((output, report))
+    let mut attempts_left = 3;
+    loop {
+        let output = drill_command(test_cluster, scenario, cluster, extra_arguments)?.output()?;
+        let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
+        attempts_left -= 1;
+
+        let abort_reason = report["aborted"].as_str().unwrap_or_default();
+        if !abort_reason.contains("before any fault was injected") || attempts_left == 0 {
+            return Ok((output, report));
+        }
+    }
 }
 
 /// Asserts that a drill (a scripted fault exercise) passed, and that some of its probe writes and
