@@ -554,7 +554,8 @@ impl<'a> Argument<'a> {
     }
 }
 
-/// Calls [`Argument::hidden_texts`], which as a path would be bound to one lifetime.
+/// Returns [`Argument::hidden_texts`]. Unlike the method, this function can be passed as a callback
+/// that has to accept arguments of any lifetime.
 fn hidden_texts_of(argument: &Argument<'_>) -> Vec<String> {
     argument.hidden_texts()
 }
