@@ -6,6 +6,9 @@
 //!
 //! Every request has a timeout, so an unresponsive master produces notes instead of a gap in them.
 //! All probes stop when their shared cancellation token is cancelled.
+//!
+//! The probes must not overload a cluster that a fault has slowed down. So each has a limited
+//! number of unfinished operations, and polls a job less often the longer it takes.
 
 use crate::clients::{MasterClients, with_request_timeout};
 use crate::note::{JobKind, Note, ObservedMember, OperationOutcome};
@@ -42,8 +45,15 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(150);
 /// The minimum interval between two polls of a master for its connected minions.
 const MINIONS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The pause between two polls of an unfinished job.
-const JOB_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The shortest pause between two polls of a `test.ping`, whose round trip is measured.
+const PING_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The shortest pause between two polls of a marker job, whose duration is not reported.
+const MARK_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The maximum number of unfinished jobs of one probe. At the default intervals a probe stays below
+/// it even if every job times out.
+const UNFINISHED_JOBS_MAX: usize = 64;
 
 /// The maximum time for which a drill's test job is polled. It is longer than the job's time to
 /// live, so that the job has started or expired by then.
@@ -349,22 +359,15 @@ async fn probe_minions(context: ProbeContext, master: String) {
 /// are still running.
 async fn probe_pings(context: ProbeContext, canaries: Vec<String>, interval: Duration) {
     let masters = context.clients.names();
-    let mut running_jobs = JoinSet::new();
-    for round in 0_usize.. {
-        let began_ms = context.elapsed_ms();
+    let ping = |round: usize| {
         let master = masters[round % masters.len()].clone();
         let job = SubmitJobRequest {
             ttl_ms: Some(JOB_TTL_MS),
             ..jobs::job(TargetKind::List, &canaries.join(","), "test.ping", &[])
         };
-        running_jobs.spawn(submit_and_follow(context.clone(), JobKind::Ping, master, job));
-        if !context.wait_for_next_round(began_ms, interval).await {
-            break;
-        }
-        while running_jobs.try_join_next().is_some() {}
-    }
-
-    while running_jobs.join_next().await.is_some() {}
+        submit_and_follow(context.clone(), JobKind::Ping, master, job)
+    };
+    repeat_jobs(interval, &context.stop, ping).await;
 }
 
 /// Regularly submits a job that appends its jid to a file on one of `canaries` (the minions that
@@ -375,9 +378,7 @@ async fn probe_pings(context: ProbeContext, canaries: Vec<String>, interval: Dur
 /// cluster, and then waits for the jobs that are still running.
 async fn probe_marker_jobs(context: ProbeContext, canaries: Vec<String>, probes: Probes) {
     let masters = context.clients.names();
-    let mut running_jobs = JoinSet::new();
-    for round in 0_usize.. {
-        let began_ms = context.elapsed_ms();
+    let mark = |round: usize| {
         let master = masters[round % masters.len()].clone();
         let minion = &canaries[round / masters.len() % canaries.len()];
 
@@ -392,14 +393,30 @@ async fn probe_marker_jobs(context: ProbeContext, canaries: Vec<String>, probes:
             ttl_ms: Some(JOB_TTL_MS),
             ..jobs::job(TargetKind::List, minion, "cmd.run", &arguments)
         };
-        running_jobs.spawn(submit_and_follow(context.clone(), JobKind::Mark, master, job));
-        if !context.wait_for_next_round(began_ms, Duration::from_millis(probes.mark_every_ms)).await
-        {
-            break;
-        }
+        submit_and_follow(context.clone(), JobKind::Mark, master, job)
+    };
+    repeat_jobs(Duration::from_millis(probes.mark_every_ms), &context.stop, mark).await;
+}
 
+/// Starts `run_job` with the numbers from 0, at every `interval`, until `stop` is cancelled. Then
+/// waits for the jobs that are still running.
+///
+/// No job starts while [`UNFINISHED_JOBS_MAX`] are running.
+async fn repeat_jobs<F>(interval: Duration, stop: &CancellationToken, run_job: impl Fn(usize) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let mut running_jobs = JoinSet::new();
+    let mut round = 0;
+    while !stop.is_cancelled() {
         // Discard the tasks that have finished.
         while running_jobs.try_join_next().is_some() {}
+
+        if running_jobs.len() < UNFINISHED_JOBS_MAX {
+            running_jobs.spawn(run_job(round));
+            round += 1;
+        }
+        stop.run_until_cancelled(tokio::time::sleep(interval)).await;
     }
 
     while running_jobs.join_next().await.is_some() {}
@@ -438,7 +455,7 @@ pub async fn submit_and_follow(
 
     // `settled_ms` is the time at which all returns had arrived, if they did.
     let settled_ms = match jid {
-        Some(jid) if wait_for_all_returns(&context, &master, jid).await => {
+        Some(jid) if wait_for_all_returns(&context, kind, &master, jid).await => {
             Some(context.elapsed_ms())
         }
         Some(_) | None => None,
@@ -451,7 +468,13 @@ pub async fn submit_and_follow(
 
 /// Polls the job `jid`, preferably at `master`, until it is done. Returns whether all targeted
 /// minions returned. Returns `false` after a timeout, which is shortened once the drill is ending.
-async fn wait_for_all_returns(context: &ProbeContext, master: &str, jid: JobId) -> bool {
+async fn wait_for_all_returns(
+    context: &ProbeContext,
+    kind: JobKind,
+    master: &str,
+    jid: JobId,
+) -> bool {
+    let began = context.clock.monotonic();
     let poll = async {
         loop {
             // Use a new client for each poll. A client that has seen a newer revision would make a
@@ -463,7 +486,9 @@ async fn wait_for_all_returns(context: &ProbeContext, master: &str, jid: JobId) 
             {
                 return view.value.missing.is_empty();
             }
-            tokio::time::sleep(JOB_POLL_INTERVAL).await;
+
+            let age = context.clock.monotonic().saturating_sub(began);
+            tokio::time::sleep(poll_interval(kind, age)).await;
         }
     };
 
@@ -474,5 +499,39 @@ async fn wait_for_all_returns(context: &ProbeContext, master: &str, jid: JobId) 
     tokio::select! {
         settled = tokio::time::timeout(JOB_TIMEOUT, poll) => settled.unwrap_or(false),
         () = given_up => false,
+    }
+}
+
+/// Returns the pause before the next poll of a job that has been unfinished for `age`. It lengthens
+/// the measured round trip of a slow `test.ping` by at most a tenth.
+fn poll_interval(kind: JobKind, age: Duration) -> Duration {
+    let shortest = match kind {
+        JobKind::Ping | JobKind::Revoked => PING_POLL_INTERVAL,
+        JobKind::Mark => MARK_POLL_INTERVAL,
+    };
+    shortest.max(age / 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_cluster_gets_new_jobs_only_as_earlier_ones_finish() {
+        let stop = CancellationToken::new();
+        let started = Cell::new(0);
+        let slow_job = |_| {
+            started.set(started.get() + 1);
+            tokio::time::sleep(JOB_TIMEOUT)
+        };
+        let stop_later = async {
+            tokio::time::sleep(JOB_TIMEOUT * 3 / 2).await;
+            stop.cancel();
+        };
+
+        tokio::join!(repeat_jobs(Duration::from_millis(50), &stop, slow_job), stop_later);
+
+        assert_eq!(started.get(), 2 * UNFINISHED_JOBS_MAX);
     }
 }

@@ -518,7 +518,7 @@ async fn cluster_with_planted_bug(bug: &str, minions: usize) -> anyhow::Result<R
 }
 
 /// Transfers leadership to the master that `minion-1` is attached to, and returns that master's
-/// index. With only three minions, the current leader may well have none attached.
+/// index.
 async fn move_leadership_to_minions_master(test_cluster: &RealCluster) -> anyhow::Result<usize> {
     let number = test_cluster.master_of(0, "minion-1").await?;
     if test_cluster.leader(0).await? != number {
@@ -542,7 +542,7 @@ fn has_planted_bug(test_cluster: &RealCluster, number: usize, bug: &str) -> anyh
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     let bug = "return-acked-before-commit";
-    let mut test_cluster = cluster_with_planted_bug(bug, 3).await?;
+    let mut test_cluster = cluster_with_planted_bug(bug, 1).await?;
     let cluster = allow_drills(&mut test_cluster).await?;
 
     // With this bug, a master that is cut off acknowledges returns that it cannot commit. Crashing
@@ -550,9 +550,10 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     let mut lossy = shortened_scenario("minority-isolated")?;
     lossy.id = "returns-dropped".into();
 
-    // A mark is a probe job that the drill submits repeatedly.
-    lossy.probes.mark_every_ms = 50;
-    lossy.probes.mark_runs_ms = 700;
+    // A mark is a probe job that the drill submits repeatedly. Marks run for longer than the cut,
+    // so that they keep finishing during all of it.
+    lossy.probes.mark_every_ms = 250;
+    lossy.probes.mark_runs_ms = 2_000;
 
     // Marks must be finishing during the cut. On a busy machine, the first one takes seconds.
     lossy.probes.steady_s = 8;
@@ -564,8 +565,8 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     lossy.actions[1].for_ms = Some(500);
 
     // The bug loses a return only if one reaches the leader between the cut and the crash. On a
-    // busy machine none may, and the drill is right to pass. A drill that cannot detect a loss
-    // passes every time.
+    // busy machine none may, and the drill is right to find no loss. A drill that cannot detect a
+    // loss never finds one.
     let mut attempts_left = 5;
     let (output, report) = loop {
         let leader = move_leadership_to_minions_master(&test_cluster).await?;
@@ -573,7 +574,7 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
 
         let (output, report) = run_drill(&test_cluster, &lossy, &cluster, &[])?;
         attempts_left -= 1;
-        if !output.status.success() || attempts_left == 0 {
+        if report["findings"]["lost"][0].as_u64() > Some(0) || attempts_left == 0 {
             break (output, report);
         }
     };
