@@ -5,7 +5,7 @@
 
 use super::keys::MinionKeys;
 use super::salt_import;
-use saltern_salt_config::convert::RefusedConfig;
+use saltern_salt_config::convert::{Finding, RefusedConfig};
 use saltern_salt_config::{DIR_DEFAULT, Role, SaltConfig};
 use saltern_wire::{Map, Value};
 
@@ -14,13 +14,25 @@ pub(crate) fn keys(minion_opts: &Map, grains: &Map) -> Result<MinionKeys, String
     parse(&convert(minion_opts, grains)?)
 }
 
+/// Returns the keys for a single call, and a warning for each unsupported option that cannot change
+/// its result, such as an engine. Otherwise fails like [`convert`].
+pub(crate) fn keys_for_call(
+    minion_opts: &Map,
+    grains: &Map,
+) -> Result<(MinionKeys, Vec<String>), String> {
+    let (content, warnings) = convert_options(minion_opts, grains, Finding::affects_runs)
+        .map_err(|cause| unusable(&cause))?;
+    Ok((parse(&content)?, warnings))
+}
+
 /// Returns `minion_opts` and `grains` as the content of a `minion.yaml`. The grains override those
 /// in `minion_opts`. The key `master` is present only if `minion_opts` has it.
 ///
 /// Fails with a message for the operator if an option is invalid or unsupported.
 pub(crate) fn convert(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
-    convert_options(minion_opts, grains)
-        .map_err(|cause| format!("cannot use the roster's minion_opts or grains: {cause}"))
+    let (content, _) =
+        convert_options(minion_opts, grains, |_| true).map_err(|cause| unusable(&cause))?;
+    Ok(content)
 }
 
 /// Fails with the reason why a new machine could not be installed with `options` and `grains`.
@@ -31,13 +43,23 @@ pub(crate) fn check_for_machine(options: &Map, grains: &Map) -> Result<(), Refus
             return Err(RefusedConfig(problem));
         }
     }
-    convert_options(options, grains).map(drop).map_err(RefusedConfig)
+    convert_options(options, grains, |_| true).map(drop).map_err(RefusedConfig)
 }
 
-/// Does the work of [`convert`]. The error lists the options whose effect would be lost.
-fn convert_options(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
+/// Returns the message for roster options that cannot be converted because of `cause`.
+fn unusable(cause: &str) -> String {
+    format!("cannot use the roster's minion_opts or grains: {cause}")
+}
+
+/// Does the work of [`convert`]. The error lists the unsupported options for which `is_needed`
+/// holds. The other unsupported options are left out, and returned as warnings.
+fn convert_options(
+    minion_opts: &Map,
+    grains: &Map,
+    is_needed: fn(&Finding) -> bool,
+) -> Result<(Map, Vec<String>), String> {
     if minion_opts.is_empty() && grains.is_empty() {
-        return Ok(Map::new());
+        return Ok((Map::new(), Vec::new()));
     }
 
     // Roster hosts get their files from the caller or the cluster, so they are never masterless.
@@ -49,7 +71,16 @@ fn convert_options(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
     let salt = SaltConfig { options, ..SaltConfig::empty(Role::Minion, DIR_DEFAULT.into()) };
 
     let conversion = saltern_salt_config::convert::convert_minion(&salt, &salt_import::check);
-    let mut lost: Vec<String> = conversion.unsupported().map(ToString::to_string).collect();
+    let mut lost = Vec::new();
+    let mut warnings = Vec::new();
+    for finding in conversion.unsupported() {
+        if is_needed(finding) {
+            lost.push(finding.to_string());
+        } else {
+            warnings.push(format!("the roster's minion_opts have the unsupported key {finding}"));
+        }
+    }
+
     let has_master = minion_opts.contains_key("master");
     if !has_master && minion_opts.contains_key("master_port") {
         lost.push("`master_port`: it needs `master`".into());
@@ -63,7 +94,7 @@ fn convert_options(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
     if !has_master {
         converted.shift_remove("master");
     }
-    Ok(converted)
+    Ok((converted, warnings))
 }
 
 /// Parses the `content` of a `minion.yaml`. Fails with the reason if a key is unknown or has the

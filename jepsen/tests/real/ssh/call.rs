@@ -178,6 +178,14 @@ fn functions_that_need_a_cluster_fail_and_say_so() -> anyhow::Result<()> {
 }
 
 #[test]
+fn an_unsupported_option_that_no_call_needs_gives_only_a_warning() -> anyhow::Result<()> {
+    let (_host, caller) = start(json!({"minion_opts": {"engines": [{"logstash": {}}]}}))?;
+
+    caller.check_output("salt-ssh web1 test.ping", 0, &["True", "unsupported key `engines"])?;
+    Ok(())
+}
+
+#[test]
 fn a_call_that_minion_opts_would_give_another_id_is_refused_and_wiped() -> anyhow::Result<()> {
     let (host, caller) = start(json!({"minion_opts": {"id": "db1"}}))?;
 

@@ -76,9 +76,13 @@ async fn run_in(
     tunnel: &Tunnel,
     reference: Reference,
 ) -> Result<Outcome, String> {
-    let mut config = Config { reference, ..configure(&start)? };
+    let (config, warnings) = configure(&start)?;
+    let mut config = Config { reference, ..config };
     directory.configure(&mut config.states);
     let mut lines = log::start(&config, LOG_LINES_MAX + 1).map_err(|error| error.message)?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     directory.create(&agent_data_dir())?;
 
     // The function must not wait for a caller that does not read.
@@ -106,19 +110,20 @@ async fn run_in(
 }
 
 /// Builds the configuration from the roster alone. The files of an installed agent play no part, so
-/// the same roster gives the same run on every host.
-fn configure(start: &CallStart) -> Result<Config, String> {
+/// the same roster gives the same run on every host. Also returns warnings about its options.
+fn configure(start: &CallStart) -> Result<(Config, Vec<String>), String> {
     if let Some(key) = RESERVED_KEYS.iter().find(|key| start.minion_opts.contains_key(**key)) {
         return Err(format!(
             "minion_opts cannot set `{key}` for a call; remove it from the roster"
         ));
     }
 
-    let mut keys = roster::keys(&start.minion_opts, &start.grains)?;
+    let (mut keys, warnings) = roster::keys_for_call(&start.minion_opts, &start.grains)?;
     keys.id = Some(start.id.to_string());
     keys.log_level.get_or_insert_with(|| "warn".into());
-    build_config(keys, start.id.as_str())
-        .map_err(|error| format!("{error}; check minion_opts and grains in the roster"))
+    let config = build_config(keys, start.id.as_str())
+        .map_err(|error| format!("{error}; check minion_opts and grains in the roster"))?;
+    Ok((config, warnings))
 }
 
 /// Returns a failure that holds both the `result` of the call and the `error` of the wipe.
