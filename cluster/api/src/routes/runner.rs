@@ -64,8 +64,12 @@ pub async fn call(
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
+
+    let mut warnings = Vec::from_iter(kept_data_warning(&call));
     if !query.record && work.is_some_and(Work::only_reads) {
-        return Ok(api.answer(api.runners.read(&call, caller_of(&api, &operator)).await?));
+        let mut response = api.runners.read(&call, caller_of(&api, &operator)).await?;
+        response.warnings.extend(warnings);
+        return Ok(api.answer(response));
     }
 
     // Rendering an orchestration changes nothing either, but it needs a permission.
@@ -101,7 +105,6 @@ pub async fn call(
 
     let stored_reply = api.consensus.tables().stored_reply(request_id)?;
     let is_repeated = stored_reply.is_some();
-    let mut warnings = Vec::new();
     let applied = match stored_reply {
         Some((_, applied)) => applied,
         None => {
@@ -140,7 +143,21 @@ pub async fn call(
     };
     api.wait_briefly(|tables| Ok(result(tables)? != ActionOutcome::Started(jid))).await?;
     let outcome = result(api.consensus.tables())?;
-    Ok(api.answer(RunnerResponse { jid: Some(jid), ..RunnerResponse::from_outcome(outcome) }))
+    Ok(api.answer(RunnerResponse {
+        jid: Some(jid),
+        warnings,
+        ..RunnerResponse::from_outcome(outcome)
+    }))
+}
+
+/// Returns a warning if `call` would make Salt's master forget the grains or pillar of minions.
+fn kept_data_warning(call: &RunnerCall) -> Option<String> {
+    let clearing = ["cache.clear_all", "cache.clear_grains", "cache.clear_pillar"];
+    clearing.contains(&call.function.as_str()).then(|| {
+        "the masters keep grains and pillar current, so targets still match them; to remove a \
+         minion, delete its key"
+            .to_owned()
+    })
 }
 
 fn caller_of(api: &Api, operator: &Operator) -> Caller {

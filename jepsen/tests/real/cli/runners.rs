@@ -287,6 +287,10 @@ fn a_cleared_mine_value_stays_away_until_it_is_published_again(
         shell.check_output(&line, 77, &["is not allowed to access minion-2"])?;
     }
     shell.run("salt-run cache.clear_mine_func '*' && salt-run cache.clear_all")?;
+    for function in ["clear_all", "clear_grains"] {
+        let line = format!("salt-run cache.{function} minion-1");
+        shell.check_output(&line, 0, &["True", "targets still match"])?;
+    }
     shell.run(get)?;
 
     shell.run("salt-run state.orchestrate_single salt.runner cache.clear_all arg='[minion-2]'")?;
