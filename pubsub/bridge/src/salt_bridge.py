@@ -53,6 +53,8 @@ STATE_RUNNERS = re.compile(
     r"state\.(apply|highstate|sls|sls_id|top|single|high|low|template|template_str|pkg|run_request"
     r"|orchestrate)$"
 )
+# Those of them that apply their states in spite of `test=True`.
+WITHOUT_DRY_RUN = {"state.low", "state.run_request", "state.template", "state.template_str"}
 
 
 class Unavailable(Exception):
@@ -420,7 +422,7 @@ class Salt:
             if asked.match(name):
                 return lambda *args, **kwargs: bridge._ask(name, *args, **kwargs)
             if STATE_RUNNERS.match(name):
-                return bridge._unless_frozen(found(loader, name))
+                return bridge._unless_frozen(name, found(loader, name))
             return bridge._reporting_grains(found(loader, name)) if GRAIN_WRITERS.match(name) else found(loader, name)
 
         class Pillar:
@@ -442,11 +444,13 @@ class Salt:
             args, keywords = keeping_bytes(args), keeping_bytes(keywords)
         return self.wire.ask("call", function=function, arguments=args, keywords=keywords)
 
-    def _unless_frozen(self, function):
+    def _unless_frozen(self, name, function):
         """Wraps `function`, which applies states, so that it fails on a frozen minion."""
         @functools.wraps(getattr(function, "func", function))
         def wrapper(*args, **kwargs):
             test = kwargs.get("test")
+            if test and name in WITHOUT_DRY_RUN:
+                test = None
             if not (self.test if test is None else test):
                 self._ask("__require_unfrozen__")
             return function(*args, **kwargs)

@@ -552,6 +552,9 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
                   string=\"a: {{ salt['state.single']('test.nop', 'x') | length }}\"";
     check(&format!("{nested} && saltern freeze minion-1 --reason repair"), 0, &["is frozen by"]);
     check(nested, 1, &["no state was applied, because this minion is frozen by"]);
+    let ignored_dry_run = "saltern run minion-1 test.try state.low return_try_exception=True \
+                           data='{state: test, fun: nop, name: a}' test=True";
+    check(ignored_dry_run, 0, &["this minion is frozen by"]);
     check("saltern unfreeze minion-1", 0, &[]);
 
     // In shadow mode a minion only compares its dry runs with stock Salt's, so commands are
