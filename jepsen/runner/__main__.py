@@ -165,7 +165,7 @@ def print_help() -> None:
     print(__doc__)
     print("The stages:\n")
     for stage in stages.STAGES:
-        print(f"  {stage.name:18}{stage.description}")
+        print(f"  {stage.name:20}{stage.description}")
 
 
 def main(arguments: list[str]) -> int:
