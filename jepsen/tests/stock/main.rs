@@ -30,3 +30,4 @@ mod signatures;
 mod silence;
 mod states;
 mod visibility;
+mod wrapping_functions;

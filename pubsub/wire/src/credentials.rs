@@ -42,7 +42,10 @@ fn redact_within(is_named: bool, value: &mut Value, mask: &str) -> Vec<String> {
             vec![std::mem::replace(text, mask.to_owned())]
         }
         Value::Number(_) if is_named => vec![std::mem::replace(value, mask.into()).to_string()],
-        Value::String(text) => redact_urls(text, mask),
+        Value::String(text) => match redact_option(text, mask) {
+            Some(credential) => vec![credential],
+            None => redact_urls(text, mask),
+        },
         Value::Array(items) => {
             items.iter_mut().flat_map(|item| redact_within(is_named, item, mask)).collect()
         }
@@ -51,6 +54,18 @@ fn redact_within(is_named: bool, value: &mut Value, mask: &str) -> Vec<String> {
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => Vec::new(),
     }
+}
+
+/// Masks the value of `word` and returns it, if the word is an option such as `--password=VALUE`.
+fn redact_option(word: &mut String, mask: &str) -> Option<String> {
+    let (name, value) = word.split_once('=')?;
+    if !name.starts_with('-') || !is_credential_name(name) || value.is_empty() {
+        return None;
+    }
+
+    let credential = value.to_owned();
+    *word = format!("{name}={mask}");
+    Some(credential)
 }
 
 /// Does the work of [`redact`] for the URLs in `text`.

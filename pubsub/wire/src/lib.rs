@@ -46,7 +46,8 @@
 //!   runner              calls of runner and wheel functions, and their catalog
 //!   sensitive           values that are only stored sealed, and only printed masked
 //!   sealed_call         the named arguments of a call, and the credentials among them
-//!   wrapping_functions  the functions that pass arguments on to another function
+//!   wrapping_functions  the functions that call other functions
+//!   declared_calls      the calls within data, such as the states of `state.high`
 //!   credentials         the passwords and tokens within one value
 //!   sanitize            the hiding of grains that identify a host
 //!
@@ -117,6 +118,7 @@ pub mod conditions;
 pub mod config;
 mod credentials;
 pub mod crypto;
+mod declared_calls;
 pub mod decoder;
 pub mod duration;
 pub mod enrolment;
@@ -179,7 +181,7 @@ pub mod time;
 pub mod trace;
 pub mod value;
 pub mod word;
-mod wrapping_functions;
+pub mod wrapping_functions;
 
 pub use codec::{CodecError, decode, encode};
 pub use decoder::{DecodeError, Decoder};

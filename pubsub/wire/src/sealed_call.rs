@@ -4,15 +4,16 @@
 //!
 //! A call may wrap another one, which may wrap a third. Each argument is labelled for the function
 //! that finally gets it. If that function cannot be determined because the calls are nested too
-//! deeply, the argument is sensitive whatever it holds.
+//! deeply, the argument is sensitive whatever it holds. An argument whose data declares calls, as
+//! that of `state.high` does, stays one argument, and [`Argument::declared_in`] labels its parts.
 //!
 //! Most pillar arguments are versions and names, which a plan must show. A minion therefore
 //! searches its output only for the values that [`credentials`] and [`hidden_in_return`] return.
 
 use crate::catalog::{self, Accepts, Entry, Parameter};
 use crate::credentials::{in_urls, is_credential_name, redact};
-use crate::function::{Invocation, MINE_FUNCTION, MINE_SEND, NESTED_CALLS_MAX, WordRule};
-use crate::limits::FUNCTION_NAME_BYTES_MAX;
+use crate::declared_calls::{bounded_name, calls_in};
+use crate::function::{Invocation, NESTED_CALLS_MAX, WordRule};
 use crate::lowstate::KEYWORDS_MARK;
 use crate::pillar::MARKS_KEY;
 use crate::runner::RunnerCall;
@@ -20,7 +21,9 @@ use crate::runner::catalog::Runner;
 use crate::sensitive::Sensitive;
 use crate::stock::MinionKind;
 use crate::value::{MASK, from_word};
-use crate::wrapping_functions::{Forwarded, FunctionKind, Slot, Wrapper};
+use crate::wrapping_functions::{
+    DataFormat, DeclaringParameter, Forwarded, FunctionKind, Slot, Wrapper,
+};
 use crate::{Map, Value};
 use std::sync::Arc;
 
@@ -56,6 +59,10 @@ pub struct Argument<'a> {
     may_be_keyword: bool,
     /// The function that gets the value's parts, if the value is a text such as `ann,secret`.
     parts_for: Option<Callee>,
+    /// The format in which the value declares calls, if it does.
+    declares: Option<DataFormat>,
+    /// The nesting of the call that gets the argument.
+    nesting: Nesting,
     /// The argument `name` of the call that gets this argument, or else its first one.
     pub call_name: Option<Arc<Value>>,
     /// Whether the value is sensitive as a whole, because its parts cannot be labelled. This holds
@@ -73,8 +80,23 @@ struct Callee {
     kind: FunctionKind,
     /// The function's name. It is empty if unknown, as for a schedule that keeps its function.
     function: String,
+    nesting: Nesting,
+}
+
+/// The place of a call within the outermost call.
+#[derive(Clone, Copy, Default)]
+struct Nesting {
     /// The number of calls that wrap the call.
     depth: usize,
+    /// Whether one of those makes it part of another job, which runs later or on other hosts.
+    is_in_separate_job: bool,
+}
+
+/// The arguments and the functions of a call, and of all calls that it wraps.
+#[derive(Default)]
+struct Labelled<'a> {
+    arguments: Vec<Argument<'a>>,
+    callees: Vec<Callee>,
 }
 
 /// A call whose arguments are borrowed from the outermost call.
@@ -83,6 +105,8 @@ struct Call<'a> {
     arguments: Vec<Passed<'a>>,
     /// Whether the wrapping call's list of positional arguments has been added.
     has_list: bool,
+    /// The name of a declared state without the argument `name`. It is empty for any other call.
+    default_name: String,
 }
 
 /// An argument that is not labelled yet.
@@ -106,8 +130,11 @@ enum Form {
 /// Returns the credentials in the pillar of the opened `call`: the values whose keys mark them, and
 /// the secret parts of URLs. A minion masks them like secrets.
 pub fn credentials(call: &Invocation) -> Vec<String> {
+    let mut call = call.clone();
+    let labelled = Call::of_job(&mut call).label().with_declared_calls();
+
     let mut texts = Vec::new();
-    for pillar in arguments_of(&mut call.clone()).into_iter().filter(Argument::is_pillar) {
+    for pillar in labelled.arguments.into_iter().filter(Argument::is_pillar) {
         add_credentials(pillar.value, &mut texts);
         texts.extend(texts_of(pillar.value).iter().flat_map(|text| in_urls(text)));
     }
@@ -151,15 +178,87 @@ pub fn texts_of_map(map: &Map) -> Vec<String> {
 
 /// Returns the arguments of `call`. Those of a nested call take the place of its container.
 pub fn arguments_of(call: &mut Invocation) -> Vec<Argument<'_>> {
-    let callee =
-        Callee { kind: FunctionKind::Execution, function: call.function.clone(), depth: 0 };
-    Call::outermost(callee, &mut call.arguments, &mut call.keywords).label()
+    Call::of_job(call).label().arguments
+}
+
+/// Does the same as [`arguments_of`] for a `call` that a minion has reported. Stock `salt-call`
+/// reports its arguments as they were typed, so a positional one may be a word `name=value`.
+pub fn reported_arguments_of(call: &mut Invocation) -> Vec<Argument<'_>> {
+    let mut reported = Call::outermost(FunctionKind::Execution, &call.function);
+    for word in &mut call.arguments {
+        reported.add_word(word);
+    }
+    reported.add_keywords(&mut call.keywords);
+    reported.label().arguments
 }
 
 /// Does the same as [`arguments_of`] for a runner `call`.
 pub fn runner_arguments_of(call: &mut RunnerCall) -> Vec<Argument<'_>> {
-    let callee = Callee { kind: FunctionKind::Runner, function: call.function.clone(), depth: 0 };
-    Call::outermost(callee, &mut call.arguments, &mut call.keywords).label()
+    let mut outermost = Call::outermost(FunctionKind::Runner, &call.function);
+    outermost.add_positional(&mut call.arguments);
+    outermost.add_keywords(&mut call.keywords);
+    outermost.label().arguments
+}
+
+/// Returns the functions that the arguments of the opened `call` make it run within its own job,
+/// at any depth. Those that it only schedules or sends to other hosts are left out.
+///
+/// Returns `None` if some cannot be determined, for example because the calls are nested too deeply
+/// or are written as a text that Salt would parse.
+pub fn nested_functions(call: &Invocation) -> Option<Vec<(FunctionKind, String)>> {
+    let mut call = call.clone();
+    let labelled = Call::of_job(&mut call).label().with_declared_calls();
+
+    let mut arguments = labelled.arguments.iter().filter(|each| !each.nesting.is_in_separate_job);
+    if arguments.any(|each| each.is_opaque || (each.may_be_keyword && each.declares_calls())) {
+        return None;
+    }
+
+    let is_nested =
+        |callee: &Callee| callee.nesting.depth > 0 && !callee.nesting.is_in_separate_job;
+    let nested = labelled.callees.into_iter().filter(is_nested);
+    nested
+        .map(|callee| (!callee.function.is_empty()).then_some((callee.kind, callee.function)))
+        .collect()
+}
+
+impl<'a> Labelled<'a> {
+    /// Labels the calls that `data` declares in `format`. `outer` is the nesting of the call that
+    /// has `data` as an argument.
+    fn of_data(format: DataFormat, data: &'a mut Value, outer: Nesting) -> Self {
+        let nesting = Nesting { depth: outer.depth + 1, ..outer };
+
+        let mut labelled = Self::default();
+        for declared in calls_in(format, data) {
+            let callee = Callee { kind: declared.kind, function: declared.function, nesting };
+            let mut call = Call { default_name: declared.default_name, ..Call::new(callee) };
+            call.add_positional(declared.positional);
+            call.add_keywords(declared.keywords);
+            labelled.extend(call.label());
+        }
+        labelled
+    }
+
+    /// Replaces each argument whose data declares calls with those calls, at any depth. A text
+    /// stays as it is.
+    fn with_declared_calls(self) -> Self {
+        let mut all = Self { arguments: Vec::new(), callees: self.callees };
+        for argument in self.arguments {
+            match argument.declares.filter(|_| !argument.value.is_string()) {
+                Some(format) => {
+                    let declared = Self::of_data(format, argument.value, argument.nesting);
+                    all.extend(declared.with_declared_calls());
+                }
+                None => all.arguments.push(argument),
+            }
+        }
+        all
+    }
+
+    fn extend(&mut self, other: Self) {
+        self.arguments.extend(other.arguments);
+        self.callees.extend(other.callees);
+    }
 }
 
 impl Callee {
@@ -211,19 +310,25 @@ impl Passed<'_> {
 
 impl<'a> Call<'a> {
     fn new(callee: Callee) -> Self {
-        Self { callee, arguments: Vec::new(), has_list: false }
+        Self { callee, arguments: Vec::new(), has_list: false, default_name: String::new() }
     }
 
-    fn outermost(callee: Callee, arguments: &'a mut [Value], keywords: &'a mut Map) -> Self {
-        let mut call = Self::new(callee);
-        call.add_positional(arguments);
-        call.add_keywords(keywords);
+    /// Returns a call without arguments that no other call wraps.
+    fn outermost(kind: FunctionKind, function: &str) -> Self {
+        Self::new(Callee { kind, function: function.to_owned(), nesting: Nesting::default() })
+    }
+
+    fn of_job(invocation: &'a mut Invocation) -> Self {
+        let mut call = Self::outermost(FunctionKind::Execution, &invocation.function);
+        call.add_positional(&mut invocation.arguments);
+        call.add_keywords(&mut invocation.keywords);
         call
     }
 
     /// Labels the arguments of this call and of all calls that it wraps.
-    fn label(self) -> Vec<Argument<'a>> {
-        let is_too_deep = self.callee.depth > WRAPPING_CALLS_MAX;
+    fn label(self) -> Labelled<'a> {
+        let is_too_deep = self.callee.nesting.depth > WRAPPING_CALLS_MAX;
+        let declaring = DeclaringParameter::all_of(self.callee.kind, &self.callee.function);
         let wrapper = Wrapper::of(self.callee.kind, &self.callee.function).filter(|_| !is_too_deep);
         let (entry, runner) = self.callee.look_up();
         let parameters = self.callee.parameters();
@@ -232,7 +337,7 @@ impl<'a> Call<'a> {
         let call_name = named.map(|passed| Arc::new(Value::clone(passed.value)));
         let mut nested = wrapper.map(|wrapper| (wrapper, Self::new(self.nested_callee(&wrapper))));
 
-        let mut labelled = Vec::new();
+        let mut labelled = Labelled { arguments: Vec::new(), callees: vec![self.callee.clone()] };
         let mut next_position = 0;
         let mut written_count = 0;
         for mut passed in self.arguments {
@@ -241,8 +346,11 @@ impl<'a> Call<'a> {
             next_position += usize::from(passed.keyword().is_none());
             written_count += usize::from(matches!(passed.form, Form::Written(_)));
 
+            let declares = declaring.iter().find(|each| passed.fills(each.slot, position));
+            let declares = declares.map(|each| each.format).filter(|_| !is_too_deep);
+
             let mut is_opaque = is_too_deep;
-            if let Some((wrapper, inner)) = &mut nested {
+            if let Some((wrapper, inner)) = nested.as_mut().filter(|_| declares.is_none()) {
                 let is_container = passed.is_container(wrapper, position);
                 is_opaque = is_container && matches!(passed.form, Form::Written(_));
 
@@ -265,13 +373,18 @@ impl<'a> Call<'a> {
                 name_at(parameters, position, written_before)
             };
 
-            // Salt reads such a text as YAML, which this crate cannot do.
-            is_opaque |= parts_for.is_some() && passed.value.as_str().is_some_and(is_collection);
-            labelled.push(Argument {
+            // Salt reads such a text by YAML rules of its own, which this crate lacks. A text
+            // among conditions is a command, such as `[ -d /srv ]`.
+            let is_parsed = parts_for.is_some()
+                || declares.is_some_and(|format| format != DataFormat::Conditions);
+            is_opaque |= is_parsed && passed.value.as_str().is_some_and(is_collection);
+            labelled.arguments.push(Argument {
                 entry,
                 runner,
                 may_be_keyword,
                 parts_for,
+                declares,
+                nesting: self.callee.nesting,
                 call_name: call_name.clone(),
                 is_opaque,
                 name,
@@ -289,19 +402,22 @@ impl<'a> Call<'a> {
     fn nested_callee(&self, wrapper: &Wrapper) -> Callee {
         let by_position = wrapper.function.position.and_then(|position| self.by_position(position));
         let by_keyword = self.by_keyword(wrapper.function.name);
-        let named = if self.callee.function == MINE_SEND {
-            self.by_keyword(MINE_FUNCTION).or(by_keyword).or(by_position)
-        } else {
-            by_position.or(by_keyword)
+        let candidates = match wrapper.overriding_keyword {
+            // This is the order in which the authoriser reads `mine.send`.
+            Some(keyword) => [self.by_keyword(keyword), by_keyword, by_position],
+            None => [by_position, by_keyword, None],
         };
+        let mut names = candidates.into_iter().flatten().filter_map(Passed::function_name);
+        let named = names.find(|name| !name.is_empty());
 
-        // The name may be copied for each argument, so its length must be bounded.
-        let function = named.and_then(Passed::function_name);
-        let function = function.filter(|name| name.len() <= FUNCTION_NAME_BYTES_MAX);
+        let outer = self.callee.nesting;
         Callee {
             kind: wrapper.kind,
-            function: function.unwrap_or_default(),
-            depth: self.callee.depth + 1,
+            function: bounded_name(named.as_ref().unwrap_or(&self.default_name)),
+            nesting: Nesting {
+                depth: outer.depth + 1,
+                is_in_separate_job: outer.is_in_separate_job || wrapper.is_separate_job,
+            },
         }
     }
 
@@ -314,7 +430,7 @@ impl<'a> Call<'a> {
         wrapper: &Wrapper,
         container: Passed<'a>,
         position: usize,
-        labelled: &mut Vec<Argument<'a>>,
+        labelled: &mut Labelled<'a>,
     ) -> Option<Passed<'a>> {
         let is_list = wrapper.list.is_some_and(|slot| container.fills(slot, position));
         let is_map = wrapper.map.is_some_and(|slot| container.fills(slot, position));
@@ -322,7 +438,7 @@ impl<'a> Call<'a> {
 
         // For `module.run`, the keyword is a function. A tag may follow it, as in `test.echo:1`.
         let function = container.keyword().and_then(|keyword| keyword.split(':').next());
-        let function = function.unwrap_or_default().to_owned();
+        let function = bounded_name(function.unwrap_or_default());
 
         // A call that confuses the list with the mapping is invalid, but it is stored too.
         let takes_either = wrapper.has_words && (is_list || is_map);
@@ -424,13 +540,13 @@ impl<'a> Call<'a> {
         }
     }
 
-    fn add_positional(&mut self, items: &'a mut [Value]) {
+    fn add_positional(&mut self, items: impl IntoIterator<Item = &'a mut Value>) {
         for value in items {
             self.arguments.push(Passed { form: Form::Positional, value });
         }
     }
 
-    fn add_keywords(&mut self, keywords: &'a mut Map) {
+    fn add_keywords(&mut self, keywords: impl IntoIterator<Item = (&'a String, &'a mut Value)>) {
         for (name, value) in keywords {
             self.arguments.push(Passed { form: Form::Keyword(name.clone()), value });
         }
@@ -474,19 +590,27 @@ fn is_collection(text: &str) -> bool {
     text.trim_start().starts_with(['[', '{'])
 }
 
-impl<'a> Argument<'a> {
-    /// Returns the argument `name` of an execution function. `entry` is the function's catalog
-    /// entry, if it is built in.
-    pub fn of_function(entry: Option<&'static Entry>, name: String, value: &'a mut Value) -> Self {
-        Self {
-            entry,
-            runner: None,
-            may_be_keyword: false,
-            parts_for: None,
-            call_name: None,
-            is_opaque: false,
-            name,
-            value,
+impl Argument<'_> {
+    /// Returns whether the argument is for data that declares calls, such as `state.high`'s states.
+    pub fn declares_calls(&self) -> bool {
+        self.declares.is_some()
+    }
+
+    /// Returns the arguments of the calls that are declared in `copy`, which is a copy of this
+    /// argument's value. There are none unless the argument [declares calls](Self::declares_calls).
+    pub fn declared_in<'c>(&self, copy: &'c mut Value) -> Vec<Argument<'c>> {
+        let Some(format) = self.declares else { return Vec::new() };
+        Labelled::of_data(format, copy, self.nesting).with_declared_calls().arguments
+    }
+
+    /// Returns what is shown in place of an [opaque](Self::is_opaque) value. A word such as
+    /// `job_args=[a]` keeps its name, unless it is nested so deeply that it could be a password.
+    pub fn wholly_masked(&self, mask: &str) -> Value {
+        let has_name = self.may_be_keyword && self.nesting.depth <= WRAPPING_CALLS_MAX;
+        let written = self.value.as_str().and_then(|word| WordRule::Saltern.keyword(word));
+        match written.filter(|_| has_name) {
+            Some((name, _)) => format!("{name}={mask}").into(),
+            None => mask.into(),
         }
     }
 
@@ -496,8 +620,18 @@ impl<'a> Argument<'a> {
         let word = self.value.as_str().filter(|_| self.may_be_keyword)?;
         let (name, text) = WordRule::Saltern.keyword(word)?;
         let mut value = from_word(text).unwrap_or_else(|_| text.into());
-        let keyword = Argument::of_function(self.entry, name.into(), &mut value);
-        Some(inspect(&Argument { runner: self.runner, ..keyword }))
+        Some(inspect(&Argument {
+            entry: self.entry,
+            runner: self.runner,
+            may_be_keyword: false,
+            parts_for: None,
+            declares: self.declares,
+            nesting: self.nesting,
+            call_name: None,
+            is_opaque: false,
+            name: name.into(),
+            value: &mut value,
+        }))
     }
 
     /// Calls `inspect` with the arguments that this one is split into, and returns its result.
@@ -511,7 +645,7 @@ impl<'a> Argument<'a> {
             call.add_word(part);
         }
         let labelled = call.label();
-        Some(inspect(&labelled))
+        Some(inspect(&labelled.arguments))
     }
 
     /// Returns the credentials that are masked in the result of the call. A pillar has none.
@@ -525,6 +659,10 @@ impl<'a> Argument<'a> {
         texts.extend(self.redacted(MASK).1);
         texts.extend(self.with_written_keyword(hidden_texts_of).unwrap_or_default());
         self.with_parts(|parts| texts.extend(parts.iter().flat_map(hidden_texts_of)));
+        if self.declares_calls() {
+            texts
+                .extend(self.declared_in(&mut self.value.clone()).iter().flat_map(hidden_texts_of));
+        }
         texts
     }
 
@@ -579,6 +717,8 @@ fn add_credentials(value: &Value, texts: &mut Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::function::MINE_SEND;
+    use crate::limits::FUNCTION_NAME_BYTES_MAX;
     use serde_json::json;
 
     #[test]
@@ -626,6 +766,15 @@ mod tests {
         let labelled = arguments_of(&mut call);
 
         assert_eq!(labelled.last().unwrap().parts_for.as_ref().unwrap().function, "");
+    }
+
+    #[test]
+    fn a_pillar_within_declared_states_has_credentials_too() {
+        let state = json!([{ "state.apply": [{ "pillar": { "token": "first" } }] }]);
+        let arguments = vec![json!({ "a": { "module.run": state } })];
+        let call = Invocation { function: STATE_HIGH.into(), arguments, keywords: Map::new() };
+
+        assert_eq!(credentials(&call), ["first"]);
     }
 
     #[test]

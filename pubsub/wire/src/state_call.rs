@@ -6,6 +6,7 @@ use crate::Value;
 use crate::catalog::{self, Flag};
 use crate::function::Invocation;
 use crate::plan::{APPLY_PLAN, AT_KEYWORD, DEPLOY, PLAN, STAGED_KEYWORD, name_set};
+use crate::sensitive::Sensitive;
 use serde::{Deserialize, Serialize};
 
 /// The function that applies one low chunk, and returns its result without a tag.
@@ -78,9 +79,11 @@ impl StateCall {
         }
         let entry = catalog::find(&call.function).filter(|entry| entry.has(Flag::ReturnsStates))?;
 
-        // The options of `state.low` are in its chunk.
+        // The options of `state.low` are in its chunk, which still shows them if it is sealed.
+        let chunk = call.keywords.get("data").or(call.arguments.first());
+        let sealed = chunk.and_then(Sensitive::of);
         let keywords = if entry.name == LOW {
-            call.keywords.get("data").or(call.arguments.first()).and_then(Value::as_object)
+            sealed.as_ref().map(Sensitive::shown).or(chunk).and_then(Value::as_object)
         } else {
             Some(&call.keywords)
         };

@@ -8,21 +8,22 @@
 //! | the other arguments of `http.query`, except for its harmless options | the mask |
 //! | any argument of a call that is wrapped in more than 8 others | the mask |
 //! | a text with the arguments of a nested call, if it is a collection or has a secret | the mask |
+//! | data that declares a call with a sensitive argument | itself, with that argument masked |
 //! | any other that has credentials | itself, with the credentials masked |
 //!
 //! The arguments of a nested call, such as the one that `schedule.add` schedules, are sealed one by
 //! one, so that the authoriser still finds that call.
 
 use crate::access::{Grant, masked_url, match_sealed};
-use saltern_wire::catalog;
 use saltern_wire::function::Invocation;
 use saltern_wire::pillar::MARKS_KEY;
 use saltern_wire::runner::RunnerCall;
 use saltern_wire::sealed_call::{
-    Argument, arguments_of, pillar_of_state_high, runner_arguments_of, texts_of,
+    Argument, arguments_of, pillar_of_state_high, reported_arguments_of, runner_arguments_of,
+    texts_of,
 };
 use saltern_wire::sensitive::{self, SealingKeys, Sensitive, SensitiveError};
-use saltern_wire::value::{MASK, from_word};
+use saltern_wire::value::MASK;
 use saltern_wire::{Map, Value};
 
 /// The beginning of every mask.
@@ -203,20 +204,7 @@ pub fn fill_in_saved(
 pub fn mask_reported_call(call: &mut Invocation) {
     sensitive::mask(&mut call.arguments, &mut call.keywords);
 
-    // Stock `salt-call` reports its arguments as they were typed.
-    let entry = catalog::find(&call.function);
-    for word in &mut call.arguments {
-        let Some((name, text)) = word.as_str().and_then(|word| word.split_once('=')) else {
-            continue;
-        };
-        let value = &mut from_word(text).unwrap_or_else(|_| text.into());
-        if let Some(shown) = shown_as_word(&Argument::of_function(entry, name.into(), value), MASK)
-        {
-            *word = shown;
-        }
-    }
-
-    for argument in arguments_of(call) {
+    for argument in reported_arguments_of(call) {
         if let Some(shown) = shown_with(&argument, MASK) {
             *argument.value = shown;
         }
@@ -268,7 +256,7 @@ fn shown_with(argument: &Argument<'_>, mask: &str) -> Option<Value> {
     let has_sensitive_part =
         |parts: &[Argument<'_>]| parts.iter().any(|part| shown_with(part, mask).is_some());
     if argument.is_opaque || argument.with_parts(has_sensitive_part) == Some(true) {
-        return Some(mask.into());
+        return Some(argument.wholly_masked(mask));
     }
     let as_keyword = argument.with_written_keyword(|keyword| shown_as_word(keyword, mask));
     if let Some(shown) = as_keyword.flatten() {
@@ -290,9 +278,17 @@ fn shown_with(argument: &Argument<'_>, mask: &str) -> Option<Value> {
         };
     }
 
+    let (mut shown, credentials) = argument.redacted(mask);
+    let mut is_sensitive = !credentials.is_empty();
+    for declared in argument.declared_in(&mut shown) {
+        if let Some(masked) = shown_with(&declared, mask) {
+            *declared.value = masked;
+            is_sensitive = true;
+        }
+    }
+
     // An edited mask of a saved command counts too, so that it is refused.
-    let (shown, credentials) = argument.redacted(mask);
-    (!credentials.is_empty() || has_saved_mask(argument)).then_some(shown)
+    (is_sensitive || has_saved_mask(argument)).then_some(shown)
 }
 
 /// Does the same as [`shown_with`] for a `keyword` argument that is written as `name=value`.
@@ -307,6 +303,7 @@ fn refuse_mask(argument: &Argument<'_>) -> Result<(), SensitiveError> {
     let is_mask = |text: &str| text.starts_with(MASK_START) || text.ends_with(MASK);
     if has_saved_mask(argument)
         || argument.value.as_str().is_some_and(is_mask)
+        || (argument.declares_calls() && texts_of(argument.value).iter().any(|text| is_mask(text)))
         || (!argument.is_pillar() && argument.redacted(MASK).1.iter().any(|text| is_mask(text)))
     {
         return Err(SensitiveError::Masked(argument.name.chars().take(NAME_CHARS_MAX).collect()));
@@ -343,10 +340,12 @@ mod tests {
     use super::*;
     use crate::access::{CallPattern, Role};
     use saltern_wire::authoriser::excesses;
+    use saltern_wire::catalog;
     use saltern_wire::excerpt::DescribedCall;
     use saltern_wire::plan::deployment_scope;
     use saltern_wire::sealed_call::{WRAPPING_CALLS_MAX, hidden_in_return};
     use saltern_wire::sensitive::FixedKey;
+    use saltern_wire::state_call::{RunMode, StateCall};
     use saltern_wire::stock::MinionKind;
     use saltern_wire::target::Budget;
     use serde_json::json;
@@ -419,6 +418,7 @@ mod tests {
             ("git.clone /srv url=u https_pass=Zebra7", "git.clone /srv url=u https_pass=(secret)"),
             ("shadow.set_password ann Zebra7", "shadow.set_password ann (secret)"),
             ("cmd.run id env={\"TOKEN\":\"Zebra7\"}", "cmd.run id env={\"TOKEN\":\"(secret)\"}"),
+            ("cmd.script a.sh --api-token=Zebra7", "cmd.script a.sh --api-token=(secret)"),
             ("custom.run a db_password=Zebra7", "custom.run a db_password=(secret)"),
             (
                 "http.query http://h/Zebra7 PUT data=Zebra7",
@@ -629,6 +629,11 @@ mod tests {
             "salt.execute * state.apply {\"pillar\":{\"a\":\"Zebra7\"}}",
             "salt.cmd state.single module.run shadow.set_password m_name=ann \
              args=[\"ann\",\"Zebra7\"]",
+            "ssh.cmd * shadow.set_password [\"ann\",\"Zebra7\"]",
+            "mine.update * mine_functions={\"shadow.set_password\":[\"ann\",\"Zebra7\"]}",
+            "state.orchestrate_high {\"a\":{\"salt.state\":[{\"pillar\":{\"b\":\"Zebra7\"}}]}}",
+            "state.orchestrate_single salt.parallel_runners a \
+             runners={\"salt.cmd\":[{\"arg\":[\"shadow.set_password\",\"ann\",\"Zebra7\"]}]}",
             "survey.hash * shadow.set_password ann Zebra7",
             "salt.execute * shadow.set_password [\"ann\",\"Zebra7\"]",
             "salt.execute * custom.run [\"password=Zebra7\"]",
@@ -655,7 +660,7 @@ mod tests {
     }
 
     /// The number of ways in which [`wrapped`] wraps a call.
-    const WRAPPINGS: usize = 8;
+    const WRAPPINGS: usize = 14;
 
     /// Returns a call that runs `inner`, in the way with the number `wrapping`.
     fn wrapped(wrapping: usize, inner: &Invocation) -> Invocation {
@@ -669,6 +674,7 @@ mod tests {
 
         let none = json!({});
         let kwarg = json!({ "kwarg": keywords });
+        let passed = json!({ "args": arguments, "kwargs": keywords });
         match wrapping {
             0 => call("schedule.add", &json!(["a"]), &schedule),
             1 => call("state.single", &json!(["schedule.present", "a"]), &schedule),
@@ -683,9 +689,34 @@ mod tests {
                 let listed = json!({ (format!("{function}:1")): with_last(json!(keywords)) });
                 call("state.single", &json!(["module.run", "a"]), &listed)
             }
+            7 => call("state.single", &json!(["module.run", function]), &passed),
+            8 => {
+                let states = json!({ function: { "module": ["run", passed] } });
+                call(STATE_HIGH, &json!([]), &json!({ "data": states }))
+            }
+            9 => {
+                let state = json!({ "module.run": [{ "names": ["a", { function: [passed] }] }] });
+                call(STATE_HIGH, &json!([]), &json!({ "data": { "a": state } }))
+            }
+            10 => {
+                let chunk = json!({
+                    "state": "loop", "fun": "until", "name": function,
+                    "m_args": arguments, "m_kwargs": keywords,
+                });
+                call("state.low", &json!([]), &json!({ "data": chunk }))
+            }
+            11 => {
+                let arguments = [vec![json!("base")], after_function].concat();
+                call("saltutil.mmodule", &json!(arguments), &none)
+            }
+            12 => {
+                let definition = json!([{ "mine_function": "test.cross_test" }, function, words]);
+                call("mine.update", &json!([]), &json!({ "mine_functions": { "a": definition } }))
+            }
             _ => {
-                let passed = json!({ "args": arguments, "kwargs": keywords });
-                call("state.single", &json!(["module.run", function]), &passed)
+                let condition = json!({ "fun": "test.cross_test", "args": [function, words] });
+                let conditions = json!({ "onlyif": ["[ -d /srv ]", condition] });
+                call("state.single", &json!(["module.run", "test.ping"]), &conditions)
             }
         }
     }
@@ -709,14 +740,60 @@ mod tests {
     fn a_password_is_sealed_through_one_two_and_three_wrapping_calls() {
         let mut calls = vec![typed("shadow.set_password ann-marie Zebra7")];
 
-        for _ in 0..3 {
+        // The last way takes three calls, so using it three times would exceed the depth.
+        for ways in [WRAPPINGS, WRAPPINGS, WRAPPINGS - 1] {
             let wrap = |inner: &Invocation| -> Vec<Invocation> {
-                (0..WRAPPINGS).map(|wrapping| wrapped(wrapping, inner)).collect()
+                (0..ways).map(|wrapping| wrapped(wrapping, inner)).collect()
             };
             calls = calls.iter().flat_map(wrap).collect();
             for plain in &calls {
                 assert_only_the_password_is_sealed(plain);
             }
+        }
+    }
+
+    #[test]
+    fn data_that_declares_calls_is_sealed_as_a_whole_and_cannot_be_repeated_with_its_mask() {
+        let update = |password: &str| {
+            let functions = json!({ "test.ping": [], "shadow.set_password": ["ann", password] });
+            call("mine.update", &json!([]), &json!({ "mine_functions": functions }))
+        };
+        let mut job = update("Zebra7");
+
+        seal_job_call(&mut job, &[], &key()).unwrap();
+
+        assert!(Sensitive::of(&job.keywords["mine_functions"]).is_some());
+        sensitive::mask(&mut job.arguments, &mut job.keywords);
+        assert_eq!(job, update(MASK));
+        assert_eq!(refuse_masks(&mut job), Err(SensitiveError::Masked("mine_functions".into())));
+    }
+
+    #[test]
+    fn a_sealed_low_chunk_is_still_a_dry_run() {
+        let mut job = typed(r#"state.low {"state":"a","fun":"b","password":"c","test":true}"#);
+
+        seal_job_call(&mut job, &[], &key()).unwrap();
+
+        assert!(sensitive::is_among(&job.arguments, &job.keywords));
+        assert_eq!(StateCall::of(&job).unwrap().mode, RunMode::DryRun);
+    }
+
+    #[test]
+    fn a_nested_password_is_masked_in_the_words_that_salt_call_reports() {
+        for (function, words) in [
+            ("mine.update", json!(["mine_functions={shadow.set_password: [ann, Zebra7]}"])),
+            ("schedule.add", json!(["a", "function=shadow.set_password", "job_args=[a, Zebra7]"])),
+            (STATE_HIGH, json!(["{a: {module.run: [{shadow.set_password: [ann, Zebra7]}]}}"])),
+            (
+                "state.single",
+                json!(["test.nop", "a", "unless=[{fun: shadow.set_password, args: [a, Zebra7]}]"]),
+            ),
+        ] {
+            let mut reported = call(function, &words, &json!({}));
+
+            mask_reported_call(&mut reported);
+
+            assert!(!format!("{reported:?}").contains("Zebra"), "{reported:?}");
         }
     }
 

@@ -26,6 +26,8 @@ use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome};
 use saltern_wire::peer::{PeerCallId, REVOKE_AUTH};
 use saltern_wire::plan::{DEPLOY, PLAN, needs_exact_revisions};
+use saltern_wire::runner::catalog::{Runner, Work, opens_job};
+use saltern_wire::sealed_call::nested_functions;
 use saltern_wire::sensitive::SensitiveError;
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::state_call::LOW;
@@ -33,6 +35,7 @@ use saltern_wire::state_run::{
     REFUSED_PREFIX, RETCODE_LEFT_OUT, StateOutline, StateRunVerdict, StateStatus, can_be_left_out,
     freeze_refusal, is_untagged_result, outline,
 };
+use saltern_wire::wrapping_functions::FunctionKind;
 use saltern_wire::{JobId, Map, MinionId, Value};
 
 /// The functions without the flag `ReturnsStates` with which Salt applies states.
@@ -163,8 +166,20 @@ fn applies_states(call: &Invocation) -> bool {
             catalog::has(function, Flag::ReturnsStates) || OTHER_STATE_RUNS.contains(&function);
         has_states && !matches!(function, "state.test" | "state.request")
     };
-    if let Some(inner) = call.mine_send_inner_call() {
-        return runs_states(&inner.function);
+
+    // A nested run counts even if it asks for a dry run, because its arguments are not normalized.
+    let is_nested_run = |(kind, function): &(FunctionKind, String)| match kind {
+        FunctionKind::Execution => runs_states(function),
+        // Salt runs a runner on the minion that calls it.
+        FunctionKind::Runner => {
+            let work = Runner::find(function).map(|runner| runner.work);
+            matches!(work, Some(Work::Orchestrate(_))) && !opens_job(function)
+        }
+        // The function that declares a state decides whether it is applied.
+        FunctionKind::State => false,
+    };
+    if nested_functions(call).is_none_or(|nested| nested.iter().any(is_nested_run)) {
+        return true;
     }
 
     // Salt ignores a keyword that the function does not know.

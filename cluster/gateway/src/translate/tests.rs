@@ -4,6 +4,7 @@ use super::*;
 use saltern_wire::LogicalTime;
 use saltern_wire::freeze::{Blocks, Freeze, FreezeOwner, MinionFreezes};
 use saltern_wire::health_check::HEALTH_KEYWORD;
+use saltern_wire::sealed_call::WRAPPING_CALLS_MAX;
 use saltern_wire::state_run::was_not_attempted;
 use serde_json::json;
 
@@ -179,6 +180,32 @@ fn only_what_salt_takes_for_a_dry_run_passes_a_freeze() {
         ("state.test", false),
         ("state.show_sls web", false),
         ("cmd.run ls", false),
+    ] {
+        let call = call_for_salt(typed(line), true).expect(line);
+        assert_eq!(applies_states(&call), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_state_run_within_another_call_does_not_pass_a_freeze() {
+    let too_deep = format!("{}test.ping", "snapper.run ".repeat(WRAPPING_CALLS_MAX + 2));
+    for (line, expected) in [
+        (r#"mine.update mine_functions={"state.apply":[]}"#, true),
+        (r#"mine.update False {"a":{"mine_function":"state.highstate"}}"#, true),
+        (r#"mine.update False {"state.apply":[{"mine_function":""}]}"#, true),
+        (r#"state.single test.nop a test=True onlyif=[{"fun":"state.apply"}]"#, true),
+        (r#"mine.update mine_functions=["state.apply"]"#, true),
+        ("mine.send test.cross_test", true),
+        ("mine.send mine.send state.apply", true),
+        ("test.cross_test state.apply", true),
+        ("snapper.run state.sls web", true),
+        ("saltutil.runner state.orch", true),
+        (too_deep.as_str(), true),
+        (r#"mine.update mine_functions={"test.ping":[]}"#, false),
+        ("state.single pkg.installed vim test=True", false),
+        ("schedule.add a function=state.apply", false),
+        (r#"saltutil.runner salt.execute ["*","state.apply"]"#, false),
+        ("publish.publish * state.apply", false),
     ] {
         let call = call_for_salt(typed(line), true).expect(line);
         assert_eq!(applies_states(&call), expected, "{line}");

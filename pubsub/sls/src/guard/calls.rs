@@ -17,6 +17,9 @@ use saltern_wire::catalog;
 use saltern_wire::function::{Invocation, WordRule};
 use saltern_wire::lowstate::KEYWORDS_MARK;
 use saltern_wire::runner::catalog::opens_job;
+use saltern_wire::wrapping_functions::{
+    CONDITIONS, DataFormat, DeclaringParameter, Forwarded, FunctionKind, Slot, Wrapper,
+};
 
 /// The start of a Salt slot, which calls a function when its state runs.
 const SLOT: &str = "__slot__";
@@ -28,41 +31,8 @@ const WORST_SLOT_RESULTS: [&str; 2] = ["-; {{", "a=b"];
 /// The arguments that hold the keyword arguments of an inner call.
 const KEYWORD_MAPS: [&str; 3] = ["kwarg", "kwargs", "job_kwargs"];
 
-/// The arguments of any state that hold commands or calls.
-const CONDITIONS: [&str; 3] = ["onlyif", "unless", "check_cmd"];
-
 /// The arguments whose entries a later template gets as its variables.
 const VARIABLES: [&str; 3] = ["pillar", "context", "defaults"];
-
-/// The functions and states that call another function, each with the position and the name of the
-/// argument that names it.
-const CALLERS: [(&str, usize, &str); 25] = [
-    ("loop.until_no_eval", 0, "name"),
-    ("mine.send", 0, "mine_function"),
-    ("module.run", 0, "name"),
-    ("module.wait", 0, "name"),
-    ("module.watch", 0, "name"),
-    ("publish.full_data", 1, "fun"),
-    ("publish.publish", 1, "fun"),
-    ("publish.runner", 0, "fun"),
-    ("salt.cmd", 0, "fun"),
-    ("salt.execute", 1, "fun"),
-    ("salt.function", 0, "name"),
-    ("salt.runner", 0, "name"),
-    ("salt.wheel", 0, "name"),
-    ("saltutil.cmd", 1, "fun"),
-    ("saltutil.cmd_iter", 1, "fun"),
-    ("saltutil.runner", 0, "name"),
-    ("saltutil.ssh", 1, "fun"),
-    ("saltutil.wheel", 0, "name"),
-    ("schedule.add", 1, "function"),
-    ("schedule.modify", 1, "function"),
-    ("schedule.present", 1, "function"),
-    ("sudo.salt_call", 1, "fun"),
-    ("survey.diff", 1, "fun"),
-    ("survey.hash", 1, "fun"),
-    ("test.cross_test", 0, "func"),
-];
 
 /// A call of an execution function, a runner or a state function, with marked arguments.
 #[derive(Clone, Default)]
@@ -91,14 +61,14 @@ enum Role {
     Arguments,
     /// The name or the path of something that is run.
     Program,
+    /// The name of a function that is called back.
+    Function,
     /// The source code of a program.
     Code,
     /// The source of a Jinja template.
     Template,
     /// A map of environment variables.
     Environment,
-    /// State declarations.
-    States,
     /// The pillar of other templates.
     Pillar,
 }
@@ -122,11 +92,11 @@ impl Role {
             ("cmd", "args") | (_, "opts" | "options" | "extra_args") => Self::Arguments,
             _ if name.ends_with("_opts") || name.ends_with("_options") => Self::Arguments,
             ("cmd", "lang" | "path") | (_, "shell" | "prepend_path" | "bin_env") => Self::Program,
+            (_, "compare_operator" | "fail_function" | "jinja_template_function") => Self::Function,
             ("cmd", "code") | ("loop", "condition") => Self::Code,
             ("slsutil", "string") | ("state", "tem") => Self::Template,
             ("slsutil", "default_renderer") => Self::Program,
             (_, "env" | "env_vars") if !["salt", "state"].contains(&module) => Self::Environment,
-            ("state", "data") => Self::States,
             ("salt" | "state" | "cloud", "pillar") => Self::Pillar,
             _ => Self::Data,
         }
@@ -147,8 +117,18 @@ impl Call {
     /// Returns whether the call can lead to another call, a state run or an orchestration.
     fn passes_variables_on(&self) -> bool {
         let module = self.function.split('.').next().unwrap_or_default();
-        ["state", "salt", "cloud"].contains(&module)
-            || CALLERS.iter().any(|(known, ..)| *known == self.function)
+        ["state", "salt", "cloud"].contains(&module) || self.wrapper().is_some()
+    }
+
+    /// Returns how the function passes its arguments on to another, or `None` if it does not.
+    fn wrapper(&self) -> Option<Wrapper> {
+        FunctionKind::ALL.into_iter().find_map(|kind| Wrapper::of(kind, &self.function))
+    }
+
+    /// Returns the arguments for `slot`: the one that is passed by name, and the positional one.
+    fn arguments_for(&self, slot: Slot) -> impl Iterator<Item = &Value> {
+        let by_position = slot.position.and_then(|position| self.positional.get(position));
+        self.keywords.get(slot.name).into_iter().chain(by_position)
     }
 
     /// Returns whether the function renders a template with the variables in its arguments.
@@ -444,8 +424,18 @@ impl Guard {
                 self.forbid(&key, Harm::Keyword)?;
             }
         }
-        if self.check_nested_calls(call.clone())? {
-            return Ok(());
+
+        self.check_declared_calls(call)?;
+        if opens_job(&call.function) {
+            self.check_job_runner(call)?;
+        }
+        if let Some(wrapper) = call.wrapper() {
+            self.check_wrapped_call(&wrapper, call.clone())?;
+
+            // Forwarded arguments have the roles that the inner function gives them.
+            if wrapper.forwarded != Forwarded::Nothing {
+                return Ok(());
+            }
         }
 
         let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
@@ -507,116 +497,124 @@ impl Guard {
         Ok(())
     }
 
-    /// Checks the inner calls of a function such as `module.run`. Returns whether `call` is such a
-    /// function, in which case its arguments need no further check.
-    fn check_nested_calls(&self, mut call: Call) -> Result<bool, Refusal> {
-        if opens_job(&call.function) {
-            self.check_job_runner(&mut call)?;
-        }
-
-        // `mine_functions` is the second argument of the function, and the fourth of the runner.
-        if call.function == "mine.update" {
-            let by_name = call.keywords.get("mine_functions");
-            let given = [by_name, call.positional.get(1), call.positional.get(3)];
-            for functions in given.into_iter().flatten() {
-                self.check_mine_functions(functions)?;
+    /// Checks the calls that the data in the arguments of `call` declares.
+    fn check_declared_calls(&self, call: &Call) -> Checked {
+        let of_kind = |kind| DeclaringParameter::all_of(kind, &call.function);
+        for parameter in FunctionKind::ALL.into_iter().flat_map(of_kind) {
+            for data in call.arguments_for(parameter.slot) {
+                match parameter.format {
+                    DataFormat::HighData => self.check_states(data)?,
+                    DataFormat::LowChunk => self.check_low_chunk(data)?,
+                    DataFormat::MineFunctions => self.check_mine_functions(data)?,
+                    DataFormat::Runners => self.check_runners(data)?,
+                    // Only a state has conditions, and `check_state` has checked them.
+                    DataFormat::Conditions => {}
+                }
             }
         }
+        Ok(())
+    }
 
+    /// Checks the call to which `call` passes its arguments, in the way that `wrapper` describes.
+    fn check_wrapped_call(&self, wrapper: &Wrapper, mut call: Call) -> Checked {
         // Each key with a dot is a function in the newer style of `module.run`.
         let listed: Vec<_> = call.keywords.iter().filter(|(name, _)| name.contains('.')).collect();
-        if call.function.starts_with("module.") && !listed.is_empty() {
+        if wrapper.is_module_run && !listed.is_empty() {
             for (function, arguments) in listed {
                 self.check_call(&self.call_from_list(function, arguments))?;
             }
-            return Ok(true);
+            return Ok(());
         }
 
-        match call.function.as_str() {
-            "state.single" | "state.orchestrate_single" => {
-                let function = call.take(0, "fun").unwrap_or_default();
-                self.forbid(&function, Harm::Function)?;
-                let name = call.take(0, "name").unwrap_or_default();
-                call.keywords.insert("name".into(), name);
-
-                let state = map_of([(function, list_of([map_of(call.keywords)]))]);
-                self.check_states(&map_of([("", state)]))?;
-            }
-            "state.low" => {
-                let chunk = call.take(0, "data").unwrap_or_default();
-                if chunk.kind() != ValueKind::Map {
-                    return self.forbid(&chunk, Harm::Function).map(|()| true);
-                }
-
-                let parts = ["state", "fun"].map(|key| get(&chunk, key).unwrap_or_default());
-                parts.iter().try_for_each(|part| self.forbid(part, Harm::Function))?;
-                let function = parts.each_ref().map(python_str).join(".");
-                let state = map_of([(function, list_of([chunk]))]);
-                self.check_states(&map_of([("", state)]))?;
-            }
-            "salt.parallel_runners" => {
-                let runners = call.take(0, "runners").unwrap_or_default();
-                self.forbid(
-                    &if is_collection(&runners) { Value::UNDEFINED } else { runners.clone() },
-                    Harm::Function,
-                )?;
-                for (id, options) in pairs(&runners) {
-                    let mut inner = Call::default();
-                    inner.add_keywords(&options);
-                    let function = inner.take(0, "name").unwrap_or(id);
-                    self.check_inner_call(&function, inner)?;
-                }
-            }
-            outer => {
-                let Some((_, position, name)) = CALLERS.iter().find(|(known, ..)| *known == outer)
-                else {
-                    return Ok(false);
-                };
-
-                if outer == "saltutil.wheel" {
-                    call.positional.iter().try_for_each(|item| self.check_salt_word(item))?;
-                }
-                if outer.starts_with("publish.") || outer == "saltutil.runner" {
-                    let given = call.keywords.get("arg").into_iter();
-                    for arg in given.chain(call.positional.get(position + 1)) {
-                        items(arg).iter().try_for_each(|item| self.check_salt_word(item))?;
-                    }
-                }
-
-                // The first argument of `mine.send` is the function, unless a keyword names one.
-                let alias = (outer == "mine.send").then(|| call.take(0, "name")).flatten();
-                let function = match alias {
-                    Some(alias) => call.keywords.shift_remove(*name).unwrap_or(alias),
-                    None => call.take(*position, name).unwrap_or_default(),
-                };
-                call.keywords.shift_remove("name");
-
-                // The last check below accepts arguments in every form, so a keyword that this
-                // state ignores could mask a dangerous value. First check the call with only the
-                // keywords that the state really passes on.
-                if call.function.starts_with("module.") {
-                    let ignored = ["arg", "kwarg", "job_args", "job_kwargs"];
-                    let mut real = call.clone();
-
-                    // A function such as `publish.publish` has a parameter `arg` of its own.
-                    if catalog::find(&python_str(&function))
-                        .is_some_and(|entry| entry.has_parameter("arg"))
-                        && let Some(arg) = real.keywords.shift_remove("arg")
-                    {
-                        real.keywords.entry("m_arg".into()).or_insert(arg);
-                    }
-                    real.keywords.retain(|name, _| !ignored.contains(&name.as_str()));
-                    self.check_inner_call(&function, real)?;
-                }
-                if call.function == "schedule.present" {
-                    let mut real = call.clone();
-                    real.keywords.retain(|name, _| name.starts_with("job_"));
-                    self.check_inner_call(&function, real)?;
-                }
-                self.check_inner_call(&function, call)?;
-            }
+        let given = |slot: Option<Slot>| -> Vec<Value> {
+            slot.into_iter().flat_map(|slot| call.arguments_for(slot)).flat_map(items).collect()
+        };
+        let list = given(wrapper.list);
+        let maps = given(wrapper.map);
+        if call.function == "saltutil.wheel" {
+            call.positional.iter().try_for_each(|item| self.check_salt_word(item))?;
         }
-        Ok(true)
+        if call.function.starts_with("publish.") || call.function == "saltutil.runner" {
+            list.iter().try_for_each(|item| self.check_salt_word(item))?;
+        }
+
+        // Only a schedule has no position for its function, and its own name comes first.
+        let position = wrapper.function.position.unwrap_or(1);
+        let named = call.take(position, wrapper.function.name);
+        let overriding =
+            wrapper.overriding_keyword.and_then(|name| call.keywords.shift_remove(name));
+        let function = overriding.filter(Value::is_true).or(named).unwrap_or_default();
+        if wrapper.kind == FunctionKind::State {
+            return self.check_single_state(function, call);
+        }
+
+        // The last check below accepts arguments in every form, so a keyword that this function
+        // ignores could mask a dangerous value. First check the call with only the arguments that
+        // the function really passes on.
+        if wrapper.is_module_run {
+            let ignored = ["arg", "kwarg", "job_args", "job_kwargs"];
+            let mut real = call.clone();
+
+            // A function such as `publish.publish` has a parameter `arg` of its own.
+            if catalog::find(&python_str(&function)).is_some_and(|entry| entry.has_parameter("arg"))
+                && let Some(arg) = real.keywords.shift_remove("arg")
+            {
+                real.keywords.entry("m_arg".into()).or_insert(arg);
+            }
+            real.keywords.retain(|name, _| !ignored.contains(&name.as_str()));
+            self.check_inner_call(&function, real)?;
+        } else if wrapper.list.is_some() {
+            let keywords = [("args".into(), list_of(list)), ("kwargs".into(), list_of(maps))];
+            self.check_inner_call(
+                &function,
+                Call { keywords: keywords.into(), ..Call::default() },
+            )?;
+        }
+
+        // For example, the name of a schedule is no argument of its function.
+        if wrapper.forwarded == Forwarded::Nothing {
+            call.keywords.shift_remove("name");
+        }
+        self.check_inner_call(&function, call)
+    }
+
+    /// Checks the state of `function` with the remaining arguments of `call`, as `state.single`
+    /// runs it.
+    fn check_single_state(&self, function: Value, mut call: Call) -> Checked {
+        self.forbid(&function, Harm::Function)?;
+        let name = call.take(0, "name").unwrap_or_default();
+        call.keywords.insert("name".into(), name);
+
+        let state = map_of([(function, list_of([map_of(call.keywords)]))]);
+        self.check_states(&map_of([("", state)]))
+    }
+
+    /// Checks the compiled state that `state.low` runs.
+    fn check_low_chunk(&self, chunk: &Value) -> Checked {
+        if chunk.kind() != ValueKind::Map {
+            return self.forbid(chunk, Harm::Function);
+        }
+
+        let parts = ["state", "fun"].map(|key| get(chunk, key).unwrap_or_default());
+        parts.iter().try_for_each(|part| self.forbid(part, Harm::Function))?;
+        let function = parts.each_ref().map(python_str).join(".");
+        let state = map_of([(function, list_of([chunk.clone()]))]);
+        self.check_states(&map_of([("", state)]))
+    }
+
+    /// Checks the calls in the argument `runners` of `salt.parallel_runners`.
+    fn check_runners(&self, runners: &Value) -> Checked {
+        if !is_collection(runners) {
+            return self.forbid(runners, Harm::Function);
+        }
+
+        for (id, options) in pairs(runners) {
+            let mut inner = Call::default();
+            inner.add_keywords(&options);
+            let function = inner.take(0, "name").unwrap_or(id);
+            self.check_inner_call(&function, inner)?;
+        }
+        Ok(())
     }
 
     /// Checks an `item` that will be parsed like a word on Salt's command line, which loses the
@@ -657,17 +655,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Checks what is particular to a runner that opens a job, and gives the `kwarg` of
-    /// `salt.execute` its name if it is passed by position.
-    fn check_job_runner(&self, call: &mut Call) -> Checked {
-        const KWARG_POSITION: usize = 7;
-
-        if call.function == "salt.execute"
-            && let Some(kwarg) = call.positional.get(KWARG_POSITION).cloned()
-        {
-            call.keywords.insert("kwarg".into(), kwarg);
-        }
-
+    /// Checks what is particular to a runner that opens a job.
+    fn check_job_runner(&self, call: &Call) -> Checked {
         // The leader reads `name=value` among the arguments as a keyword, without its marks.
         for item in call.positional.iter().chain(call.keywords.get("arg")).flat_map(items) {
             if item.as_str().is_some_and(|word| WordRule::Saltern.keyword(word).is_some()) {
@@ -735,6 +724,11 @@ impl Guard {
 
         for (id, body) in pairs(high) {
             self.check_declaration(&body)?;
+            if id.as_str() == Some("extend") {
+                self.check_states(&body)?;
+                continue;
+            }
+
             for (key, arguments) in pairs(&body) {
                 let mut state = self.call_from_list(&python_str(&key), &arguments);
                 for function in std::mem::take(&mut state.positional) {
@@ -744,6 +738,13 @@ impl Guard {
                 let names = state.keywords.shift_remove("names");
                 let name = state.keywords.get("name").unwrap_or(&id).clone();
                 for name in items(&names.unwrap_or(name)) {
+                    // An entry of `names` may be a map that has further arguments for its state.
+                    for (own_name, further) in pairs(&name) {
+                        let mut state = state.clone();
+                        state.keywords.insert("name".into(), own_name);
+                        state.add_keywords(&further);
+                        self.check_state(&state)?;
+                    }
                     state.keywords.insert("name".into(), name);
                     self.check_state(&state)?;
                 }
@@ -772,10 +773,10 @@ impl Guard {
                 shell::check_line(&words.concat())
             }
             Role::Program => words.iter().try_for_each(|word| shell::check_program(word)),
+            Role::Function => self.forbid(value, Harm::Function),
             Role::Code => self.require(value, is_plain, Harm::Code),
             Role::Template => texts.iter().try_for_each(check_template),
             Role::Environment => self.check_environment(value),
-            Role::States => self.check_states(value),
             Role::Pillar if is_collection(value) => Ok(()),
             Role::Pillar => self.forbid(value, Harm::PillarAsText),
         }
@@ -867,11 +868,13 @@ fn check_foreign_slots(function: &str, arguments: &IndexMap<String, Value>) -> C
         children(lines).first().is_some_and(|line| shell::is_shebang(&python_str(line)))
     };
     let state = Call { function: function.into(), keywords: arguments.clone(), ..Call::default() };
+    let keyword_map = state.wrapper().and_then(|wrapper| wrapper.map);
     for (name, value) in arguments {
         let source = match Role::of(&state, name) {
             Role::Pillar => first_slot_in(value),
             _ if VARIABLES.contains(&name.as_str()) || is_script(value) => first_slot_in(value),
             _ if KEYWORD_MAPS.contains(&name.as_str()) => source_of_slot(value),
+            _ if keyword_map.is_some_and(|map| map.name == name) => source_of_slot(value),
             _ => None,
         };
         if let Some(source) = source {
