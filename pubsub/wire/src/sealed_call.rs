@@ -88,7 +88,7 @@ struct Callee {
 struct Nesting {
     /// The number of calls that wrap the call.
     depth: usize,
-    /// Whether one of those makes it part of another job, which runs later or on other hosts.
+    /// Whether the call runs in another job, because a wrapping call schedules or publishes it.
     is_in_separate_job: bool,
 }
 

@@ -36,7 +36,7 @@ pub struct Slot {
 /// The further arguments that a wrapping function passes on as they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Forwarded {
-    /// None of them.
+    /// No further arguments.
     Nothing,
     /// The keywords for which it has no parameter.
     Keywords,
@@ -75,11 +75,11 @@ pub struct Wrapper {
 pub struct DeclaringParameter {
     /// The name and the position of the parameter.
     pub slot: Slot,
-    /// The format of its data.
+    /// The shape of the parameter's value.
     pub format: DataFormat,
 }
 
-/// A format in which data declares calls.
+/// The shape of an argument that describes further calls, such as the states of `state.high`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DataFormat {
     /// States by their IDs, as in an SLS file.

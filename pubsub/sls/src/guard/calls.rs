@@ -61,7 +61,7 @@ enum Role {
     Arguments,
     /// The name or the path of something that is run.
     Program,
-    /// The name of a function that is called back.
+    /// The name of another function that the function calls, such as `fail_function`.
     Function,
     /// The source code of a program.
     Code,
