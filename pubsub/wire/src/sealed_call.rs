@@ -491,7 +491,9 @@ impl<'a> Call<'a> {
                 }
                 true
             } else if let Some(name) = passed.keyword() {
-                let names_function = name == wrapper.function.name
+                let is_named_already = wrapper.function.position.is_some_and(|own| own < position);
+                let names_function = !is_named_already
+                    && name == wrapper.function.name
                     && passed.function_name().as_ref() == Some(&self.callee.function);
                 let is_own = names_function
                     || wrapper.own_keywords.contains(&name)

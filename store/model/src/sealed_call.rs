@@ -705,10 +705,7 @@ mod tests {
                 });
                 call("state.low", &json!([]), &json!({ "data": chunk }))
             }
-            11 => {
-                let arguments = [vec![json!("base")], after_function].concat();
-                call("saltutil.mmodule", &json!(arguments), &none)
-            }
+            11 => call("snapper.run", &json!(after_function), &none),
             12 => {
                 let definition = json!([{ "mine_function": "test.cross_test" }, function, words]);
                 call("mine.update", &json!([]), &json!({ "mine_functions": { "a": definition } }))
