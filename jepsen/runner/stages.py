@@ -86,6 +86,8 @@ QUICK = Stage(
         "real cli::api::token_permissions_*",
         "real cli::salt_workflows::scripts_get_one_json_document_*",
         "real cli::runners::runners_read_and_act_*",
+        "real cli::python_runners::*_without_salt",
+        "real states::python_on_masters::*_without_salt",
         "access clients::*",
         "saltern operator::schema::*",
         "saltern operator::tutorials::tutorials_work_*",

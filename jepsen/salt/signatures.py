@@ -19,6 +19,7 @@ FILES = {
     "modules.group": "groupadd",
     "modules.ini": "ini_manage",
     "modules.log": "logmod",
+    "modules.lvm": "linux_lvm",
     "modules.pkg": "aptpkg",
     "modules.random": "mod_random",
     "modules.service": "systemd_service",
@@ -33,11 +34,19 @@ FILES = {
     "states.virtualenv": "virtualenv_mod",
 }
 
+# The files that add functions to another file's module, by the beginning of those functions' names.
+ADDITIONS = {
+    "apache.a2": "deb_apache",
+    "apache.check_": "deb_apache",
+    "postgres.cluster_": "deb_postgres",
+}
+
 
 def parameters_of(directory, name):
     """Returns the parameters of the function `name`, or None if it does not exist."""
     module_name, function_name = name.split(".")
     file = FILES.get(f"{directory}.{module_name}", module_name)
+    file = next((added for start, added in ADDITIONS.items() if name.startswith(start)), file)
     path = f"salt.{directory}.{file}"
     if importlib.util.find_spec(path) is None:
         return None

@@ -40,8 +40,8 @@ fn job_mistakes(job: &SubmitJobRequest, grant: &Grant) -> Vec<String> {
 
     if catalog::find(&function).is_none() {
         mistakes.push(format!(
-            "calls {function}, which is not built in; check its spelling, and that the minions \
-             have the Python bridge"
+            "calls {function}, which is not built in; check its spelling, and that the state \
+             tree's _modules or the minions' Salt has it"
         ));
     }
 

@@ -638,9 +638,9 @@ saltern_config_loader::keys! {
 
         section "Pillar" {
             /// External sources of pillar data, in the order in which they are merged. `cmd_json`,
-            /// `cmd_yaml`, `http_json`, `http_yaml` and `vault` are built in. Other modules need
-            /// `salt_bridge`. The values of a source are masked like secrets, unless its entry also
-            /// has `secret: false`.
+            /// `cmd_yaml`, `file_tree`, `http_json`, `http_yaml` and `vault` are built in. Other
+            /// modules need `extension_modules` or `salt_bridge`. The values of a source are masked
+            /// like secrets, unless its entry also has `secret: false`.
             #[key(List, default = "[]", example = "[{cmd_json: /usr/local/bin/inventory}]")]
             ext_pillar: Vec<ExtPillar>,
 
@@ -649,9 +649,11 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "false")]
             ext_pillar_first: bool,
 
-            /// The Vault or OpenBao server for the `vault` source of `ext_pillar`. `url` is its
-            /// address, and `token_secret` names the `saltern secret` that holds its token.
-            /// `namespace` and `verify` (a file with the server's CA certificate) are optional.
+            /// The Vault or OpenBao server for `vault.read_secret`, `sdb://` values and
+            /// `ext_pillar`. `url` is its address, and `token_secret` names the `saltern secret`
+            /// that holds its token. `access` lists the rules that say which minion may read which
+            /// path. `namespace`, `verify` (a file with the server's CA certificate), `role_id`,
+            /// `approle_mount`, `token_role` and `limits_ext_pillar` are optional.
             #[key(
                 Mapping,
                 unset = "No server is configured.",
@@ -667,7 +669,8 @@ saltern_config_loader::keys! {
             /// Whether pillar templates, reaction files and Python runners may run commands and
             /// read files on the master. If so, every operator who may push pillar, a rule's
             /// `salt://` file or the Python modules of `base` can read the master's keys. It also
-            /// allows Python returners, and lets an admin choose any path for a returner.
+            /// allows Python returners, lets templates call the state tree's `_modules`, and lets
+            /// an admin choose any path for a returner.
             #[key(Boolean, default = "false")]
             pillar_host_access: bool,
 
@@ -861,41 +864,42 @@ saltern_config_loader::keys! {
 
         section "Stock Salt" {
             /// Whether the master uses stock Salt, in a Python process, for pillar modules and
-            /// functions that are not built in.
+            /// functions that are not built in. Your own modules run without it.
             #[key(Boolean, default = "false")]
             salt_bridge: bool,
 
-            /// The Python interpreter for `salt_bridge`. It needs Salt 3006 or newer.
+            /// The Python interpreter. With `salt_bridge`, it needs Salt 3006 or newer.
             #[key(
                 Path,
-                unset = "The Python of Salt's packages, or else `python3`.",
+                unset = "`python3`, or with `salt_bridge` the Python of Salt's packages.",
                 example = "/opt/saltstack/salt/bin/python3"
             )]
             salt_python: PathBuf,
 
-            /// The time limit for one call into stock Salt, in seconds.
+            /// The time limit for one call into Python, in seconds. The time for which a runner
+            /// waits for its jobs does not count.
             #[key(Integer, default = "15")]
             salt_bridge_timeout_seconds: NonZeroU64,
 
-            /// The limit on the resident memory of each Python process of `salt_bridge`, in MiB.
+            /// The limit on the resident memory of each Python process, in MiB.
             #[key(Integer, default = "512")]
             salt_bridge_memory_mib: NonZeroU64,
 
-            /// Additional keys of Salt's configuration, for the modules that `salt_bridge` runs.
+            /// Additional keys of Salt's configuration, for Python modules.
             #[key(Mapping, default = "{}", example = "{mysql.host: db.example.org}")]
             salt_options: Map,
 
-            /// A directory with custom Salt modules for `salt_bridge`, in the subdirectories
+            /// A directory with custom Salt modules, in the subdirectories
             /// `pillar`, `tops`, `modules` and `utils`.
             #[key(
                 Path,
-                unset = "Only Salt's own modules are available.",
+                unset = "There is no such directory.",
                 example = "/srv/salt-extensions"
             )]
             extension_modules: String,
 
-            /// Salt modules, with their arguments, that add states to a minion's top file. Requires
-            /// `salt_bridge`.
+            /// Salt modules, with their arguments, that add states to a minion's top file. They
+            /// need `extension_modules` or `salt_bridge`.
             #[key(Mapping, default = "{}", example = "{ext_nodes: /usr/local/bin/classify}")]
             master_tops: Map,
         }

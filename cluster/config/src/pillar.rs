@@ -39,8 +39,8 @@ pub struct PillarConfig {
     pub worker: WorkerConfig,
     /// The settings for calling stock Salt.
     pub bridge: BridgeConfig,
-    /// The Vault server for `ext_pillar`. It is left out of the digest with which masters compare
-    /// their pillar settings, because each master may use its own nearby server.
+    /// The Vault server. Only its rules are in the digest with which masters compare their pillar
+    /// settings, because each master may use its own nearby server.
     #[serde(skip)]
     pub vault: Option<Vault>,
     /// The directory with the keys for gpg and sops.
@@ -51,7 +51,11 @@ pub struct PillarConfig {
 impl PillarConfig {
     /// Returns whether a pillar may have values to mask although its minion has no secret.
     pub fn has_secret_sources(&self) -> bool {
-        self.external.iter().any(|source| source.is_secret) || self.gpg_keydir.is_dir()
+        let has_profile = self.bridge.options.values().any(|option| option["driver"].is_string());
+        self.external.iter().any(|source| source.is_secret)
+            || self.vault.as_ref().is_some_and(|vault| !vault.access.is_empty())
+            || (self.host_access && has_profile)
+            || self.gpg_keydir.is_dir()
     }
 }
 
@@ -74,7 +78,7 @@ impl Default for WorkerConfig {
     }
 }
 
-/// The settings for running stock Salt in a Python process on this master.
+/// The settings for running Python on this master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct BridgeConfig {
     /// Whether stock Salt may be used (`salt_bridge`).
@@ -86,7 +90,7 @@ pub struct BridgeConfig {
     /// own paths and passwords.
     #[serde(skip)]
     pub options: Map,
-    /// The Python that has stock Salt. If `None`, the bridge looks for one.
+    /// The Python interpreter. If `None`, the bridge looks for one.
     #[serde(skip)]
     pub python: Option<PathBuf>,
     /// The time limit for one call of a module, in seconds.
@@ -116,6 +120,9 @@ impl PillarConfig {
     /// pillars the same way.
     pub fn digest(&self) -> String {
         let mut settings = serde_json::to_value(self).unwrap_or_default();
+        if let Some(vault) = self.vault.as_ref().filter(|vault| !vault.access.is_empty()) {
+            settings["vault"] = serde_json::json!([vault.access, vault.limits_ext_pillar]);
+        }
         settings.sort_all_objects();
         blake3::hash(settings.to_string().as_bytes()).to_string()
     }

@@ -5,10 +5,10 @@ use crate::pillar_host::RenderHost;
 use crate::programs::shell;
 use saltern_bridge::Request;
 use saltern_config::pillar::{ExtPillar, Vault};
-use saltern_consensus::pki::secrets;
 use saltern_sls::data::{Value, from_json};
-use saltern_sls::ext_pillar::{SourceError, SourceHost};
+use saltern_sls::ext_pillar::{SourceError, SourceHost, file_tree};
 use saltern_wire::Value as Json;
+use saltern_wire::ext_pillar::ExtPillarSource;
 
 impl SourceHost for RenderHost {
     fn id(&self) -> &str {
@@ -17,6 +17,10 @@ impl SourceHost for RenderHost {
 
     fn grains(&self) -> Value {
         from_json(&self.inputs.grains.clone().into(), false)
+    }
+
+    fn nodegroups(&self) -> Value {
+        from_json(&self.inputs.nodegroups.definitions().clone().into(), false)
     }
 
     fn shell(&self, line: &str) -> Result<Vec<u8>, SourceError> {
@@ -29,14 +33,7 @@ impl SourceHost for RenderHost {
     }
 
     fn vault(&self) -> Result<(Vault, String), SourceError> {
-        let vault = self.master.config.vault.clone().ok_or_else(|| {
-            SourceError::of(
-                "Vault is not configured; add the key `vault` to the configuration of every master",
-            )
-        })?;
-        let token = secrets::read(self.master.tables(), &self.master.ring, &vault.token_secret)
-            .map_err(SourceError::of)?;
-        Ok((vault, token.as_str().to_owned()))
+        self.master.vault()
     }
 
     fn module(&self, name: &str, arguments: &Json, pillar: &Value) -> Result<Json, SourceError> {
@@ -55,6 +52,22 @@ pub(crate) fn forgeable_url_warnings(sources: &[ExtPillar]) -> Vec<String> {
             warnings.push(format!(
                 "ext_pillar {number} ({name}): 'grains.{grain}' selects the URL, but a minion can \
                  forge that grain to get another minion's data"
+            ));
+        }
+    }
+    warnings
+}
+
+/// Returns a warning for each unverified grain with which a minion could join one of `nodegroups`,
+/// and so get that group's directory in a `file_tree`.
+pub(crate) fn forgeable_group_warnings(sources: &[ExtPillar], nodegroups: &Json) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (number, source) in (1..).zip(sources) {
+        let ExtPillarSource::FileTree(tree) = &source.source else { continue };
+        for (group, grain) in file_tree::forgeable_groups(tree, nodegroups) {
+            warnings.push(format!(
+                "ext_pillar {number} (file_tree): 'grains.{grain}' decides who gets \
+                 nodegroups/{group}"
             ));
         }
     }

@@ -13,6 +13,7 @@ use crate::pillar_rendering::{RenderRequest, Rendering};
 use crate::programs::Programs;
 use crate::runners::ReadingRunners;
 use crate::snapshot::Revisions;
+use crate::vault_reads::VAULT_READS_MAX;
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::pki::keyring::Keyring;
 use saltern_fileserver::Files;
@@ -57,6 +58,8 @@ pub struct Pillars {
     pub(crate) active: Arc<Semaphore>,
     /// The permits for previews.
     pub(crate) previews: Arc<Semaphore>,
+    /// The permits for minions' reads of Vault.
+    pub(crate) vault_reads: Arc<Semaphore>,
     /// The permits for cache lookups.
     lookups: Arc<Semaphore>,
     /// A semaphore with one permit for each minion whose pillar is currently requested.
@@ -84,6 +87,7 @@ impl Pillars {
             master,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             previews: Arc::new(Semaphore::new(PREVIEWS_MAX)),
+            vault_reads: Arc::new(Semaphore::new(VAULT_READS_MAX)),
             threads,
             active,
             lookups,
@@ -320,7 +324,7 @@ impl Pillars {
 
     /// Returns the semaphore that limits `minion` to one rendering at a time. Also removes the
     /// semaphores that are no longer in use.
-    fn minion_lock(&self, minion: &MinionId) -> Arc<Semaphore> {
+    pub(crate) fn minion_lock(&self, minion: &MinionId) -> Arc<Semaphore> {
         let mut locks = self.minion_locks.lock();
         let MinionLocks { by_minion, last_in_use } = &mut *locks;
 

@@ -13,7 +13,7 @@
 //! | its readers | `pillar_serving`, `pillar_rollback`, `pillar_queries`, `pillar_targets` |
 //! | what it says against state runs | `pillar_restrictions` |
 //! | its limits | `pillar_permit`, `large_pillars` |
-//! | data from outside the tree | `ext_pillar`, `decrypt`, `bridge`, `programs` |
+//! | data from outside the tree | `ext_pillar`, `databases`, `decrypt`, `bridge`, `programs` |
 //! | automations | [`reactions`], [`orchestrations`] |
 //! | previews | [`preview`], `pillar_sandbox`, `placeholder` |
 //! | all renderings | `handle`, `master`, `worker`, `snapshot`, `runners`, `error` |
@@ -30,6 +30,7 @@
 //! be verified. The pillar settings and the decryption keys are local files of each master.
 
 mod bridge;
+mod databases;
 mod decrypt;
 mod error;
 mod ext_pillar;
@@ -58,6 +59,7 @@ mod questions;
 pub mod reactions;
 mod runners;
 mod snapshot;
+mod vault_reads;
 mod worker;
 
 pub use handle::Pillars;

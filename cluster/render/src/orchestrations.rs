@@ -28,8 +28,9 @@ use crate::worker::{
 };
 use saltern_model::access::{Grant, Role};
 use saltern_repository::passes::Pass;
+use saltern_sls::Minion;
 use saltern_sls::compile::Low;
-use saltern_sls::data::{from_json, pack, unpack, unpack_to_json};
+use saltern_sls::data::{from_json, pack, unpack, unpack_to_json, without_marks};
 use saltern_sls::master_calls::InnerCall;
 use saltern_sls::pillar::with_overrides;
 use saltern_sls::secrets::Secrets;
@@ -328,10 +329,18 @@ fn perform<T: DeserializeOwned>(
         task.inputs.options.extend(own);
     }
 
-    let files = &request.revisions.files;
+    let revisions = &request.revisions.files;
+    let mut files =
+        ReactionHost::of_state_tree(Arc::clone(master), request.grant.clone(), revisions)?;
+    files.template_data = config.host_access.then(|| Minion {
+        grains: from_json(&task.inputs.grains.clone().into(), false),
+        pillar: without_marks(&unpack(&task.inputs.pillar)),
+        options: from_json(&task.inputs.options.clone().into(), false),
+    });
+
     let is_start = matches!(stage, Stage::Low);
     let host = Arc::new(OrchestrationHost {
-        files: ReactionHost::of_state_tree(Arc::clone(master), request.grant.clone(), files)?,
+        files,
         pillar: visible_pillar,
         secrets: Secrets::default(),
         questions: is_start.then(|| Mutex::new(Questions::new(request.answers.clone()))),

@@ -44,7 +44,7 @@ pub(crate) struct Reads {
     /// Whether the rendering used a source whose changes cannot be tracked: a clock, a command, a
     /// server or the mine.
     pub volatile: bool,
-    /// Whether the rendering decrypted a value or a file.
+    /// Whether the rendering decrypted a value or a file, or read from Vault or `sdb`.
     pub has_decrypted: bool,
 }
 

@@ -4,6 +4,7 @@
 //! Templates may run commands or read files on the master only if `pillar_host_access` is set. With
 //! that setting, anyone who may push pillar can also read the master's keys.
 
+use crate::bridge::BridgeUser;
 use crate::error::RenderError;
 use crate::master::PillarMaster;
 use crate::pillar_cache::{Reads, digest_of};
@@ -11,14 +12,17 @@ use crate::pillar_permit::RenderPermit;
 use crate::pillar_sandbox::Sandbox;
 use crate::programs::Programs;
 use crate::snapshot::Snapshot;
+use crate::vault_reads::VaultReads;
 use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
-use saltern_bridge::{Request, needs_daemons};
+use saltern_bridge::{MasterModules, Request, is_host_function, needs_daemons};
 use saltern_config::pillar::path_keys;
-use saltern_model::access::ReadScope;
+use saltern_model::access::{Grant, ReadScope};
+use saltern_repository::RepositoryError;
 use saltern_repository::passes::Pass;
 use saltern_sls::data::{self, from_json, map_of, pack, unpack};
+use saltern_sls::databases;
 use saltern_sls::master_calls::{self, is_runner_for_pillar};
 use saltern_sls::pillar::{EXTERNAL_PATH_KEYS, HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
@@ -35,15 +39,21 @@ use saltern_wire::pillar::Labels;
 use saltern_wire::target::{Budget, NodeGroups, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
 use serde::Serialize;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::process::Command;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The maximum size of one result of `mine.get`, in bytes. No larger message can be sent to a
 /// worker process.
 const MINE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
+
+/// The reason why a preview does not know a pillar whose templates need Python.
+pub(crate) const NO_PYTHON_IN_PREVIEWS: &str =
+    "a pillar template needs Python, which a preview does not run";
 
 /// The inputs of one pillar rendering. Their digest is part of the cache key.
 #[derive(Serialize)]
@@ -89,6 +99,7 @@ pub(crate) struct RenderHost {
     pub pass: PrivateMutex<Pass>,
     pub secrets: Secrets,
     pub reads: PrivateMutex<Reads>,
+    pub vault_reads: VaultReads,
     /// The permit under the limit on renderings that compute at the same time.
     pub render_permit: RenderPermit,
     /// The master's single permit for a large decoded pillar, held once this rendering has such a
@@ -99,7 +110,30 @@ pub(crate) struct RenderHost {
     pub target_budget: PrivateMutex<Budget>,
     /// The restrictions of a rendering whose result a preview may show.
     pub sandbox: Option<Sandbox>,
+    pub python: PythonUse,
 }
+
+/// The use of Python by one rendering.
+#[derive(Default)]
+pub(crate) struct PythonUse {
+    /// The rendering itself, which answers Python's calls. Without it, no Python runs.
+    pub host: Weak<RenderHost>,
+    /// The token by which the pool of processes recognises this rendering.
+    pub token: Arc<()>,
+    /// The state tree's modules, once they were needed.
+    pub modules: OnceLock<Result<Arc<MasterModules>, RepositoryError>>,
+    /// The grains, pillar and options of the templates, for the functions that they call.
+    pub template_data: PrivateMutex<Option<Minion>>,
+    /// The permissions with which Python calls runners, if it does not work for a pillar.
+    pub grant: OnceLock<Grant>,
+    /// Whether the rendering is for a preview, whose templates must not run Python.
+    pub is_preview: AtomicBool,
+    /// Whether a template has needed Python in spite of that.
+    pub has_refused: AtomicBool,
+}
+
+/// The master as Python code sees it. Unlike a template, it gets only built-in functions.
+pub(crate) struct PythonHost(pub Arc<RenderHost>);
 
 impl RenderHost {
     /// Records that the pillar depends on data whose changes cannot be tracked, so that later jobs
@@ -125,6 +159,9 @@ impl RenderHost {
     /// Returns the data that a worker process needs to render for the minion. The job's `pillar=`
     /// argument is merged over `pillar`.
     pub(crate) fn subject(&self, pillar: &data::Value) -> TaskInputs {
+        if self.master.config.host_access {
+            *self.python.template_data.lock() = Some(self.minion(pillar));
+        }
         TaskInputs {
             revisions: self.snapshot.revisions.clone(),
             pass: self.pass.lock().clone(),
@@ -183,7 +220,7 @@ impl RenderHost {
         options
     }
 
-    /// Sends `request` to stock Salt in a Python process, and marks the pillar as volatile, so that
+    /// Sends `request` to a Python process, and marks the pillar as volatile, so that
     /// later jobs do not take it from the cache.
     pub(crate) fn call_salt(
         &self,
@@ -191,12 +228,53 @@ impl RenderHost {
         request: &Request<'_>,
     ) -> Result<Value, String> {
         self.mark_volatile();
-        self.master.bridges.request(self, minion, request)
+        let bridges = &self.master.bridges;
+        let modules = if self.master.config.host_access {
+            self.tree_modules().as_ref().map_err(error_message)?
+        } else {
+            &bridges.no_modules
+        };
+
+        let user = BridgeUser {
+            token: Arc::clone(&self.python.token),
+            host: Arc::new(PythonHost(self.python.host.upgrade().ok_or(NO_PYTHON_IN_PREVIEWS)?)),
+            modules: Arc::clone(modules),
+        };
+        bridges.request(user, minion, request)
     }
 
-    /// Sends a request to stock Salt for code that a pillar file invokes. Fails unless
+    /// Returns the modules of the state tree. They stay the same for the whole rendering.
+    fn tree_modules(&self) -> &Result<Arc<MasterModules>, RepositoryError> {
+        let master = &self.master;
+        let runtime = (!master.is_single_threaded()).then_some(&master.programs.0);
+        self.python.modules.get_or_init(|| master.bridges.current_modules(&master.files, runtime))
+    }
+
+    /// Fails if this master could not read the modules that the rendering has needed.
+    pub(crate) fn require_modules(&self) -> Result<(), RenderError> {
+        match self.python.modules.get().filter(|_| self.master.config.host_access) {
+            None | Some(Ok(_) | Err(RepositoryError::Refused(_))) => Ok(()),
+            Some(Err(error)) => Err(RenderError::Later(error.to_string())),
+        }
+    }
+
+    /// Returns whether a custom module may define `function`. Also returns `true` if the modules
+    /// cannot be read, so that a call reports the reason.
+    fn may_be_custom(&self, function: &str) -> bool {
+        let options = &self.master.config.bridge.options;
+        self.tree_modules().as_ref().ok().is_none_or(|own| own.may_provide(function, options))
+    }
+
+    /// Sends `request`, which is about a function that a template calls, with that template's data.
+    fn request_for_function(&self, request: &Request<'_>) -> Result<Value, String> {
+        let data = self.python.template_data.lock().clone();
+        let minion = data.unwrap_or_else(|| self.minion(&map_of::<&str>([])));
+        self.call_salt_from_template(&minion, request)
+    }
+
+    /// Sends a request to Python for code that a pillar file invokes. Fails unless
     /// `pillar_host_access` is set.
-    fn call_salt_from_template(
+    pub(crate) fn call_salt_from_template(
         &self,
         minion: &Minion,
         request: &Request<'_>,
@@ -206,25 +284,34 @@ impl RenderHost {
                            it, set `pillar_host_access: true` on all masters";
             return Err(refusal.into());
         }
+        if self.python.is_preview.load(Ordering::Relaxed) {
+            self.python.has_refused.store(true, Ordering::Relaxed);
+            return Err(NO_PYTHON_IN_PREVIEWS.into());
+        }
         self.call_salt(minion, request)
     }
 
-    /// Returns whether calls of the execution function `function` are passed to stock Salt.
+    /// Returns whether calls of the execution function `function` are passed to Python.
     fn is_bridged(&self, function: &str) -> bool {
-        self.master.config.bridge.enabled
-            && !HOST_FUNCTIONS.contains(&function)
-            && !needs_daemons(function)
+        let config = &self.master.config;
+        if HOST_FUNCTIONS.contains(&function) || needs_daemons(function) {
+            return false;
+        }
+        if !config.host_access {
+            return config.bridge.enabled;
+        }
+
+        // Even the answer `false` changes with the next push of the state tree.
+        self.mark_volatile();
+        config.bridge.enabled || self.may_be_custom(function)
     }
 
-    /// Returns whether stock Salt has the execution function `function`.
+    /// Returns whether Python has the execution function `function`.
     ///
-    /// Also returns `true` if Salt cannot be queried. The template's call then goes ahead and fails
-    /// with the real reason.
-    fn salt_has(&self, function: &str) -> bool {
-        let lacks = self.call_salt_from_template(
-            &self.minion(&map_of::<&str>([])),
-            &Request::Lacks { function, state: false },
-        );
+    /// Also returns `true` if Python cannot be queried. The template's call then goes ahead and
+    /// fails with the real reason.
+    fn python_has(&self, function: &str) -> bool {
+        let lacks = self.request_for_function(&Request::Lacks { function, state: false });
         !lacks.is_ok_and(|reason| reason.is_string())
     }
 
@@ -276,10 +363,16 @@ impl RenderHost {
         let input = argument(call, 2, "stdin").unwrap_or_default();
         let output =
             self.master.programs.run(&mut command, input.as_bytes()).map_err(error_message)?;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().into();
+        let text = |bytes: &[u8]| Value::from(String::from_utf8_lossy(bytes).trim_end());
         Ok(match call.function.as_str() {
             "cmd.retcode" => output.status.code().unwrap_or(-1).into(),
             "cmd.run_stdout" => text(&output.stdout),
+            "cmd.run_stderr" => text(&output.stderr),
+            "cmd.run_all" => json!({
+                "retcode": output.status.code().unwrap_or(-1),
+                "stdout": text(&output.stdout),
+                "stderr": text(&output.stderr),
+            }),
             _ => text(&[output.stdout, output.stderr].concat()),
         })
     }
@@ -288,7 +381,6 @@ impl RenderHost {
     /// rendering as volatile, because its result then depends on more than the pillar files.
     fn run_function(&self, call: Invocation) -> Result<Value, String> {
         self.mark_volatile();
-        let path = || argument(&call, 0, "path").map(Path::new);
         match call.function.as_str() {
             // The number is the position of `mine.get`'s first argument. With `saltutil.runner`,
             // the runner's name comes before it.
@@ -296,18 +388,14 @@ impl RenderHost {
             "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => {
                 self.mine_get(&call, 1, &ReadScope::default())
             }
+            function if databases::is_function(function) => self.read_database(&call),
             _ if is_runner_for_pillar(&call) => {
                 let read = self.master.read_runner_for_pillar(call.clone());
                 read.map_err(|error| error.message)
             }
 
-            // A bridged function is run by Salt's own Python code. It is given an empty pillar.
             function if self.is_bridged(function) => {
-                let reply = self.call_salt_from_template(
-                    &self.minion(&map_of::<&str>([])),
-                    &Request::Call(&call),
-                )?;
-                Ok(reply["value"].clone())
+                Ok(self.request_for_function(&Request::Call(&call))?["value"].clone())
             }
 
             // All remaining functions access the master's host, which must be enabled.
@@ -315,6 +403,14 @@ impl RenderHost {
                 Err(master_calls::NOT_BUILT_IN.into())
             }
             _ if !self.master.config.host_access => Err(master_calls::NO_HOST_ACCESS.into()),
+            _ => self.run_on_host(&call),
+        }
+    }
+
+    /// Runs a function that reads a file or runs a command on the master's host.
+    fn run_on_host(&self, call: &Invocation) -> Result<Value, String> {
+        let path = || argument(call, 0, "path").map(Path::new);
+        match call.function.as_str() {
             "file.file_exists" => Ok(path()?.is_file().into()),
             "file.directory_exists" => Ok(path()?.is_dir().into()),
             "file.read" => {
@@ -325,7 +421,7 @@ impl RenderHost {
                 let bytes = read.map_err(error_message)?;
                 String::from_utf8(bytes).map(Value::from).map_err(error_message)
             }
-            _ => self.run_command(&call),
+            _ => self.run_command(call),
         }
     }
 }
@@ -375,11 +471,12 @@ impl MasterAccess for RenderHost {
             ),
             WorkerRequest::Has(function) => {
                 let has_function = self.has_function(&function);
-                let advice = self.advice_for_missing_function(&function).filter(|_| !has_function);
+                let advice = (!has_function).then(|| self.advice_for_missing_function(&function));
+                let advice = advice.flatten();
                 MasterResponse::Value(advice.map_or(Value::Bool(has_function), Value::String))
             }
             WorkerRequest::Call(call) => MasterResponse::Value(self.run_function(call)?),
-            // An SLS file in a format that only Salt's own Python renderers handle.
+            // An SLS file in a format that only Python renders.
             WorkerRequest::Foreign { environment, sls, path, source, data } => {
                 let [grains, pillar, options, names] = data.each_ref().map(unpack);
                 let sls = SlsSource {
@@ -404,6 +501,12 @@ impl MasterAccess for RenderHost {
                 MasterResponse::Value(Value::Null)
             }
 
+            // A worker sends an empty list to learn the secrets that Python has read.
+            WorkerRequest::Hide(texts) if texts.is_empty() => {
+                let unsent = std::mem::take(&mut *self.vault_reads.unsent.lock());
+                MasterResponse::Value(unsent.into_iter().collect())
+            }
+
             // Register texts as secret, so that they are masked in messages.
             WorkerRequest::Hide(texts) => {
                 self.secrets.hide(texts);
@@ -425,18 +528,33 @@ impl saltern_sls::Host for RenderHost {
     fn has_function(&self, function: &str) -> bool {
         MINE_FUNCTIONS.contains(&function)
             || RUNNER_FUNCTIONS.contains(&function)
+            || databases::is_function(function)
             || HOST_FUNCTIONS.contains(&function)
-            || (self.is_bridged(function) && self.salt_has(function))
+            || (self.is_bridged(function) && self.python_has(function))
     }
 
     fn advice_for_missing_function(&self, function: &str) -> Option<String> {
-        let advice = if needs_daemons(function) {
-            "is not available on masters, because it needs Salt's own daemons; remove the call"
-        } else {
+        let config = &self.master.config;
+        if needs_daemons(function) {
+            let advice =
+                "is not available on masters, because it needs Salt's own daemons; remove the call";
+            return config.bridge.enabled.then(|| advice.into());
+        }
+
+        // Python's own reason is not given, because it may quote a value and minions see this text.
+        let advice = if config.bridge.enabled {
             "is not built in, and the master's Salt lacks it too; check its name, or put its \
-             module into `extension_modules`, because masters do not load a tree's `_modules`"
+             module into `_modules` of the environment base"
+        } else if !self.may_be_custom(function) {
+            return None;
+        } else if config.host_access {
+            "is not built in, and no custom module that loads on the master defines it; check its \
+             name and the master's log, or set `salt_bridge: true` if it is one of Salt's"
+        } else {
+            "is not built in; to let templates call custom modules, set `pillar_host_access: true` \
+             on all masters"
         };
-        self.master.config.bridge.enabled.then(|| advice.into())
+        Some(advice.into())
     }
 
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
@@ -464,6 +582,51 @@ impl saltern_sls::Host for RenderHost {
             "info" => tracing::info!(minion, says, "log message from a pillar template"),
             _ => tracing::warn!(minion, says, "log message from a pillar template"),
         }
+    }
+}
+
+impl saltern_sls::Host for PythonHost {
+    fn has_function(&self, function: &str) -> bool {
+        MINE_FUNCTIONS.contains(&function)
+            || RUNNER_FUNCTIONS.contains(&function)
+            || databases::is_function(function)
+            || is_host_function(function)
+    }
+
+    fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
+        let Self(host) = self;
+        let result = match host.python.grant.get() {
+            _ if is_host_function(&call.function) => host.run_on_host(&call),
+            Some(grant) if !databases::is_function(&call.function) => {
+                host.master.read_runner(call, grant.clone()).map_err(|error| error.message)
+            }
+            Some(_) | None => host.run_function(call),
+        };
+        result.map_err(saltern_sls::Error::other)
+    }
+
+    fn master_option(&self, name: &str) -> Option<Result<Value, saltern_sls::Error>> {
+        let value = match self.0.python.grant.get() {
+            Some(_) => self.0.master.option(name),
+            None => self.0.option(name),
+        };
+        (value != Ok(Value::Null)).then(|| value.map_err(saltern_sls::Error::other))
+    }
+
+    fn secrets(&self) -> Option<&Secrets> {
+        Some(&self.0.secrets)
+    }
+
+    fn now(&self) -> ZonedDateTime {
+        self.0.now()
+    }
+
+    fn random(&self) -> u64 {
+        self.0.random()
+    }
+
+    fn log(&self, level: &str, message: &str) {
+        self.0.log(level, message);
     }
 }
 

@@ -197,7 +197,10 @@ impl Pillars {
             );
         }
 
-        report.exposed.extend(ext_pillar::forgeable_url_warnings(&self.master.config.external));
+        let sources = &self.master.config.external;
+        let nodegroups = self.master.tables().nodegroups().definitions().clone().into();
+        report.exposed.extend(ext_pillar::forgeable_url_warnings(sources));
+        report.exposed.extend(ext_pillar::forgeable_group_warnings(sources, &nodegroups));
         report.trusts_job_pillar = self.master.config.trusts_job_pillar;
         report.trusts_pillarenv = self.master.config.trusts_pillarenv;
         report.unmerged = self.ignored_top_files(&revisions).await;

@@ -5,10 +5,11 @@ use crate::error::{RenderError, WARNINGS_MAX};
 use crate::large_pillars::SMALL_WEIGHT_BYTES;
 use crate::master::PillarMaster;
 use crate::pillar_cache::{CacheEntry, EncodedPillar};
-use crate::pillar_host::{RenderHost, RenderInputs};
+use crate::pillar_host::{PythonUse, RenderHost, RenderInputs};
 use crate::pillar_passes;
 use crate::pillar_permit::RenderPermit;
 use crate::snapshot::{Revisions, Snapshot};
+use crate::vault_reads::VaultReads;
 use crate::worker::{TaskOutput, WorkerTask};
 use saltern_api_types::pillar::PillarOrigin;
 use saltern_repository::passes::Pass;
@@ -182,20 +183,22 @@ impl Rendering {
         };
 
         let secrets = Secrets::default();
-        let host = RenderHost {
+        let host = Arc::new_cyclic(|host| RenderHost {
             master: Arc::clone(master),
             snapshot,
             inputs,
             secrets,
             pass: PrivateMutex::default(),
             reads: PrivateMutex::default(),
+            vault_reads: VaultReads::default(),
             render_permit: permit,
             large_permit: PrivateMutex::default(),
             target_budget: PrivateMutex::default(),
             sandbox: None,
-        };
+            python: PythonUse { host: host.clone(), ..PythonUse::default() },
+        });
 
-        Ok(Self { host: Arc::new(host) })
+        Ok(Self { host })
     }
 
     /// Returns a cached pillar that is still valid for this rendering's inputs and files, if there
@@ -312,6 +315,7 @@ impl Rendering {
             ));
         }
 
+        self.host.require_modules()?;
         merged.map(|()| builder)
     }
 
@@ -490,8 +494,9 @@ impl Rendering {
             return Ok(BTreeMap::new());
         }
 
-        host.mark_volatile();
-        host.master.bridges.tops(host, &host.minion(&unpack(packed))).map_err(|cause| {
+        let minion = host.minion(&unpack(packed));
+        let modules = &host.master.config.bridge.tops;
+        saltern_bridge::tops(modules, |request| host.call_salt(&minion, request)).map_err(|cause| {
             RenderError::of_source("master_tops", &format!("master_tops {cause}"), &host.secrets)
         })
     }

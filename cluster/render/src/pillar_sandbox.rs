@@ -6,6 +6,7 @@
 use crate::placeholder::{self, Frozen};
 use crate::worker::{MasterResponse, WorkerRequest, Workers};
 use saltern_model::access::ReadScope;
+use saltern_sls::databases;
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 use saltern_system::lock::PrivateMutex;
 use saltern_wire::Value;
@@ -21,8 +22,8 @@ pub(crate) struct Sandbox {
     /// The minions whose mine values the caller may read.
     pub scope: ReadScope,
     pub frozen: Frozen,
-    /// Whether a real rendering could use stock Salt.
-    pub has_bridge: bool,
+    /// Whether a real rendering could use Python.
+    pub has_python: bool,
     pub record: PrivateMutex<SandboxRecord>,
 }
 
@@ -49,9 +50,10 @@ impl Sandbox {
         let value = match request {
             WorkerRequest::Has(function) => {
                 let known = [&MINE_FUNCTIONS[..], &RUNNER_FUNCTIONS, &HOST_FUNCTIONS].concat();
-                let is_known = known.contains(&function.as_str());
-                if !is_known && self.has_bridge {
-                    return Err(record.refuse("stock Salt"));
+                let is_known =
+                    known.contains(&function.as_str()) || databases::is_function(&function);
+                if !is_known && self.has_python {
+                    return Err(record.refuse("Python"));
                 }
                 is_known.into()
             }
@@ -65,7 +67,7 @@ impl Sandbox {
                 record.has_placeholders |= !self.scope.is_unrestricted();
                 mine_get(&call, first, &self.scope)?
             }
-            WorkerRequest::Foreign { .. } => return Err(record.refuse("stock Salt")),
+            WorkerRequest::Foreign { .. } => return Err(record.refuse("Python")),
             WorkerRequest::Gpg(message) => {
                 record.has_placeholders = true;
                 return Ok(MasterResponse::Bytes(placeholder::for_ciphertext(&message).into()));

@@ -108,6 +108,12 @@ impl Pillars {
         ordinal: Ordinal,
         request: PillarRequest,
     ) -> Result<PillarPart, RenderError> {
+        if let Some(query) = request.vault {
+            // Another master may just have removed a label.
+            self.catch_up().await?;
+            return Ok(controls_part(self.read_vault(minion, *query).await?.as_bytes(), 0));
+        }
+
         if request.reboot_key_only {
             let key = self.reboot_key(request.job, ordinal).await?;
             return Ok(controls_part(json!(key).to_string().as_bytes(), request.offset));

@@ -36,7 +36,7 @@ impl Programs {
         self.0.block_on(program::stdout(command, input, LIMITS))
     }
 
-    /// Performs an HTTP GET, as [`saltern_http::send`] describes.
+    /// Sends an HTTP request, as [`saltern_http::send`] describes.
     pub(crate) fn get(&self, options: &[(&str, String)]) -> Result<Response, HttpError> {
         self.0.block_on(saltern_http::send(options, LIMITS.timeout, LIMITS.output_bytes_max))
     }

@@ -16,11 +16,12 @@ WORKAROUNDS = {
             "A master does not start with them.",
         ),
         (
-            "Removes `master_tops`, `_grains`, and every `ext_pillar` except `cmd_yaml`.",
-            "They are Python modules, which need the bridge.",
+            "Removes `master_tops`, `_grains`, and every `ext_pillar` except `cmd_yaml` and "
+            "`file_tree`.",
+            "They are Python modules, and these tests compare the built-in functions.",
         ),
         (
-            "Marks `cmd_yaml` with `secret: false`, and sets `file_recv_bytes_max`.",
+            "Marks these two sources with `secret: false`, and sets `file_recv_bytes_max`.",
             "The tests compare pillar values in returns, and push files.",
         ),
         (
@@ -76,7 +77,7 @@ WORKAROUNDS = {
         ),
         (
             "Does not serve the Python modules of the state tree.",
-            "They need the bridge.",
+            "These tests compare the built-in functions.",
         ),
         (
             "Does not wait for the event `minion_pillar_refresh_complete` in the tests of grains.",
@@ -93,7 +94,7 @@ WORKAROUNDS = {
         (
             "Hides `_modules`, `_states` and `_executors` of the standard state tree, except from "
             "the tests that list them.",
-            "They are Python modules, which need the bridge.",
+            "They are Python modules, and these tests compare the built-in functions.",
         ),
         (
             "Sets `salt_master_id`, and runs `saltern gateway init` for the wheel functions.",

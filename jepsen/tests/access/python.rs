@@ -67,8 +67,8 @@ fn the_package_never_replaces_a_real_salt() -> anyhow::Result<()> {
 
     // The bridge does not start with the package alone, and says why.
     let bridge = format!(
-        "cp \"$REPOSITORY/pubsub/bridge/src/salt_bridge.py\" .
-         {PYTHON} -c 'import salt_bridge; salt_bridge.Salt(None).do_start([], [], [])'"
+        "cp -r \"$REPOSITORY/pubsub/bridge/python/saltern_bridge\" .
+         {PYTHON} -c 'from saltern_bridge import stock; stock.Stock(None).do_start([], [], [])'"
     );
     check(&bridge, 1, &["has saltern-client and not Salt"])?;
 

@@ -71,7 +71,7 @@ fn convert(parameter: &Parameter, given: &Value) -> Option<Conversion> {
         // A template writes this text for a variable that has no value.
         "none" => (None, default == "True"),
         "yes" | "on" | "1" => (Some(true), true),
-        _ if is_in(DANGEROUS) => return None,
+        _ if is_in(DANGEROUS) || name.starts_with("prune_") => return None,
         _ => (Some(true), true),
     };
     Some(Conversion { name, value, is_as_in_salt })

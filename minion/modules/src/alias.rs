@@ -2,7 +2,7 @@
 //!
 //! **Invariant.** If `newaliases` did not succeed after a change, the next run calls it again.
 
-use crate::host::cache_dir;
+use crate::pending_step::PendingStep;
 use crate::validate::{checked_line, join_lines};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
@@ -147,8 +147,7 @@ fn check_alias(host: &Host, args: &Args, target: Option<String>) -> CheckResult 
         // Write the marker before the aliases, so that the next run retries a failed rebuild.
         let has_database = host.has_tool("newaliases");
         if has_database {
-            host.create_dirs(cache_dir())?;
-            host.write(outdated_marker_path(), "", 0o600)?;
+            pending_rebuild().record(host)?;
         }
 
         host.write(file, join_lines(entries.into_iter().map(format_entry)), 0o644)?;
@@ -162,7 +161,7 @@ fn check_alias(host: &Host, args: &Args, target: Option<String>) -> CheckResult 
 /// Returns the check result for an alias that is already correct in the file. This is "in sync",
 /// unless the alias database still needs rebuilding after an earlier change.
 fn in_sync_or_rebuild(host: &Host, comment: String) -> CheckResult {
-    if !(host.is_file(outdated_marker_path()) && host.has_tool("newaliases")) {
+    if !(pending_rebuild().is_recorded(host) && host.has_tool("newaliases")) {
         return CheckOutcome::in_sync(comment);
     }
 
@@ -186,11 +185,11 @@ fn in_sync_or_rebuild(host: &Host, comment: String) -> CheckResult {
 /// Rebuilds the mail server's alias database, and removes the marker that it is outdated.
 fn rebuild(host: &HostMut) -> Result<(), FunctionError> {
     host.execute(&host.tool("newaliases"))?;
-    host.remove(outdated_marker_path())
+    pending_rebuild().clear(host)
 }
 
-/// Returns the path of the marker file that exists while the mail server's database may be older
-/// than the aliases file.
-fn outdated_marker_path() -> String {
-    format!("{}/aliases-outdated", cache_dir())
+/// Returns the marker that exists while the mail server's database may be older than the aliases
+/// file.
+fn pending_rebuild() -> PendingStep {
+    PendingStep::new("aliases-outdated")
 }

@@ -3,6 +3,11 @@
 use crate::python;
 use saltern_wire::Value;
 
+/// The undeclared arguments of any state that the engine reads, separated by spaces. Most are for
+/// the commands of `onlyif` and `unless`.
+pub(crate) const ENGINE_ARGUMENTS: &str =
+    "cwd env onfail_stop prepend_path provider shell success_retcodes timeout";
+
 /// The minimum length of a name in which [`resembles`] tolerates two typing mistakes instead of
 /// one.
 const LONG_NAME_CHARS_MIN: usize = 8;

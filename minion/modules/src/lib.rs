@@ -19,12 +19,16 @@
 //! line or in a result, and they never mistake an unreachable server for an empty one.
 
 mod account;
+mod acme;
 mod alias;
 mod alternatives;
+mod apache;
 mod archive;
 pub mod argument_names;
 mod beacon_states;
 pub mod beacons;
+mod blockdev;
+mod chroot;
 mod cmd;
 mod cp;
 mod cron;
@@ -36,23 +40,30 @@ mod docker;
 mod environ;
 mod event;
 mod file;
+mod firewalld;
 mod gem;
 mod git;
+mod gpg;
 pub mod grains;
 mod hosts;
 pub mod http;
 mod ini;
 pub mod interfaces;
 mod iptables;
+mod keyboard;
 mod kmod;
 pub mod limits;
 mod locale;
+mod lvm;
 pub mod lxc;
 mod module;
 mod module_arguments;
 mod mount;
 mod mysql;
 mod network;
+mod nftables;
+mod npm;
+mod pending_step;
 mod pip;
 mod pkg;
 mod postgres;
@@ -77,6 +88,7 @@ mod timezone;
 pub mod unknown_arguments;
 pub mod virt;
 mod webutil;
+mod xml;
 
 pub use beacon_states::beacon_config_of_state;
 pub use file::accumulated::Accumulators;
@@ -115,29 +127,38 @@ const FUNCTIONS: &[&[Function]] = &[
     account::shadow::FUNCTIONS,
     alias::FUNCTIONS,
     alternatives::FUNCTIONS,
+    apache::FUNCTIONS,
     archive::FUNCTIONS,
+    chroot::FUNCTIONS,
     cmd::FUNCTIONS,
     cp::FUNCTIONS,
     cron::FUNCTIONS,
     data::FUNCTIONS,
     disk::FUNCTIONS,
     dnsutil::FUNCTIONS,
+    docker::compose::FUNCTIONS,
     file::FILTERS,
     environ::FUNCTIONS,
     file::FUNCTIONS,
     file::QUERIES,
     file::STEPS,
+    firewalld::FUNCTIONS,
     git::FUNCTIONS,
+    gpg::FUNCTIONS,
     grains::FUNCTIONS,
     hosts::FUNCTIONS,
     http::FUNCTIONS,
     ini::FUNCTIONS,
+    lvm::FUNCTIONS,
     lxc::FUNCTIONS,
     mount::FUNCTIONS,
     network::FUNCTIONS,
+    nftables::FUNCTIONS,
+    npm::FUNCTIONS,
     pip::FUNCTIONS,
     pkg::FUNCTIONS,
     pkg::repo::FUNCTIONS,
+    postgres::FUNCTIONS,
     ps::FUNCTIONS,
     saltutil::FUNCTIONS,
     saltutil_ssh::FUNCTIONS,
@@ -159,27 +180,35 @@ const FUNCTIONS: &[&[Function]] = &[
 pub const STATES: &[&[StateFunction]] = &[
     account::group::STATES,
     account::user::STATES,
+    acme::STATES,
     alias::STATES,
     alternatives::STATES,
+    apache::STATES,
     archive::STATES,
     beacon_states::STATES,
+    blockdev::STATES,
     cmd::STATES,
     cron::STATES,
     debconf::STATES,
     environ::STATES,
     event::STATES,
     file::STATES,
+    firewalld::STATES,
     gem::STATES,
     git::STATES,
     grains::STATES,
     hosts::STATES,
     ini::STATES,
     iptables::STATES,
+    keyboard::STATES,
     kmod::STATES,
     locale::STATES,
+    lvm::STATES,
     lxc::STATES,
     module::STATES,
     mount::STATES,
+    nftables::STATES,
+    npm::STATES,
     pip::STATES,
     pip::virtualenv::STATES,
     pkg::STATES,
@@ -198,6 +227,7 @@ pub const STATES: &[&[StateFunction]] = &[
     timezone::STATES,
     virt::STATES,
     webutil::STATES,
+    xml::STATES,
 ];
 
 /// Returns all state functions.

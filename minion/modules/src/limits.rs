@@ -9,6 +9,7 @@ use saltern_wire::{Map, Value};
 
 /// The limits of the state functions and the execution functions, by module.
 const LIMITS: &[&[Limit]] = &[
+    crate::apache::LIMITS,
     crate::archive::LIMITS,
     crate::cmd::LIMITS,
     crate::cron::LIMITS,
@@ -18,10 +19,12 @@ const LIMITS: &[&[Limit]] = &[
     crate::file::LIMITS,
     crate::git::LIMITS,
     crate::http::LIMITS,
+    crate::keyboard::LIMITS,
     crate::lxc::LIMITS,
     crate::module::LIMITS,
     crate::mount::LIMITS,
     crate::mysql::LIMITS,
+    crate::nftables::LIMITS,
     crate::pip::LIMITS,
     crate::pkg::LIMITS,
     crate::service::LIMITS,
@@ -29,6 +32,7 @@ const LIMITS: &[&[Limit]] = &[
     crate::status::LIMITS,
     crate::unknown_arguments::LIMITS,
     crate::virt::LIMITS,
+    crate::xml::LIMITS,
 ];
 
 /// Returns the features that a state with these `arguments` requests, and that `function` lacks.
@@ -213,6 +217,16 @@ mod tests {
             ["positional argument 3 of pkg.install on os_family 'RedHat'"]
         );
         assert!(of_positional("pkg.install", &arguments, "Debian").is_empty());
+    }
+
+    #[test]
+    fn functions_for_debians_files_have_a_limit_on_suse() {
+        let found = of_positional("apache.a2enmod", &[json!("ssl")], "Suse");
+        assert_eq!(features(found), ["apache.a2enmod on os_family 'Suse'"]);
+
+        let state = crate::find_state("keyboard.system").expect("a state");
+        let found = of_state(state, &Map::new(), &|_, _| Some("Suse".into()));
+        assert_eq!(features(found), ["keyboard.system on os_family 'Suse'"]);
     }
 
     #[test]

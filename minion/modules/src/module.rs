@@ -121,6 +121,41 @@ fn parse_old_syntax(args: &Args) -> Result<Invocation, ArgumentError> {
     Ok(call)
 }
 
+/// Does for a custom function what [`parse_old_syntax`] does for a built-in one, with the
+/// parameters that Python reports. Returns any other `call` as it is.
+fn bind_to_custom_function(host: &Host, call: Invocation) -> Result<Invocation, FunctionError> {
+    if catalog::find(&call.function).is_some() {
+        return Ok(call);
+    }
+
+    let Invocation { function, keywords: given, .. } = call;
+    let arguments = vec![function.as_str().into()];
+    let query = Invocation { function: "sys.argspec".into(), arguments, keywords: Map::new() };
+    let described = host.tree().describe_salt(&query, /* of_states */ false).transpose()?;
+    let signature = &described.unwrap_or_default()[&function];
+    let list = |key: &str| signature[key].as_array().map_or(&[][..], Vec::as_slice);
+    let value_of = |name: &str| given.get(&format!("m_{name}")).or(given.get(name));
+
+    // `*args` can only follow positional arguments, so the named ones then go by position.
+    let rest = value_of("args").and_then(Value::as_array).filter(|_| signature["varargs"] == true);
+    let required_count = list("args").len().saturating_sub(list("defaults").len());
+    let mut call = Invocation { function, ..Invocation::default() };
+    for (index, name) in list("args").iter().filter_map(Value::as_str).enumerate() {
+        if rest.is_some() {
+            let default = index.checked_sub(required_count).map(|index| &list("defaults")[index]);
+            let missing = || ArgumentError(format!("the argument {name} is missing"));
+            call.arguments.push(value_of(name).or(default).ok_or_else(missing)?.clone());
+        } else if let Some(value) = value_of(name) {
+            call.keywords.insert(name.into(), value.clone());
+        }
+    }
+    call.arguments.extend(rest.into_iter().flatten().cloned());
+
+    let more = value_of("kwargs").and_then(Value::as_object);
+    call.keywords.extend(more.filter(|_| signature["kwargs"] == true).cloned().unwrap_or_default());
+    Ok(call)
+}
+
 /// Checks `module.run`. Only calling the functions shows what changes, so the result is always
 /// "may change".
 fn check_run(_: &Host, args: &Args) -> CheckResult {
@@ -147,7 +182,7 @@ fn prepare_calls(args: &Args) -> CheckResult {
                 json!({"call": name}),
             ),
             move |host| {
-                let value = run(host, &call)?;
+                let value = run(host, &bind_to_custom_function(host, call)?)?;
                 let report = StateResult::new(
                     format!("Module function {name} executed"),
                     json!({"ret": value}),

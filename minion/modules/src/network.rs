@@ -18,6 +18,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::blocking("network.get_hostname", |_, _| Ok(json!(hostname()).into())),
     Function::blocking("network.hw_addr", hw_addr),
     Function::blocking("network.hwaddr", hw_addr),
+    Function::blocking("network.ifacestartswith", ifacestartswith),
     Function::blocking("network.in_subnet", in_subnet),
     Function::blocking("network.interface", |_, args| attribute(args, "/inet")),
     Function::blocking("network.interface_ip", |_, args| attribute(args, "/inet/0/address")),
@@ -70,6 +71,16 @@ fn describe(interface: &Interface) -> Value {
 fn describe_all(_: &Context, _: &Args) -> FunctionResult {
     let all = interfaces();
     Ok(all.iter().map(|one| (one.name.clone(), describe(one))).collect::<Value>().into())
+}
+
+/// Returns the label of each primary IPv4 address whose text begins with the argument `cidr`.
+fn ifacestartswith(_: &Context, args: &Args) -> FunctionResult {
+    let start = args.required_text("cidr")?;
+    let addresses = interfaces().into_iter().flat_map(|interface| interface.addresses);
+    let matching = addresses.filter(|address| {
+        address.ip.is_ipv4() && !address.is_secondary && address.ip.to_string().starts_with(&start)
+    });
+    Ok(matching.map(|address| address.label).collect::<Value>().into())
 }
 
 fn hw_addr(_: &Context, args: &Args) -> FunctionResult {

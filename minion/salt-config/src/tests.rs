@@ -338,12 +338,13 @@ fn a_schedule_runs_as_in_salt_or_the_difference_is_named() {
 #[test]
 fn a_function_of_the_mine_or_of_a_schedule_is_named_unless_it_is_built_in() {
     let main = "mine_functions:\n  test.ping: []\n  up: [mine_function: test.ping]\n  \
-                groups: {mine_function: lvm.vgdisplay}\n\
+                groups: {mine_function: raid.list}\n  mine.flush: []\n\
                 schedule: {a: {function: lvm.version, days: 1}}";
 
     let (conversion, lost) = places(&[("minion", main)], Class::Unsupported);
 
-    assert_eq!(lost, ["mine_functions:groups minion:4"]);
+    assert_eq!(lost, ["mine_functions:mine.flush minion:5"]);
+    assert_eq!(class_of(&conversion, "mine_functions:groups"), Some(Class::Differs));
     assert_eq!(class_of(&conversion, "schedule:a:function"), Some(Class::Differs));
 }
 

@@ -168,8 +168,8 @@ async fn dispatch(
     }
 }
 
-/// Returns a feature that `call` requests, and that the built-in function lacks. Mine functions run
-/// without the pillar and without the bridge.
+/// Returns a feature that `call` requests, and that the built-in function lacks. As a mine
+/// function, it runs without the pillar and cannot fall back on stock Salt.
 fn unsupported_feature(options: &Map, context: &Context, call: &Invocation) -> Option<String> {
     let lookup = |layer, key: &str| match layer {
         Layer::Config => limits::find_nested(options, key),
@@ -203,8 +203,21 @@ async fn evaluate(
         )));
     }
 
-    let outcome = loop_handle.executor.call(context.clone(), call.into_indirect()).await;
+    let outcome = if policy::may_need_python(&call.function) {
+        call_with_tree(loop_handle, context, call).await
+    } else {
+        loop_handle.executor.call(context.clone(), call.into_indirect()).await
+    };
     entry.value_of(outcome).map_err(FunctionError::Failed)
+}
+
+/// Runs `call` with the current state tree and pillar, which custom functions need. A simulated
+/// minion has neither.
+async fn call_with_tree(loop_handle: &LoopHandle, context: &Context, call: Invocation) -> Outcome {
+    let Some(location) = loop_handle.executor.location() else {
+        return loop_handle.executor.call(context.clone(), call).await;
+    };
+    saltern_states::run(context.clone(), (*loop_handle.states).clone(), location, call).await
 }
 
 /// Runs the mine `functions`. Returns the names and values of those that succeeded, and an
@@ -375,7 +388,21 @@ async fn mine_valid(loop_handle: &LoopHandle, context: &Context) -> FunctionResu
         (entry.name.clone(), Value::Object(described))
     };
 
-    let is_available = |entry: &&MineFunction| mine::is_available(&entry.function);
+    // Only Python knows which of the functions that are not built in exist.
+    let names = functions.iter().map(|entry| entry.function.as_str());
+    let mut missing: Vec<&str> = names.filter(|name| policy::may_need_python(name)).collect();
+    if !missing.is_empty() {
+        let arguments = missing.iter().copied().map(Value::from).collect();
+        let call =
+            Invocation { function: "sys.list_functions".into(), arguments, keywords: Map::new() };
+        let found = call_with_tree(loop_handle, context, call).await.value;
+        let found = found.as_array().ok_or_else(|| FunctionError::Failed(found.to_string()))?;
+        missing.retain(|name| !found.iter().any(|other| other == name));
+    }
+
+    let is_available = |entry: &&MineFunction| {
+        mine::is_available(&entry.function) && !missing.contains(&entry.function.as_str())
+    };
     Ok(Value::Object(functions.iter().filter(is_available).map(entry).collect()).into())
 }
 

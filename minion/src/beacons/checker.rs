@@ -51,7 +51,7 @@ pub(super) struct CheckResult {
 impl Checker {
     /// Prepares the checks of the beacon `name`.
     ///
-    /// Fails if the beacon needs the Salt bridge and that is off, or if no thread can be started.
+    /// Fails if no thread can be started.
     pub(super) fn new(
         shared: Arc<Shared>,
         location: RunLocation,
@@ -64,10 +64,8 @@ impl Checker {
             let run_lock = location.data_dir.join(RUN_LOCK_FILE);
             let statistics = shared.statistics.clone();
             Thread::BuiltIn(Worker::start(move || create_monitor(&config, &run_lock, statistics))?)
-        } else if shared.settings.salt.bridge {
-            Thread::Python(python_thread(&shared, &location)?)
         } else {
-            return Err(config.needs_bridge(&name));
+            Thread::Python(python_thread(&shared, &location)?)
         };
 
         let configured_at = context.clock.monotonic();

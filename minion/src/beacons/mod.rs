@@ -206,9 +206,6 @@ impl BeaconHandle {
         if parsed.is_built_in() {
             return Ok(());
         }
-        if !self.0.settings.salt.bridge {
-            return Err(parsed.needs_bridge(name));
-        }
 
         let name = name.to_owned();
         let config = config.clone();
@@ -217,9 +214,9 @@ impl BeaconHandle {
 
     /// Returns the sorted names of the beacons that this minion can run.
     ///
-    /// Fails if the Salt bridge is switched on, but cannot list its beacons.
+    /// Fails if the Python beacons cannot be listed.
     pub(crate) async fn available(&self) -> Result<Vec<String>, String> {
-        if !self.0.settings.salt.bridge {
+        if self.0.location.is_none() {
             return Ok(crate::modules::beacons::available().into_iter().map(Into::into).collect());
         }
         self.with_engine(Engine::available_beacons).await

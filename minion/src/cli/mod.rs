@@ -525,7 +525,7 @@ async fn run_agent(
         tracing::warn!(
             name,
             "disable_modules or disable_states lists a name that no built-in module has; correct \
-             or remove it"
+             or remove it, unless it is a custom module"
         );
     }
 

@@ -8,7 +8,9 @@ use crate::config::Config;
 use crate::modules::paths::private_directory;
 use crate::modules::{Context, Reference};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use saltern_states::{PillarAccess, STACK_BYTES, StateSettings, render_pillar_of_host};
+use saltern_states::{
+    PillarAccess, STACK_BYTES, StateSettings, read_vault_for_host, render_pillar_of_host,
+};
 use saltern_system::clock::SystemClock;
 use saltern_tunnel::pillar::{PillarResult, PillarTask};
 use saltern_wire::limits::PILLAR_BYTES_MAX;
@@ -46,8 +48,15 @@ pub(super) fn run(reference: Reference) -> Result<ExitCode, MinionCliError> {
     written.map(|()| ExitCode::SUCCESS).map_err(MinionCliError::other)
 }
 
-/// Renders and encodes the pillar. Fails with a message for the operator.
+/// Renders and encodes the pillar, or reads Vault. Fails with a message for the operator.
 fn render(task: PillarTask, reference: Reference) -> Result<Vec<u8>, String> {
+    if let Some(query) = &task.vault {
+        let is_pillar = false;
+        let entry = read_vault_for_host(&task.sources, &task.id, &task.grains, is_pillar, query);
+        let entry = entry.map_err(|error| error.to_string())?;
+        return serde_json::to_vec(&entry).map_err(|error| error.to_string());
+    }
+
     let context = Context {
         output_bytes_max: Config::new(task.id.clone()).output_bytes_max,
         id: task.id,

@@ -737,27 +737,27 @@ saltern_config_loader::keys! {
             git_pillar_proxy: String,
         }
 
-        section "Stock Salt" {
+        section "Python and stock Salt" {
             /// Whether the minion uses stock Salt, in a Python process, for states and functions
-            /// that are not built in.
+            /// that are not built in. The tree's custom modules run without it, on `python3`.
             #[key(Boolean, default = "false")]
             salt_bridge: bool,
 
-            /// The Python interpreter with which the minion runs stock Salt. It needs Salt 3006 or
-            /// newer.
+            /// The Python interpreter for the tree's custom modules. With `salt_bridge`, it needs
+            /// Salt 3006 or newer.
             #[key(
                 Path,
-                unset = "The Python of Salt's packages, or else `python3`.",
+                unset = "`python3`. With `salt_bridge`, the Python of Salt's packages comes first.",
                 example = "/opt/saltstack/salt/bin/python3"
             )]
             salt_python: String,
 
-            /// The time limit for one state, function or SLS file in stock Salt, in seconds.
+            /// The time limit for one state, function or SLS file in Python, in seconds.
             #[key(Integer, default = "3600")]
             salt_bridge_timeout_seconds: u64,
 
-            /// The limit on the resident memory of the Python process of `salt_bridge`, in MiB. It
-            /// must be at least 256. Programs that Python starts do not count.
+            /// The limit on the resident memory of the Python process, in MiB. It must be at least
+            /// 256. Programs that Python starts do not count.
             #[key(Integer, default = "1024")]
             salt_bridge_memory_mib: u64,
 

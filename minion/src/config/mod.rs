@@ -139,11 +139,13 @@ pub struct MineFunction {
 impl MineFunction {
     /// Returns the call that computes the value.
     pub(crate) fn call(&self) -> Invocation {
-        Invocation {
-            function: self.function.clone(),
-            arguments: self.arguments.clone(),
-            keywords: self.keywords.clone(),
+        // A custom function may report that a command fails, which is a valid value.
+        let mut keywords = self.keywords.clone();
+        if saltern_states::policy::may_need_python(&self.function) {
+            keywords.insert(saltern_bridge::IGNORE_RETCODE_KEYWORD.into(), true.into());
         }
+
+        Invocation { function: self.function.clone(), arguments: self.arguments.clone(), keywords }
     }
 
     /// Returns the value to publish for the `outcome` of the call, with its access restriction if

@@ -328,10 +328,9 @@ impl Rules {
         let catalog_entry = catalog::find(&job.function);
 
         // An unknown function just fails, without side effects, so it counts as pure. That does not
-        // hold if it is passed on to stock Salt (the bridge), or if the job is already in the
-        // journal.
+        // hold if Python may have it, or if the job is already in the journal.
         let may_have_effects =
-            policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
+            policy::may_need_python(&job.function) || self.ledger.get(jid).is_some();
 
         // A pure function in a batch is journalled too. If it ran again after a crash, the first
         // run's return could free its slot. The refusal of a disabled function is also journalled.

@@ -38,7 +38,7 @@ pub use run::{
     AssessmentRequest, Engine, RunLocation, STACK_BYTES, arguments_for, assess, progress, run,
     testing, with_partial_results,
 };
-pub use run::{PillarAccess, render_pillar_of_host};
+pub use run::{PillarAccess, read_vault_for_host, render_pillar_of_host};
 pub use run::{SaltBeaconCheck, SaltBeaconError, SaltBeacons, is_state_run_in_progress};
 pub use run::{SealedArgumentsError, fill_sealed_arguments, sealed_arguments_request};
 pub use run::{blackout_refusal, current_controls};

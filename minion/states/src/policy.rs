@@ -12,11 +12,10 @@ use saltern_wire::catalog::salt_modules::is_bridgeable;
 use saltern_wire::catalog::{self, Accepts, Flag};
 use saltern_wire::stock::MinionKind;
 
-/// Returns whether a job that calls `function` is passed to stock Salt through the bridge.
-///
-/// The bridge must be enabled, the function must not be built in, and Salt must be able to run it.
-pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
-    settings.bridge && catalog::find(function).is_none() && is_bridgeable(function)
+/// Returns whether a job that calls `function` may go to Python, as a custom function or as one of
+/// stock Salt's. The function must not be built in, and must not need Salt's daemons.
+pub fn may_need_python(function: &str) -> bool {
+    catalog::find(function).is_none() && is_bridgeable(function)
 }
 
 /// Returns whether stock Salt may run `call`, which reaches a limit of its built-in function.
@@ -113,12 +112,11 @@ mod tests {
 
     #[test]
     fn a_job_reaches_every_function_of_salt_that_needs_no_daemon_and_runs_no_states() {
-        let settings = SaltSettings { bridge: true, ..SaltSettings::default() };
         for function in ["lvm.version", "test.opts_pkg", "pillar.ext", "cp.list_minion_files"] {
-            assert!(is_bridged(&settings, function), "{function}");
+            assert!(may_need_python(function), "{function}");
         }
         for function in ["test.ping", "publish.publish", "state.pkg", "__filter__.xml"] {
-            assert!(!is_bridged(&settings, function), "{function}");
+            assert!(!may_need_python(function), "{function}");
         }
     }
 

@@ -1,9 +1,12 @@
 //! The settings of state runs, as plain values. The minion fills them from its configuration.
 
+use saltern_bridge::{Bridge, Provider};
 use saltern_repository::remote::{FailedEnvironments, Remotes};
 use saltern_wire::Map;
+use saltern_wire::io::Clock;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// A list of Salt environments, each with its directories, as in `file_roots`. Both environments
 /// and directories are in search order.
@@ -123,4 +126,11 @@ pub struct SaltSettings {
     /// The state modules that `disable_states` forbids.
     #[serde(default)]
     pub disabled_states: Vec<String>,
+}
+
+impl SaltSettings {
+    /// Creates a bridge with the provider that `salt_bridge` selects. Python does not start yet.
+    pub(crate) fn new_bridge(&self, clock: Arc<dyn Clock>) -> Bridge {
+        Bridge::new(Provider::select(self.bridge), self.process.clone(), clock)
+    }
 }

@@ -26,8 +26,12 @@ impl Masters for RecordingMasters {
         let response = if let Request::Master(Call::TemplateAnswers(answers)) = request {
             *self.answers.lock() = Some(*answers);
             CallResponse::Done
-        } else if let Request::Master(Call::Pillar(_)) = request {
-            let bytes = encode(&self.pillar);
+        } else if let Request::Master(Call::Pillar(asked)) = request {
+            let entry = json!({"data": {"pin": "4711", "word": "from-vault"}, "metadata": null});
+            let bytes = match asked.vault {
+                Some(_) => entry.to_string().into_bytes(),
+                None => encode(&self.pillar),
+            };
             let digest = blake3::hash(&bytes).into();
             let len = bytes.len() as u64;
             CallResponse::Pillar(PillarPart { digest, len, bytes, is_unrestricted: false })
@@ -143,6 +147,14 @@ fn secrets_and_the_values_of_a_confidential_pillar_are_not_recorded() {
 
     host.is_pillar_confidential = true;
     assert_eq!(host.answers("state.apply"), COMMON);
+}
+
+#[test]
+fn values_from_vault_are_not_recorded() {
+    let expressions = "salt.cmd.run('echo ' ~ salt.vault.read_secret('a/b', 'pin')), \
+        salt.cmd.run('echo ' ~ salt.vault.read_secret('a/b').word | sha256)";
+
+    assert_eq!(TestHost { expressions, ..TestHost::default() }.answers("state.apply"), COMMON);
 }
 
 #[test]

@@ -38,7 +38,7 @@
 #autosign_grains: [uuid]
 #startup_states: highstate
 
-# Use stock Salt for functions that are not built in, such as a tree's custom Python modules.
+# Use stock Salt for its functions that are not built in. A tree's own modules run without it.
 #salt_bridge: true
 #salt_python: /opt/saltstack/salt/bin/python3
 

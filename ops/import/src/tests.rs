@@ -104,7 +104,7 @@ fn the_report_explains_what_the_files_do_not_say() {
         ("gitfs_root: a", "gitfs_root", "because `fileserver_backend` lacks `gitfs`"),
         ("ext_pillar: [mysql: {}]", "salt_bridge", "or `master_tops` are not built in"),
         ("ext_pillar: [cmd_json: a, git: [/a]]", "ext_pillar:git", "merged before all other"),
-        ("vault: {auth: {method: approle}}", "vault", "only a token can authenticate to Vault"),
+        ("vault: {auth: {method: approle}}", "vault", "only a token or an AppRole with a secret"),
         ("vault: {url: a, auth: {token: b}}", "vault", "with the secret vault-token"),
         (gitfs, "gitfs_remotes:submodules", "Salt does not serve git submodules; remove the"),
         ("auto_accept: true\nautoreject_file: /a", "auto_accept", "new keys stay pending, because"),
@@ -442,5 +442,35 @@ fn a_key_counts_as_converted_only_if_some_code_reads_it() {
             let name = key.trim_start_matches("auth.ldap.");
             assert!(code.contains(&format!("\"{name}\"")), "nothing reads {key}");
         }
+    }
+}
+
+#[test]
+fn the_installations_own_python_needs_host_access_but_no_salt() {
+    let master = "file_roots: {base: [TMP/salt]}\npillar_roots: {base: [TMP/pillar]}\n\
+                  extension_modules: TMP/ext\next_pillar: [stock: 1]\nmaster_tops: {roles: 1}\n\
+                  event_return: ledger\nschedule: {own: {function: shop.report, days: 1}}";
+    let modules = [
+        "salt/_modules/shop.py",
+        "salt/_runners/shop/__init__.py",
+        "salt/_returners/ledger.py",
+        "ext/pillar/stock.py",
+        "ext/tops/roles.py",
+    ];
+
+    for missing in modules.into_iter().chain([""]) {
+        let mut files = vec![
+            ("etc/master", master),
+            ("pillar/a.sls", "a: {{ salt['shop.sign']() }}"),
+            ("pillar/b.sls", "#!py\n"),
+        ];
+        files.extend(modules.into_iter().filter(|path| *path != missing).map(|path| (path, "")));
+        let dir = directory(&files);
+
+        let salt = read(&dir.path().join("etc"), Role::Master).unwrap();
+        let keys = convert_master(&salt, &check).config.keys;
+
+        assert_eq!(keys["pillar_host_access"], true);
+        assert_eq!(keys.contains_key("salt_bridge"), !missing.is_empty(), "{missing}");
     }
 }

@@ -1,10 +1,11 @@
-//! The Salt bridge runs stock Salt's modules and renderers for features that are not built in.
+//! The bridge runs Python: a state tree's custom modules, and stock Salt's modules and renderers
+//! for features that are not built in. Its [`Provider`] decides whether it uses an installed Salt.
 //!
 //! A minion or master starts one Python process and reuses it for later requests. The two sides
 //! exchange one JSON object per line over a socket pair:
 //!
 //! ```text
-//!   minion or master                     salt_bridge.py
+//!   minion or master                     python/saltern_bridge
 //!   {"do": "start"}                ──▶   once per process
 //!   {"do": "setup"}                ──▶   at first, and when the minion's data changes
 //!   {"do": "state", "low": …}      ──▶
@@ -25,13 +26,18 @@ mod master;
 mod messages;
 mod process;
 mod protocol;
+pub mod recorded;
 mod tree;
 
-pub use master::{HostPeer, TopsError, tops};
-pub use messages::{PythonMessage, parse_state_result};
-pub use protocol::{BeaconAction, Request, to_lossless_json};
+pub use master::{
+    HostFunctions, HostPeer, MasterModules, TopsError, has_extensions, is_host_function, tops,
+};
+pub use messages::{PythonMessage, StateCall, parse_state_result};
+pub use protocol::{
+    BeaconAction, IGNORE_RETCODE_KEYWORD, Need, NeedKind, Request, to_lossless_json,
+};
 pub use saltern_wire::catalog::salt_modules::needs_daemons;
-pub use tree::{CustomModules, NoFiles, Peer, PeerCallError};
+pub use tree::{CustomModules, ExactReturn, NoFiles, Peer, PeerCallError};
 
 use process::PythonProcess;
 use saltern_sls::Minion;
@@ -51,10 +57,20 @@ const PACKAGED_PYTHON: &str = "/opt/saltstack/salt/bin/python3";
 /// needs about a second.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The code that loads modules in the Python process, and that gives them `__salt__` (ADR 144).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Provider {
+    /// The installed stock Salt, which runs its own modules as well as the custom ones.
+    Salt,
+    /// Saltern's own loader and small package `salt`, which need only `python3`. They run custom
+    /// modules, and pass their calls of other functions to the [`Peer`].
+    Standalone,
+}
+
 /// The bridge's configuration: the Python interpreter to run, and its time and memory limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// The path of a Python interpreter that has the package `salt` (setting `salt_python`).
+    /// The path of the Python interpreter (setting `salt_python`).
     pub python: Option<PathBuf>,
     /// The time limit for one request, in seconds (setting `salt_bridge_timeout_seconds`).
     pub timeout_seconds: u64,
@@ -63,9 +79,10 @@ pub struct Settings {
     pub memory_mib: u64,
 }
 
-/// A handle to one Python process that runs stock Salt. The process starts on the first request.
-/// Requests block the calling thread.
+/// A handle to one Python process. The process starts on the first request. Requests block the
+/// calling thread.
 pub struct Bridge {
+    provider: Provider,
     settings: Settings,
     clock: Arc<dyn Clock>,
     /// The running Python process, if any, and the last `setup` message (the minion's options,
@@ -79,12 +96,20 @@ impl Default for Settings {
     }
 }
 
+impl Provider {
+    /// Returns the provider for this value of the setting `salt_bridge`.
+    pub fn select(salt_bridge: bool) -> Self {
+        if salt_bridge { Self::Salt } else { Self::Standalone }
+    }
+}
+
 impl Settings {
-    /// Returns the Python interpreter to run: the configured one, else the one from Salt's official
-    /// packages, else the system's `python3`.
-    pub fn python(&self) -> &Path {
+    /// Returns the Python interpreter to run: the configured one, or else the system's `python3`.
+    /// For stock Salt, the one from its official packages comes before the system's.
+    pub fn python(&self, provider: Provider) -> &Path {
         let default_python = || {
-            Path::new(if Path::new(PACKAGED_PYTHON).exists() { PACKAGED_PYTHON } else { "python3" })
+            let is_packaged = provider == Provider::Salt && Path::new(PACKAGED_PYTHON).exists();
+            Path::new(if is_packaged { PACKAGED_PYTHON } else { "python3" })
         };
         self.python.as_deref().unwrap_or_else(default_python)
     }
@@ -99,15 +124,15 @@ pub enum BridgeError {
     /// The Python process hung, ran out of memory or exited. The next request starts another one.
     #[error("{0}")]
     Process(String),
-    /// Salt raised an exception.
+    /// The Python code raised an exception.
     #[error("{0}")]
     Salt(String),
 }
 
 impl Bridge {
     /// Creates a bridge. Python is not started until the first request.
-    pub fn new(settings: Settings, clock: Arc<dyn Clock>) -> Self {
-        Self { settings, clock, running: None }
+    pub fn new(provider: Provider, settings: Settings, clock: Arc<dyn Clock>) -> Self {
+        Self { provider, settings, clock, running: None }
     }
 
     /// Returns whether a Python process is already running. Such a process still holds whatever
@@ -124,10 +149,10 @@ impl Bridge {
         }
     }
 
-    /// Runs `request` in stock Salt for `minion`, and starts Python first if it is not running.
+    /// Runs `request` for `minion`, and starts Python first if it is not running.
     /// `peer` serves the files and function calls that Python asks for meanwhile.
     ///
-    /// Fails if Python does not start or does not answer, or if Salt raises an exception.
+    /// Fails if Python does not start or does not answer, or if it raises an exception.
     pub fn request(
         &mut self,
         minion: &Minion,
@@ -171,15 +196,18 @@ impl Bridge {
         result.map_err(BridgeError::Salt)
     }
 
-    /// Starts Python and has it import Salt. Fails with a message that advises setting
-    /// `salt_python`.
+    /// Starts Python and its provider. Fails with a message that says what to install.
     fn start(&self, peer: &dyn Peer) -> Result<PythonProcess, String> {
-        let start_error = |reason: String| {
-            let python = self.settings.python().display();
-            format!(
+        let python = self.settings.python(self.provider).display();
+        let start_error = |reason: String| match self.provider {
+            Provider::Salt => format!(
                 "cannot start the Salt bridge with {python}: {reason}; set salt_python to a \
                  Python that has Salt 3006 or newer"
-            )
+            ),
+            Provider::Standalone => format!(
+                "cannot run the tree's Python with {python}: {reason}; install Python 3.6 or \
+                 newer, or set salt_python to its path"
+            ),
         };
 
         let start = json!({
@@ -188,7 +216,7 @@ impl Bridge {
             "own": peer.custom_module_files(),
             "asked": DAEMON_FUNCTIONS,
         });
-        let mut process = PythonProcess::start(&self.settings, self.clock.clone())
+        let mut process = PythonProcess::start(self.provider, &self.settings, self.clock.clone())
             .map_err(|error| start_error(error.to_string()))?;
         process.exchange(&start, peer, STARTUP_TIMEOUT).flatten().map_err(start_error)?;
         Ok(process)

@@ -3,7 +3,7 @@
 
 use saltern_wire::function::Invocation;
 use saltern_wire::value::check_depth;
-use saltern_wire::{Decoder, StateResult, Value};
+use saltern_wire::{Decoder, Map, StateResult, Value};
 use serde::Deserialize;
 
 /// A message from the Python process, sent as one line of JSON.
@@ -31,6 +31,29 @@ pub enum PythonMessage {
     },
     /// A request that the minion or master run an execution function.
     Call(Invocation),
+    /// A request that the minion run a built-in state function.
+    State(StateCall),
+    /// The question whether the minion or master has a built-in function.
+    Has {
+        /// The function's name, as `module.function`.
+        function: String,
+        /// Whether `function` is a state function rather than an execution function.
+        state: bool,
+    },
+}
+
+/// A call of a built-in state function that a custom state makes through `__states__`. Decode its
+/// values with [`saltern_sls::data::unpack`].
+#[derive(Debug, Deserialize)]
+pub struct StateCall {
+    /// The function's name, as `module.function`.
+    pub function: String,
+    /// The positional arguments.
+    pub arguments: Vec<Value>,
+    /// The keyword arguments.
+    pub keywords: Map,
+    /// Whether this is a dry run, in which the function must not change anything.
+    pub test: bool,
 }
 
 impl PythonMessage {

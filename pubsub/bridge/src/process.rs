@@ -3,7 +3,7 @@
 //! Memory use is polled instead of limited with `setrlimit`, because every service that a state
 //! starts would inherit an rlimit.
 
-use crate::{Peer, PythonMessage, Settings};
+use crate::{Peer, Provider, PythonMessage, Settings};
 use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
@@ -31,11 +31,14 @@ const LINE_BYTES_MAX: usize = 32 << 20;
 /// processes of a job when the job is killed.
 const INHERITED_VARIABLES: [&str; 4] = ["PATH", "HOME", "TZ", "SALTERN_JOB"];
 
-/// A running Python process that executes `salt_bridge.py`, and the socket to it.
+/// The path and the text of each file in this crate's directory `python`.
+const PYTHON_FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/python_files.rs"));
+
+/// A running Python process that executes the package `saltern_bridge`, and the socket to it.
 pub(crate) struct PythonProcess {
     child: Child,
     socket: BufReader<UnixStream>,
-    /// A private temporary directory for the script and for the files that Python requests.
+    /// A private temporary directory for [`PYTHON_FILES`] and the files that Python requests.
     temp_dir: TempDir,
     /// The number of files that Python has requested. It gives each temporary copy a unique name.
     file_count: u64,
@@ -60,13 +63,20 @@ enum AbortReason {
 
 impl PythonProcess {
     /// Spawns Python in its own process group, with one end of a socket pair as its standard input.
-    pub(crate) fn start(settings: &Settings, clock: Arc<dyn Clock>) -> io::Result<Self> {
+    pub(crate) fn start(
+        provider: Provider,
+        settings: &Settings,
+        clock: Arc<dyn Clock>,
+    ) -> io::Result<Self> {
         let temp_dir = tempfile::Builder::new()
             .prefix("saltern-bridge-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir()?;
-        let script = temp_dir.path().join("salt_bridge.py");
-        fs::write(&script, include_str!("salt_bridge.py"))?;
+        for (path, text) in PYTHON_FILES {
+            let path = temp_dir.path().join(path);
+            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            fs::write(path, text)?;
+        }
 
         // The short timeouts let `send` and `receive` check the limits while they wait.
         let (socket, child_socket) = UnixStream::pair()?;
@@ -74,10 +84,14 @@ impl PythonProcess {
         socket.set_write_timeout(Some(POLL_INTERVAL))?;
 
         // `-s` keeps Python from loading packages from the user's home directory.
-        let mut command = Command::new(settings.python());
+        let mut command = Command::new(settings.python(provider));
         command
             .arg("-s")
-            .arg(script)
+            .arg(temp_dir.path().join("python/saltern_bridge/__main__.py"))
+            .arg(match provider {
+                Provider::Salt => "salt",
+                Provider::Standalone => "standalone",
+            })
             .current_dir("/")
             .process_group(0)
             .env_clear()
@@ -135,26 +149,26 @@ impl PythonProcess {
 
         Err(match reason {
             AbortReason::Exited => format!(
-                "the Salt bridge's Python process exited without responding ({status}); check \
-                 whether the Salt module crashed or ran out of memory"
+                "the bridge's Python process exited without responding ({status}); check \
+                 whether the module crashed or ran out of memory"
             ),
             AbortReason::TimedOut => format!(
-                "the Salt bridge's Python process timed out after {} s and was killed; raise \
+                "the bridge's Python process timed out after {} s and was killed; raise \
                  salt_bridge_timeout_seconds if it needs longer",
                 timeout.as_secs()
             ),
             AbortReason::OutOfMemory => format!(
-                "the Salt bridge's Python process exceeded the memory limit of {} MiB and was \
+                "the bridge's Python process exceeded the memory limit of {} MiB and was \
                  killed; raise salt_bridge_memory_mib if it needs more",
                 self.memory_mib
             ),
             AbortReason::Stopped => {
-                "the Salt bridge's Python process was killed because the run was stopped".into()
+                "the bridge's Python process was killed because the run was stopped".into()
             }
             AbortReason::Malformed => {
                 format!(
-                    "the response of the Salt bridge's Python process is malformed or exceeds the \
-                     limit of {} MiB; check what the Salt module returns",
+                    "the response of the bridge's Python process is malformed or exceeds the \
+                     limit of {} MiB; check what the module returns",
                     LINE_BYTES_MAX >> 20
                 )
             }
@@ -211,11 +225,22 @@ impl PythonProcess {
                     })
                 }
                 PythonMessage::List { environment } => peer
-                    .tree()
-                    .list(&environment)
+                    .list_files(&environment)
                     .map(Value::from)
                     .map_err(|error| error.to_string()),
-                PythonMessage::Call(call) => peer.call(&call).map_err(|error| error.to_string()),
+                PythonMessage::Call(call) => peer
+                    .call_exact(&call)
+                    .map(|returned| json!(returned))
+                    .map_err(|error| error.to_string()),
+                PythonMessage::State(call) => {
+                    peer.call_state(&call).map_err(|error| error.to_string())
+                }
+                PythonMessage::Has { function, state: false } => {
+                    Ok(peer.has_function(&function).into())
+                }
+                PythonMessage::Has { function, state: true } => {
+                    Ok(peer.has_state(&function).into())
+                }
             };
 
             self.send(&json!(reply), peer, deadline)?;
@@ -264,7 +289,7 @@ impl PythonProcess {
     fn check_limits(&self, peer: &dyn Peer, deadline: Duration) -> Result<(), AbortReason> {
         if peer.is_stopped() {
             Err(AbortReason::Stopped)
-        } else if self.clock.monotonic() > deadline {
+        } else if self.clock.monotonic().saturating_sub(peer.time_waited()) > deadline {
             Err(AbortReason::TimedOut)
         } else if self.resident_mib() > self.memory_mib {
             Err(AbortReason::OutOfMemory)

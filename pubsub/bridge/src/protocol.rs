@@ -4,11 +4,16 @@ use saltern_sls::SlsSource;
 use saltern_sls::data::{self, ValueKind, is_binary, pairs, to_json};
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// A request to stock Salt in the Python process.
+/// The keyword with which a [`Request::Call`] fails only by an exception, and not because the
+/// function's last command has failed. The function does not get it.
+pub const IGNORE_RETCODE_KEYWORD: &str = "__ignore_retcode__";
+
+/// A request to the Python process. The standalone provider has only the custom modules of each
+/// kind, and does not answer `Template` and `CoreGrains`.
 #[derive(Debug, Serialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
 pub enum Request<'a> {
@@ -40,6 +45,8 @@ pub enum Request<'a> {
         /// The watched chunks that changed. If set, the module's `mod_watch` is called instead of
         /// the state function.
         watch: Option<Vec<Value>>,
+        /// The keys of `low` that any state may have, such as `require`.
+        engine_keys: Vec<String>,
     },
     /// Renders one SLS file with Salt's renderers. The response is the file's data.
     Render {
@@ -127,6 +134,39 @@ pub enum Request<'a> {
     },
     /// Reloads Salt's modules, so that they pick up software that was installed in the meantime.
     Reload,
+    /// Finds out what a Python file uses, without running it. The response is a list of [`Need`].
+    /// Only the standalone provider answers this request.
+    Survey {
+        /// The file's text.
+        source: &'a str,
+    },
+}
+
+/// Something that a Python file uses, and that neither Python nor the small package `salt` has.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Need {
+    /// The way in which the file uses `name`.
+    pub kind: NeedKind,
+    /// The dotted name, such as `salt.utils.cloud` or `cmd.run`.
+    pub name: String,
+    /// The first line that uses the name, counted from 1.
+    pub line: usize,
+}
+
+/// The kinds of [`Need`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NeedKind {
+    /// A module or a function of Salt's Python package.
+    Salt,
+    /// Any other imported module. It is a third-party library, or another file of the tree.
+    Library,
+    /// An entry of `__salt__`.
+    Function,
+    /// An entry of `__states__`.
+    State,
+    /// An entry of `__utils__`.
+    Util,
 }
 
 /// The things that [`Request::Beacon`] can do with a beacon.

@@ -1,9 +1,11 @@
 //! The services that the bridge's caller provides to Python, and the index of the custom Python
 //! modules in a state tree.
 
+use crate::StateCall;
 use saltern_sls::{SourceLocation, Tree};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +20,15 @@ pub enum PeerCallError {
     /// The function was called and has failed.
     #[error("{0}")]
     Failed(String),
+}
+
+/// The result of an execution function that Python has called.
+#[derive(Debug, Serialize)]
+pub struct ExactReturn {
+    /// The return value, which may use the encoding of [`crate::to_lossless_json`].
+    pub value: Value,
+    /// The return code that the function would give to a job.
+    pub retcode: i32,
 }
 
 /// The bridge's caller, as seen from Python. It serves the requests that Salt's code would normally
@@ -51,7 +62,13 @@ pub trait Peer {
         self.tree().read(environment, path).and_then(|bytes| bytes.map(write).transpose())
     }
 
-    /// Runs an execution function that [needs Salt's daemons](crate::needs_daemons).
+    /// Returns the paths in `environment` of the tree. Fails if they cannot be read.
+    fn list_files(&self, environment: &str) -> io::Result<Vec<String>> {
+        self.tree().list(environment)
+    }
+
+    /// Runs a built-in execution function. Stock Salt asks only for those that
+    /// [need its daemons](crate::needs_daemons), and the standalone provider asks for any.
     ///
     /// Fails if the function fails or is not available. The default implementation always fails.
     fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
@@ -61,10 +78,41 @@ pub trait Peer {
         )))
     }
 
+    /// Does the same as [`Peer::call`], for a peer that also knows the function's return code, or
+    /// the numeric keys in its value.
+    fn call_exact(&self, call: &Invocation) -> Result<ExactReturn, PeerCallError> {
+        self.call(call).map(|value| ExactReturn { value, retcode: 0 })
+    }
+
+    /// Returns whether [`Peer::call`] has the execution function with this name.
+    fn has_function(&self, _function: &str) -> bool {
+        false
+    }
+
+    /// Returns whether [`Peer::call_state`] has the state function with this name.
+    fn has_state(&self, _function: &str) -> bool {
+        false
+    }
+
+    /// Runs a built-in state function, and returns its `name`, `result`, `changes` and `comment`.
+    ///
+    /// Fails if the function cannot be called in this way. The default implementation always fails.
+    fn call_state(&self, call: &StateCall) -> Result<Value, PeerCallError> {
+        Err(PeerCallError::Unavailable(format!(
+            "cannot apply {} here: states run only on minions",
+            call.function
+        )))
+    }
+
     /// Returns whether the request is for the minion on this machine, in which case Salt may add
     /// grains that it collects itself.
     fn is_local(&self) -> bool {
         false
+    }
+
+    /// Returns the total time for which Python has waited for jobs. It extends the time limit.
+    fn time_waited(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
     }
 
     /// Returns whether the caller has cancelled the request.
@@ -90,6 +138,9 @@ pub struct CustomModules {
     pub beacons: BTreeMap<String, SourceLocation>,
     /// The source text of each module in `_states`, by its name.
     state_sources: BTreeMap<String, Arc<str>>,
+    /// The paths of the modules that may have a name, by their directory and that name, as in
+    /// `_modules/pkg`.
+    paths: BTreeMap<String, Vec<String>>,
 }
 
 impl CustomModules {
@@ -130,21 +181,29 @@ impl CustomModules {
             .strip_suffix("/__init__.py")
             .or(name.strip_suffix(".py"))
             .filter(|stem| !stem.contains('/'));
-        let (table, stem) = match (dir, stem) {
-            ("_modules", Some(stem)) => (&mut self.functions, stem),
-            ("_states", Some(stem)) => (&mut self.states, stem),
-            ("_beacons", Some(stem)) => (&mut self.beacons, stem),
+        let Some(stem) = stem else { return Ok(()) };
+
+        // A virtual name takes the place of the file's name, unless the module decides otherwise.
+        let text = String::from_utf8_lossy(&bytes);
+        let mut modules = virtual_names(&text);
+        for module in modules.iter().chain([&stem]) {
+            self.paths.entry(format!("{dir}/{module}")).or_default().push(path.into());
+        }
+        if modules.is_empty() {
+            modules.push(stem);
+        }
+
+        let table = match dir {
+            "_modules" => &mut self.functions,
+            "_states" => &mut self.states,
+            "_beacons" => &mut self.beacons,
             _ => return Ok(()),
         };
-
-        // Record each public top-level function. `__virtualname__` overrides the module's name.
-        let text = String::from_utf8_lossy(&bytes);
-        let virtual_name = text
-            .lines()
-            .find_map(|line| line.strip_prefix("__virtualname__")?.split(['"', '\'']).nth(1));
-        if dir == "_states" {
-            self.state_sources.insert(virtual_name.unwrap_or(stem).into(), text.as_ref().into());
+        for module in modules.iter().filter(|_| dir == "_states") {
+            self.state_sources.insert((*module).into(), text.as_ref().into());
         }
+
+        // Record each public top-level function.
         for (source_line, line) in text.lines().zip(1..) {
             let Some(definition) = source_line.strip_prefix("def ") else { continue };
             let Some((function, _)) = definition.split_once('(') else { continue };
@@ -153,26 +212,56 @@ impl CustomModules {
             }
 
             // Modules define `list` as `list_`, to avoid Python's built-in name.
-            let name =
-                format!("{}.{}", virtual_name.unwrap_or(stem), function.trim_end_matches('_'));
-            table.insert(name, SourceLocation::new(path.into(), line));
+            for module in &modules {
+                let name = format!("{module}.{}", function.trim_end_matches('_'));
+                table.insert(name, SourceLocation::new(path.into(), line));
+            }
         }
 
         Ok(())
     }
 
-    /// Returns whether a sync of the file at `path` must fail without the bridge.
+    /// Returns the paths of the files in `dir`, such as `_states`, that may provide `name`. That is
+    /// the name of a module, or of one of its functions. Only Python can tell whether they do.
+    pub fn paths_for(&self, dir: &str, name: &str) -> &[String] {
+        let module = name.split('.').next().unwrap_or_default();
+        self.paths.get(&format!("{dir}/{module}")).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns whether a file in `_modules` may define the execution function `function`.
+    pub fn may_provide(&self, function: &str) -> bool {
+        !self.paths_for("_modules", function).is_empty()
+    }
+
+    /// Returns whether a file in `_states` may define the state function `function`.
+    pub fn may_provide_state(&self, function: &str) -> bool {
+        !self.paths_for("_states", function).is_empty()
+    }
+
+    /// Returns whether a file in `_beacons` may be the beacon module `module`.
+    pub fn may_provide_beacon(&self, module: &str) -> bool {
+        !self.paths_for("_beacons", module).is_empty()
+    }
+
+    /// Returns whether `dir`, such as `_sdb`, has any module.
+    pub fn has_modules_in(&self, dir: &str) -> bool {
+        self.paths.keys().any(|key| key.split('/').next() == Some(dir))
+    }
+
+    /// Returns whether the standalone provider renders a file with the renderers `pipe`, such as
+    /// `py`. It has `py` and the tree's `_renderers`, and can combine them with YAML and JSON.
     ///
-    /// Grains and beacons need the bridge, because the sync itself runs them. So do renderers,
-    /// serializers and functions that may override a built-in one, because jobs would silently use
-    /// the built-in one. For any other module, only the jobs that call it fail.
-    pub fn sync_needs_bridge(&self, path: &str) -> bool {
-        let replaces_built_in = |(name, location): (&String, &SourceLocation)| {
-            location.file == path && saltern_wire::catalog::find(name).is_some()
-        };
-        let dir = path.split('/').next().unwrap_or_default();
-        matches!(dir, "_grains" | "_beacons" | "_renderers" | "_serializers")
-            || self.functions.iter().any(replaces_built_in)
+    /// `pipe` may also be a whole file that begins with its `#!` line. A first step `jinja` does
+    /// not count, because the caller runs that itself.
+    pub fn can_render(&self, pipe: &str) -> bool {
+        let pipe = pipe.trim_start_matches("#!").lines().next().unwrap_or_default();
+        let mut steps =
+            pipe.split('|').filter_map(|step| step.split_whitespace().next()).peekable();
+        steps.next_if_eq(&"jinja");
+
+        let (own, others): (Vec<&str>, Vec<&str>) =
+            steps.partition(|step| *step == "py" || !self.paths_for("_renderers", step).is_empty());
+        !own.is_empty() && others.iter().all(|step| matches!(*step, "yaml" | "json"))
     }
 
     /// Returns the location of the first module in `_grains`, or `None` if the tree has no custom
@@ -184,6 +273,38 @@ impl CustomModules {
             .find(|(_, path)| path.starts_with("_grains/") && path.ends_with(".py"))?;
         Some(SourceLocation::new(file.clone(), 1))
     }
+}
+
+/// Returns the names that a module's `source` gives it with `__virtualname__` or
+/// `__virtual_aliases__`, or returns from `__virtual__`.
+fn virtual_names(source: &str) -> Vec<&str> {
+    const QUOTES: [char; 2] = ['"', '\''];
+
+    let mut names = Vec::new();
+    let mut is_in_function = false;
+    for line in source.lines().filter_map(|line| line.split('#').next()) {
+        if line.starts_with(|first: char| !first.is_whitespace()) {
+            is_in_function = line.starts_with("def __virtual__");
+        }
+
+        if line.starts_with("__virtualname__") || line.starts_with("__virtual_aliases__") {
+            names.extend(line.split(QUOTES).skip(1).step_by(2));
+        } else if is_in_function && let Some((_, value)) = line.split_once("return") {
+            // The name is returned as it is, or as the value of a conditional expression.
+            let branches = [" and ", " else "].map(|word| value.rsplit(word).next());
+            for branch in branches.into_iter().flatten().chain([value]) {
+                let literal = branch.trim_start_matches([' ', '(']).strip_prefix(QUOTES);
+                let parts = literal.and_then(|literal| literal.split_once(QUOTES));
+                let is_value =
+                    |rest: &str| !rest.starts_with([' ', '.']) || rest.starts_with(" if ");
+                names.extend(
+                    parts.filter(|(_, rest)| is_value(rest.trim_end())).map(|(name, _)| name),
+                );
+            }
+        }
+    }
+    names.dedup();
+    names
 }
 
 /// A file tree that refuses all reads. A master's Python process outlives revisions of the pillar
@@ -203,5 +324,28 @@ impl Tree for NoFiles {
         Err(io::Error::other(
             "Python code on a master cannot read salt:// files; import the file with Jinja instead",
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_virtual_names_of_a_module_are_found_in_its_source() {
+        let function =
+            |body: &str| format!("def __virtual__():\n\n    {body}\ndef a(): return 'b'");
+
+        for (source, expected) in [
+            ("__virtualname__ = 'pkg'  # not 'apt'".into(), vec!["pkg"]),
+            ("__virtual_aliases__ = ('a', \"b\")".into(), vec!["a", "b"]),
+            (function("return 'shop'"), vec!["shop"]),
+            (function("return 'shop' if which('till') else False"), vec!["shop"]),
+            (function("return 'till.open' in __salt__ and 'shop'"), vec!["shop"]),
+            (function("return 'Debian' == __grains__['os']"), vec![]),
+            (function("return (False, 'closed')"), vec![]),
+        ] {
+            assert_eq!(virtual_names(&source), expected, "{source}");
+        }
     }
 }

@@ -1,5 +1,7 @@
-//! Fuzzes the parsing of lines from the Python process. The tests that run stock Salt are in
-//! `ops/cli/tests/saltern/long/`.
+//! Fuzzes the parsing of lines from the Python process, and tests the small package `salt`. The
+//! tests that run the bridge itself are in `ops/cli/tests/saltern/`.
+
+mod package;
 
 use saltern_bridge::{PythonMessage, parse_state_result};
 use saltern_sls::data::{from_json, python_str};

@@ -134,8 +134,8 @@ pub fn bridge_hint(function: &str, value: &Value) -> Option<String> {
     let may_help = catalog::salt_modules::is_bridgeable(function);
     (lacks_advice && may_help && catalog::find(function).is_none()).then(|| {
         format!(
-            "{function} is not built in. Check the name. If it is a function of Salt or of your \
-             _modules directory, the minion needs Salt installed and `salt_bridge: true` in \
+            "{function} is not built in, and not in the state tree's _modules. Check the name. If \
+             it is a function of Salt, the minion needs Salt installed and `salt_bridge: true` in \
              minion.yaml."
         )
     })

@@ -211,7 +211,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns whether `grain` is the minion's id or its labels, which a minion cannot forge.
-fn is_unforgeable(grain: &str) -> bool {
+pub(crate) fn is_unforgeable(grain: &str) -> bool {
     ["id", LABELS_GRAIN].contains(&grain)
 }
 

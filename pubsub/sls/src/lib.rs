@@ -22,6 +22,7 @@
 pub mod compile;
 mod controls;
 pub mod data;
+pub mod databases;
 mod error;
 mod exposure;
 pub mod ext_pillar;

@@ -60,7 +60,7 @@ impl Matcher<'_> {
 }
 
 /// Converts a mapping to JSON. Any other value gives an empty map.
-fn to_map(value: &Value) -> Map {
+pub(crate) fn to_map(value: &Value) -> Map {
     if let saltern_wire::Value::Object(map) = to_json(value) { map } else { Map::new() }
 }
 

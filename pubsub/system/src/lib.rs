@@ -4,6 +4,7 @@
 //! ```text
 //!   clock          the machine's clock and random source
 //!   disk           durable storage of small files
+//!   directory      the content of a directory tree, with limits on its size
 //!   atomic_file    the atomic replacement of a file
 //!   signals        Unix signals
 //!   stdio          a program's output on stdout and stderr
@@ -22,6 +23,7 @@
 pub mod atomic_file;
 pub mod clock;
 pub mod curl;
+pub mod directory;
 pub mod disk;
 pub mod exit_code;
 pub mod gpg;

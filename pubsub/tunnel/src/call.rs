@@ -118,6 +118,9 @@ pub struct PillarQuestion {
     pub environment: Option<Environment>,
     /// The `saltenv` of the run, for the option `pillarenv_from_saltenv`.
     pub saltenv: Option<Environment>,
+    /// A path of Vault to send instead of the pillar, as a master would.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vault: Option<Box<saltern_wire::vault::VaultQuery>>,
 }
 
 /// The caller's response to a [`Question`]. It has no `Debug`, because it may contain the pillar.

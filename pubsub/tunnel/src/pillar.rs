@@ -4,6 +4,7 @@
 use saltern_wire::codec::Encoded;
 use saltern_wire::ext_pillar::PillarSources;
 use saltern_wire::migration::Roots;
+use saltern_wire::vault::VaultQuery;
 use saltern_wire::{Map, MinionId};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -28,6 +29,9 @@ pub struct PillarTask {
     /// The sources besides `roots`.
     #[serde(default)]
     pub sources: PillarSources,
+    /// A path of Vault to read for the host instead of rendering its pillar.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vault: Option<Box<VaultQuery>>,
 }
 
 impl Encoded for PillarTask {
@@ -37,7 +41,7 @@ impl Encoded for PillarTask {
 /// The result of a [`PillarTask`].
 #[derive(Serialize, Deserialize)]
 pub enum PillarResult {
-    /// The encoded [`saltern_wire::pillar::Pillar`].
+    /// The encoded [`saltern_wire::pillar::Pillar`], or the answer to [`PillarTask::vault`].
     Rendered(#[serde(with = "serde_bytes")] Vec<u8>),
     /// The error message, which may quote values that are meant for other hosts.
     Failed(String),

@@ -1,6 +1,8 @@
 //! The sources of a pillar besides `pillar_roots`: the entries of `ext_pillar`, and all that
 //! `salt-ssh` tells the process that renders a host's pillar about them.
 
+pub use crate::vault::Vault;
+
 use crate::migration::PillarSource;
 use crate::pillar::LABELS_GRAIN;
 use crate::{Map, Value};
@@ -30,10 +32,13 @@ pub struct PillarSources {
     pub tops: Map,
     /// Whether stock Salt may run the modules that are not built in (`salt_bridge`).
     pub bridge: bool,
-    /// The Python that has stock Salt. If `None`, the bridge looks for one.
+    /// The Python interpreter. If `None`, the bridge looks for one.
     pub python: Option<PathBuf>,
     /// The options that only those modules see.
     pub salt_options: Map,
+    /// The files of the state tree's `_modules` and `_utils` that the pillar may use, by path.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub custom_modules: BTreeMap<String, serde_bytes::ByteBuf>,
 }
 
 /// The checkout of one git repository with pillar files.
@@ -74,6 +79,8 @@ pub enum ExtPillarSource {
     Http(Http),
     /// A secret in Vault or OpenBao.
     Vault(VaultPath),
+    /// A directory with files for each host and node group.
+    FileTree(FileTree),
     /// A module of stock Salt that is not built in, with its arguments.
     Module(Value),
 }
@@ -96,6 +103,30 @@ pub struct Http {
     pub password: Option<String>,
 }
 
+/// The arguments of the source `file_tree`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FileTree {
+    /// The absolute path of the directory that contains `hosts` and `nodegroups`.
+    pub root_dir: PathBuf,
+    /// Whether symbolic links to directories are followed.
+    #[serde(default)]
+    pub follow_dir_links: bool,
+    /// The files whose final newline is a part of their value.
+    #[serde(default)]
+    pub keep_newline: KeepNewline,
+}
+
+/// The files of a [`FileTree`] whose final newline is a part of their value.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "`keep_newline` must be true, false or a list of globs")]
+pub enum KeepNewline {
+    /// All files, or none.
+    All(bool),
+    /// The files whose path matches one of these globs.
+    Matching(Vec<String>),
+}
+
 /// The arguments of the source `vault`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -107,18 +138,23 @@ pub struct VaultPath {
     pub nesting_key: Option<String>,
 }
 
-/// The connection settings for a Vault or OpenBao server.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Vault {
-    /// The base URL of the server.
-    pub url: String,
-    /// The name of the secret that holds the token.
-    pub token_secret: String,
-    /// The Vault namespace, if the server uses namespaces.
-    pub namespace: Option<String>,
-    /// A file with the server's CA certificate, if the system does not trust that CA.
-    pub verify: Option<String>,
+impl Default for KeepNewline {
+    fn default() -> Self {
+        Self::All(false)
+    }
+}
+
+impl FileTree {
+    /// The arguments that affect only Salt's log, or only files that are rendered.
+    const UNUSED: [&'static str; 5] =
+        ["debug", "render_default", "renderer_blacklist", "renderer_whitelist", "template"];
+
+    /// Returns whether a source with these `arguments` is built in. Only stock Salt renders the
+    /// files as templates, and resolves a relative `root_dir`.
+    pub fn is_built_in(arguments: &Value) -> bool {
+        let root_dir = arguments["root_dir"].as_str();
+        root_dir.is_some_and(|dir| dir.starts_with('/')) && arguments["template"] != true
+    }
 }
 
 impl ExtPillar {
@@ -161,6 +197,12 @@ impl TryFrom<Map> for ExtPillar {
                 Ok(ExtPillarSource::Vault(VaultPath { path, nesting_key: None }))
             }
             ("vault", path) => serde_json::from_value(path).map(ExtPillarSource::Vault),
+            ("file_tree", mut tree) if FileTree::is_built_in(&tree) => {
+                if let Some(tree) = tree.as_object_mut() {
+                    tree.retain(|name, _| !FileTree::UNUSED.contains(&name.as_str()));
+                }
+                serde_json::from_value(tree).map(ExtPillarSource::FileTree)
+            }
             ("git", _) => {
                 return Err(
                     "`git` is not supported in `ext_pillar`; list these remotes under the key \

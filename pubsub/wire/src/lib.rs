@@ -138,6 +138,7 @@ pub mod health_check;
 pub mod id;
 pub mod io;
 pub mod job;
+mod labels;
 pub mod last_good;
 pub mod limits;
 pub mod live;
@@ -180,6 +181,7 @@ pub mod text;
 pub mod time;
 pub mod trace;
 pub mod value;
+pub mod vault;
 pub mod word;
 pub mod wrapping_functions;
 

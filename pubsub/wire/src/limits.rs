@@ -232,6 +232,14 @@ pub const PILLAR_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum size of the part of a pillar that is sent in one reply, in bytes.
 pub const PILLAR_PART_BYTES_MAX: usize = 256 * 1024;
 
+/// The maximum length of a path that a function reads from Vault, in bytes. Real paths are far
+/// shorter, and the limit bounds the work of matching one against the rules.
+pub const VAULT_PATH_BYTES_MAX: usize = 1024;
+
+/// The maximum size of a secret that a function reads from Vault, in bytes of JSON. It fits into
+/// one part of a pillar, and into the secrets that a minion stores for masking.
+pub const VAULT_ENTRY_BYTES_MAX: usize = 128 * 1024;
+
 /// The maximum number of secrets in a cluster. It is limited because every master holds them all in
 /// memory.
 pub const SECRETS_MAX: usize = 4096;

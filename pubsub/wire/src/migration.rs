@@ -53,7 +53,7 @@ pub struct HostAssessment {
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "AssessmentVerdict")]
 pub enum Verdict {
-    /// It will, without Python.
+    /// It will, without Salt. The tree's own modules need `python3`.
     Yes,
     /// It will, with the bridge to stock Salt.
     Bridge,

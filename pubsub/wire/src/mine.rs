@@ -20,15 +20,17 @@ pub const ALLOW: &str = "allow_tgt";
 /// The argument or key that holds the `tgt_type` of the target in [`ALLOW`].
 pub const ALLOW_KIND: &str = "allow_tgt_type";
 
-/// Returns whether `function` may be used as a mine function. It must be built in, and must not be
-/// one that runs inside the agent.
+/// Returns whether `function` may be used as a mine function. It must not be one that runs inside
+/// the agent. If it is not built in, only the minion's Python knows whether it exists.
 pub fn is_available(function: &str) -> bool {
-    catalog::runner_of(function).is_some_and(|runner| runner != Runner::Agent)
+    match catalog::runner_of(function) {
+        Some(runner) => runner != Runner::Agent,
+        None => catalog::salt_modules::is_bridgeable(function),
+    }
 }
 
-/// Returns the name and the function of each entry in `mine_functions` that a minion cannot run,
-/// even with the bridge.
-pub fn unavailable_entries(mine_functions: &Value) -> Vec<(&str, &str)> {
+/// Returns the name and the function of each entry in `mine_functions`.
+pub fn entries(mine_functions: &Value) -> Vec<(&str, &str)> {
     let listed = mine_functions.as_array().into_iter().flatten().filter_map(Value::as_str);
     let mut entries: Vec<(&str, &str)> = listed.map(|name| (name, name)).collect();
 
@@ -38,8 +40,6 @@ pub fn unavailable_entries(mine_functions: &Value) -> Vec<(&str, &str)> {
         let function = parts.find_map(|part| part.get("mine_function")?.as_str());
         entries.push((name.as_str(), function.unwrap_or(name.as_str())));
     }
-
-    entries.retain(|(_, function)| !is_available(function));
     entries
 }
 

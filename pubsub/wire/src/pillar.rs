@@ -7,23 +7,27 @@ use crate::codec::Encoded;
 use crate::files::Environment;
 use crate::limits::{SECRET_BYTES_MAX, SECRET_CHARS_MIN};
 pub use crate::value::MASK;
+use crate::vault::VaultQuery;
 use crate::{JobId, Map, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
+pub use crate::labels::{Labels, is_reader};
+
 /// The name of the grain that holds a minion's labels. A value that the minion itself reports for
 /// this grain is discarded.
 pub const LABELS_GRAIN: &str = "labels";
+
+/// The grains that describe the requesting process rather than the host. They differ between
+/// `salt-minion` and `salt-call`, or between the connections to several masters.
+pub const PROCESS_GRAINS: [&str; 8] =
+    ["cwd", "locale_info", "master", "path", "pid", "pythonpath", "shell", "systempath"];
 
 /// The key under which a pillar carries the marks of its foreign values to the templates that get
 /// it. The renderer removes the key before a template runs. Operators can see it, for example in
 /// the `context` of a job.
 pub const MARKS_KEY: &str = "__foreign__";
-
-/// Name-value pairs that operators attach to a minion. Unlike grains, they cannot be set by the
-/// minion.
-pub type Labels = BTreeMap<String, String>;
 
 /// Replaces the grain `labels` with the given labels, or removes that grain if there are none.
 pub fn set_labels(grains: &mut Map, labels: &Labels) {
@@ -31,6 +35,12 @@ pub fn set_labels(grains: &mut Map, labels: &Labels) {
     if !labels.is_empty() {
         grains.insert(LABELS_GRAIN.into(), labels.clone().into_iter().collect());
     }
+}
+
+/// Returns the labels in `grain`, which is the value of the grain `labels`.
+pub fn labels_in(grain: &Value) -> Labels {
+    let entries = grain.as_object().into_iter().flatten();
+    entries.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect()
 }
 
 /// A minion's request for a part of its encoded pillar.
@@ -64,6 +74,10 @@ pub struct PillarRequest {
     /// directories.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_edits: bool,
+    /// A path of Vault to send instead of the pillar. The answer has one part: a
+    /// [`VaultEntry`](crate::vault::VaultEntry) as JSON, or `null` if Vault has nothing there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vault: Option<Box<VaultQuery>>,
 }
 
 /// The key with which a minion seals a state run across a reboot (ADR 69). The minion never stores
@@ -212,7 +226,7 @@ impl Encoded for Pillar {
 /// What the rendering of a pillar could use besides its files.
 #[derive(Debug, Clone, Copy)]
 pub struct PillarOrigins {
-    /// Whether a template has asked for a decryption.
+    /// Whether a template has asked for a decryption, or for a value of Vault or `sdb`.
     pub has_decrypted: bool,
     /// Whether templates may run commands and read files on the machine that renders them.
     pub has_host_access: bool,

@@ -162,7 +162,7 @@ pub fn is_built_in(function: &str) -> bool {
         Some(Runner::Engine) => matches!(
             function.split_once('.'),
             Some(
-                ("saltutil" | "schedule" | "event" | "key" | "publish", _)
+                ("saltutil" | "schedule" | "event" | "key" | "publish" | "sdb" | "vault", _)
                     | ("cp", "push")
                     | ("state", "sls_exists" | "id_exists")
             )

@@ -2,8 +2,7 @@
 
 use crate::access::Grant;
 use crate::label::{LabelsError, check_labels};
-use saltern_wire::pillar::Labels;
-use saltern_wire::target::Glob;
+use saltern_wire::pillar::{Labels, is_reader};
 use saltern_wire::{LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,10 +22,7 @@ pub struct SecretReaders {
 impl SecretReaders {
     /// Returns whether the minion with this id and these labels may read the secret.
     pub fn include(&self, minion: &MinionId, labels: &Labels) -> bool {
-        let by_id = self.minions.is_empty()
-            || self.minions.iter().any(|glob| Glob::new(glob).matches(minion.as_str()));
-        let by_label = self.labels.iter().all(|(name, value)| labels.get(name) == Some(value));
-        *self != Self::default() && by_id && by_label
+        is_reader(&self.minions, &self.labels, minion, labels)
     }
 
     /// Validates the conditions that a minion must meet to read a secret.

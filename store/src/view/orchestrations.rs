@@ -3,7 +3,7 @@
 use super::omitted::RESTORED_BYTES_MAX;
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::automation::{paused_batches, workflow};
+use crate::machine::automation::{paused_batches, runner_jobs, workflow};
 use crate::table::orchestration as table;
 use crate::table::overlay::Read;
 use crate::tables::Tables;
@@ -13,6 +13,7 @@ use saltern_model::automation::orchestration::{
     OrchestrationSummary, OrchestrationTotals, OrchestrationView, SealedPart, StepRecord, Wait,
     WaitsFor,
 };
+use saltern_model::automation::runner::StartedRunner;
 use saltern_model::automation::runner_response::RunnerResponse;
 use saltern_model::automation::workflow::{Workflow, WorkflowKind};
 use saltern_model::automation::{Automation, AutomationId};
@@ -58,6 +59,13 @@ impl Tables {
     pub fn workflow_grant(&self, workflow: &Workflow) -> Result<Grant, CommandError> {
         let live = self.live();
         workflow::current_grant(&live.index, live.index.time, workflow)
+    }
+
+    /// Returns the permissions that the caller of the runner `started` has now, or why it has none.
+    pub fn runner_grant(&self, started: &StartedRunner) -> Result<Grant, CommandError> {
+        let live = self.live();
+        let starter = runner_jobs::starter_of(&live.index, started)?;
+        workflow::grant_of(&live.index, live.index.time, &starter)
     }
 
     /// Returns the open jobs that the automation `id` has opened, oldest first.

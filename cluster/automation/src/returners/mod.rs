@@ -174,7 +174,7 @@ impl Returners {
     /// Checks that this master's configuration allows a returner with `module` and `options`.
     ///
     /// Fails with a message for the operator if the returner needs Python or a path on the master,
-    /// and `pillar_host_access` or the bridge is off.
+    /// and `pillar_host_access` is off.
     pub(crate) fn check_allowed(
         &self,
         runners: &Runners,
@@ -184,10 +184,10 @@ impl Returners {
         if self.replacement.get().is_some() {
             return Ok(());
         }
-        if !BUILT_IN.contains(&module) && !runners.runs_python() {
+        if !BUILT_IN.contains(&module) && !runners.has_host_access() {
             return Err(format!(
                 "the returner module {module} is not built in; correct its name, or set \
-                 `salt_bridge` and `pillar_host_access` on all masters to run Python returners"
+                 `pillar_host_access` on all masters to run Python returners"
             ));
         }
         if runners.has_host_access() {

@@ -1,5 +1,5 @@
-//! The destinations that stock Salt's Python writes: Salt's other returners, those of its
-//! extensions, and those in the directory `_returners` of the environment `base`.
+//! The destinations that Python writes: the returners in the directory `_returners` of the
+//! environment `base` and, with `salt_bridge`, those of Salt and its extensions.
 //!
 //! One process serves a returner until it fails or the state tree changes, so a module can keep its
 //! connection. Python writes a batch in many calls, and reports how many of them have succeeded.

@@ -30,6 +30,7 @@ mod pillar;
 mod pillar_files;
 mod probes;
 mod python;
+mod python_jobs;
 mod targets;
 
 pub(crate) use cloud::MapFileCall;
@@ -99,7 +100,7 @@ pub struct Services {
     pub files: Files,
     /// The service that renders pillar and reaction files.
     pub pillar: Pillars,
-    /// The settings for running stock Salt on this master.
+    /// The settings for running Python on this master.
     pub config: PillarConfig,
 }
 
@@ -434,12 +435,8 @@ impl Runners {
         self.with_tables(caller, arguments_of(call)?, |all| all.keys_of_down()).await
     }
 
-    /// Returns whether this master's configuration lets it run Python runners and returners.
-    pub(crate) fn runs_python(&self) -> bool {
-        self.0.services.get().is_some_and(|services| python::is_enabled(&services.config))
-    }
-
-    /// Returns whether this master's configuration has `pillar_host_access`.
+    /// Returns whether this master's configuration has `pillar_host_access`, which Python runners
+    /// and returners need.
     pub(crate) fn has_host_access(&self) -> bool {
         self.0.services.get().is_some_and(|services| services.config.host_access)
     }

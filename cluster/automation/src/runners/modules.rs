@@ -58,7 +58,7 @@ pub(super) async fn list(
 
     let files = entries.iter().filter(|entry| entry.size.is_some());
     let paths: Vec<&str> = files.map(|entry| entry.path.as_str()).collect();
-    let mut response = report(&paths, arguments, runners.runs_python())?;
+    let mut response = report(&paths, arguments, runners.has_host_access())?;
     response.warnings.extend(warnings);
     Ok(response)
 }
@@ -107,7 +107,7 @@ fn report(
         } else if is_loaded && !runs_python && !modules.is_empty() {
             warnings.push(format!(
                 "this master runs no Python runners, so they cannot use _{kind}; to change that, \
-                 set salt_bridge and pillar_host_access on all masters"
+                 set pillar_host_access on all masters"
             ));
         } else if !is_loaded && !modules.is_empty() {
             warnings.push(format!(

@@ -29,7 +29,8 @@ const HTTP_TIMEOUT_SECONDS: u64 = 30;
 /// The maximum number of concurrent HTTP requests. Each is a `curl` process.
 const REQUESTS_MAX: usize = 32;
 
-/// The maximum number of concurrent Python calls. Each process takes about 100 MiB.
+/// The maximum number of concurrent Python runners, and of Python reactions. A process with Salt
+/// takes about 100 MiB.
 const PYTHONS_MAX: usize = 4;
 
 /// The failure of a call to an [`Outside`], with the message that becomes its result.
@@ -61,10 +62,12 @@ enum Task {
     PythonReaction,
 }
 
-/// The permits for calls to the outside. Slow Python runners do not delay HTTP requests.
+/// The permits for calls to the outside. Slow Python runners do not delay HTTP requests, nor the
+/// reactions that their jobs may need.
 pub(super) struct Slots {
     requests: Pool,
-    pythons: Pool,
+    runners: Pool,
+    reactions: Pool,
 }
 
 /// The permits for one kind of call. One rule or user gets at most half of them, so that a server
@@ -82,7 +85,11 @@ pub(crate) struct Slot {
 
 impl Default for Slots {
     fn default() -> Self {
-        Self { requests: Pool::new(REQUESTS_MAX), pythons: Pool::new(PYTHONS_MAX) }
+        Self {
+            requests: Pool::new(REQUESTS_MAX),
+            runners: Pool::new(PYTHONS_MAX),
+            reactions: Pool::new(PYTHONS_MAX),
+        }
     }
 }
 
@@ -154,7 +161,8 @@ impl Runners {
         };
         let pool = match outside.task {
             Task::Http(_) => &self.0.slots.requests,
-            Task::PythonRunner | Task::PythonReaction => &self.0.slots.pythons,
+            Task::PythonRunner => &self.0.slots.runners,
+            Task::PythonReaction => &self.0.slots.reactions,
             Task::Sleep => return None,
         };
         pool.take(&owner).await
@@ -178,13 +186,13 @@ impl Runners {
                 tokio::time::sleep(outside.timeout).await;
                 Ok(true.into())
             }
-            Task::PythonRunner => python::run(self, call, grant, outside.timeout).await,
+            Task::PythonRunner => python::run(self, jid, call, grant, outside.timeout).await,
             Task::PythonReaction => {
                 let services = self.0.services().map_err(|error| error.message)?;
                 services
                     .pillar
                     .reactions()
-                    .run_python(call)
+                    .run_python(call, grant)
                     .await
                     .map_err(|error| error.to_string())
             }

@@ -1,27 +1,31 @@
-//! Runs the runners that are not built in with stock Salt: Salt's own, and those in the directory
-//! `_runners` of the environment `base`.
+//! Runs the runners that are not built in: those in the directory `_runners` of the environment
+//! `base` and, with `salt_bridge`, Salt's own.
 //!
 //! Each call gets a new Python process, so it sees the tree's current modules and nothing from an
 //! earlier call. The process has the master's privileges, which is why it needs
-//! `pillar_host_access`. It can call the reading runners, but cannot open jobs.
+//! `pillar_host_access`. It can call the reading runners, and open jobs for its caller.
 //!
 //! Python returners use the same kind of process, through [`PythonSession`].
 
+use super::python_jobs::{JOBS_FUNCTION, RunnerJobs};
 use super::{Runners, invalid};
 use saltern_api_types::ApiError;
-use saltern_bridge::{Bridge, Peer, PeerCallError, Request, Settings};
+use saltern_bridge::{Bridge, HostFunctions, Peer, PeerCallError, Provider, Request, Settings};
 use saltern_config::pillar::PillarConfig;
 use saltern_model::access::Grant;
 use saltern_repository::View;
-use saltern_sls::data::{from_json, map_of};
+use saltern_sls::data::{from_json, map_of, to_json};
+use saltern_sls::master_calls::{InnerCall, RUNNER_FUNCTIONS};
 use saltern_sls::{BASE, Minion, Tree};
 use saltern_system::panic;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
+use saltern_wire::runner::RunnerCall;
 use saltern_wire::runner::catalog::{REFUSED, RUNNERS, SALT_CMD};
-use saltern_wire::runner::{Client, RunnerCall};
 use saltern_wire::value::MASK;
-use saltern_wire::{Map, Value};
+use saltern_wire::{JobId, Map, Value};
+use serde_json::json;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,55 +41,59 @@ struct Master {
     runtime: Handle,
     function: String,
     grant: Grant,
-    /// The current revision of `base`, or `None` if there is no such environment.
-    view: Option<View>,
+    base: BaseTree,
     modules: Vec<(String, String)>,
     /// The token that is cancelled when the caller stops waiting.
     abandoned: CancellationToken,
     /// The secrets that the Python code was given, which must not reach the log.
     secrets: Vec<String>,
+    /// The built-in execution functions, for a process without Salt.
+    functions: HostFunctions,
+    /// The jobs of a runner. A returner can open none.
+    jobs: Option<RefCell<RunnerJobs>>,
+    /// The time that the runner has spent waiting for its jobs.
+    waited: Cell<Duration>,
 }
 
-/// A Python process with stock Salt and the state tree's modules. It starts at the first request,
+/// The current revision of `base`, or `None` if there is no such environment.
+struct BaseTree(Option<View>);
+
+/// A Python process with the state tree's modules. It starts at the first request,
 /// and is killed when this value is dropped.
 pub(crate) struct PythonSession {
     master: Master,
     bridge: Bridge,
-    /// Salt's options in the process.
-    options: Value,
+    /// The options in the process, with no grains and no pillar.
+    minion: Minion,
     /// The revision of `base` from which the modules come.
     commit: Option<ObjectId>,
 }
 
-pub(super) fn is_enabled(config: &PillarConfig) -> bool {
-    config.bridge.enabled && config.host_access
-}
-
 /// Fails unless `config` lets this master run the Python runner `call`.
 pub(super) fn check_enabled(config: &PillarConfig, call: &RunnerCall) -> Result<(), ApiError> {
-    if is_enabled(config) {
+    if config.host_access {
         return Ok(());
     }
     if call.function == SALT_CMD {
         return Err(invalid(
             "'salt.cmd' is not available; name a minion that runs its functions with `saltern \
-             config set orchestration_minion ID`, or set `salt_bridge` and `pillar_host_access` on \
-             all masters",
+             config set orchestration_minion ID`, or set `pillar_host_access` on all masters",
         ));
     }
     Err(invalid(format!(
         "'{}' is not available; run `salt-run --help` to list the supported runners, or set \
-         `salt_bridge` and `pillar_host_access` on all masters to run Python runners",
+         `pillar_host_access` on all masters to run Python runners",
         call.function
     )))
 }
 
-/// Runs `call` in a new Python process, which is killed after `timeout` or when this future is
-/// dropped. `grant` limits what the runner can read through other runners.
+/// Runs `call`, whose id is `jid`, in a new Python process. That is killed after `timeout` or when
+/// this future is dropped. `grant` limits what the runner can read through other runners.
 ///
-/// Fails if Python runners are disabled, Salt has no such runner, or the runner fails.
+/// Fails if Python runners are disabled, there is no such runner, or the runner fails.
 pub(super) async fn run(
     runners: &Runners,
+    jid: JobId,
     call: &RunnerCall,
     grant: &Grant,
     timeout: Duration,
@@ -96,6 +104,7 @@ pub(super) async fn run(
     let name = call.function.clone();
     let mut session =
         PythonSession::open(runners, name, grant.clone(), Map::new(), timeout).await?;
+    session.master.jobs = Some(RefCell::new(RunnerJobs::new(runners.clone(), jid)));
     let _stop = session.stop_on_drop();
 
     let call = call.clone();
@@ -137,37 +146,55 @@ impl PythonSession {
             files.require(TreeKind::Files, commit).await.map_err(|error| error.to_string())?;
         }
 
-        // Find the tree's modules.
-        let mut master = Master {
-            runners: runners.clone(),
-            runtime: Handle::current(),
-            function: name,
-            grant,
-            view: None,
-            modules: Vec::new(),
-            abandoned: CancellationToken::new(),
-            secrets: Vec::new(),
-        };
-        let work = move || -> Result<Master, String> {
-            let open = |commit| View::open(Arc::clone(files.repository(TreeKind::Files)), commit);
-            master.view = commit.map(open).transpose().map_err(|error| error.to_string())?;
-            master.modules = master.find_modules().map_err(|error| error.to_string())?;
-            Ok(master)
-        };
-        let master = panic::spawn_blocking(work).await.map_err(|error| error.to_string())??;
-
+        // Runners pass these defaults on to Salt's clients.
         let config = &services.config.bridge;
+        let mut options = Map::new();
+        options.insert("conf_file".into(), "/etc/salt/master".into());
+        options.insert("timeout".into(), 5.into());
+        if !config.enabled {
+            options.insert("__role".into(), "master".into());
+        }
+        options.extend(config.options.clone());
+        options.extend(extra_options);
+        options.insert("id".into(), saltern_wire::id::MASTER_ID.into());
+        let minion = Minion {
+            grains: map_of::<&str>([]),
+            pillar: map_of::<&str>([]),
+            options: from_json(&options.into(), false),
+        };
+
         let settings = Settings {
             python: config.python.clone(),
             timeout_seconds: timeout.as_secs().min(config.timeout_seconds),
             memory_mib: config.memory_mib,
         };
-        let mut options = config.options.clone();
-        options.extend(extra_options);
-        options.insert("id".into(), saltern_wire::id::MASTER_ID.into());
+        let clock = Arc::clone(&runners.0.io.clock);
+        let bridge = Bridge::new(Provider::select(config.enabled), settings, clock);
 
-        let bridge = Bridge::new(settings, Arc::clone(&runners.0.io.clock));
-        Ok(Self { master, bridge, options: options.into(), commit })
+        // Find the tree's modules.
+        let pillars = services.pillar.clone();
+        let runners = runners.clone();
+        let runtime = Handle::current();
+        let work = move || -> Result<Self, String> {
+            let host = pillars.reactions().python_host(grant.clone()).map_err(|error| error.0)?;
+            let open = |commit| View::open(Arc::clone(files.repository(TreeKind::Files)), commit);
+            let mut master = Master {
+                runners,
+                runtime,
+                function: name,
+                grant,
+                base: BaseTree(commit.map(open).transpose().map_err(|error| error.to_string())?),
+                modules: Vec::new(),
+                abandoned: CancellationToken::new(),
+                secrets: Vec::new(),
+                functions: HostFunctions::new(host, minion.clone()),
+                jobs: None,
+                waited: Cell::default(),
+            };
+            master.modules = master.find_modules().map_err(|error| error.to_string())?;
+            Ok(Self { master, bridge, minion, commit })
+        };
+        panic::spawn_blocking(work).await.map_err(|error| error.to_string())?
     }
 
     /// Keeps `secrets` out of the messages that the Python code logs.
@@ -186,20 +213,28 @@ impl PythonSession {
         self.commit == base_commit(&self.master.runners)
     }
 
-    /// Runs `request` in stock Salt. Blocks until it has ended.
+    /// Runs `request` in Python. Blocks until it has ended.
     ///
     /// Fails if Python does not start or does not answer, or if Salt raises an exception.
     pub(crate) fn request(&mut self, request: &Request<'_>) -> Result<Value, String> {
-        let minion = Minion {
-            grains: map_of::<&str>([]),
-            pillar: map_of::<&str>([]),
-            options: from_json(&self.options, false),
-        };
-        self.bridge.request(&minion, request, &self.master).map_err(|error| error.to_string())
+        self.bridge.request(&self.minion, request, &self.master).map_err(|error| error.to_string())
     }
 }
 
 impl Master {
+    /// Answers a `request` of `LocalClient`, with the JSON text of a result.
+    fn serve_client(&self, jobs: &mut RunnerJobs, request: &Value) -> Result<Value, PeerCallError> {
+        let clock = &self.runners.0.io.clock;
+        let began = clock.monotonic();
+        let result =
+            self.runtime.block_on(self.abandoned.run_until_cancelled(jobs.handle(request)));
+        self.waited.set(self.waited.get() + clock.monotonic().saturating_sub(began));
+
+        let result =
+            result.ok_or_else(|| PeerCallError::Failed("the runner was stopped".into()))?;
+        Ok(json!(result.map_err(|error| (error.code, error.message))).to_string().into())
+    }
+
     /// Returns the environment and the path of each file that Salt's loaders need.
     fn find_modules(&self) -> io::Result<Vec<(String, String)>> {
         let is_module = |path: &String| {
@@ -207,14 +242,14 @@ impl Master {
                 && !path.ends_with('/')
                 && !path.contains("__pycache__")
         };
-        let paths = self.list(BASE)?.into_iter().filter(is_module);
+        let paths = self.base.list(BASE)?.into_iter().filter(is_module);
         Ok(paths.map(|path| (BASE.to_owned(), path)).collect())
     }
 }
 
 impl Peer for Master {
     fn tree(&self) -> &dyn Tree {
-        self
+        &self.base
     }
 
     fn log(&self, level: &str, message: &str) {
@@ -228,27 +263,36 @@ impl Peer for Master {
         &self.modules
     }
 
-    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
-        let (client, function, arguments) = match (call.function.as_str(), &call.arguments[..]) {
-            ("saltutil.runner", [Value::String(name), rest @ ..]) => (Client::Runner, name, rest),
-            ("saltutil.wheel", [Value::String(name), rest @ ..]) => (Client::Wheel, name, rest),
-            ("mine.get", all) => (Client::Runner, &call.function, all),
-            (other, _) => {
-                return Err(PeerCallError::Unavailable(format!(
-                    "a Python runner cannot call {other}, which needs a minion; use a `local` \
-                     reaction instead"
-                )));
-            }
-        };
+    fn has_function(&self, function: &str) -> bool {
+        self.functions.has(function)
+    }
 
-        let call = RunnerCall {
-            client,
-            function: function.clone(),
-            arguments: arguments.to_vec(),
-            keywords: call.keywords.clone(),
-        };
-        let read = self.runners.read_value(&call, &self.function, self.grant.clone());
-        self.runtime.block_on(read).map_err(|error| PeerCallError::Failed(error.message))
+    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
+        let function = call.function.as_str();
+        if function == JOBS_FUNCTION
+            && let (Some(jobs), [request]) = (&self.jobs, call.arguments.as_slice())
+        {
+            return self.serve_client(&mut jobs.borrow_mut(), request);
+        }
+        if !self.functions.has(function) {
+            return Err(PeerCallError::Unavailable(format!(
+                "Python code on a master cannot call {function}, which needs a minion; run it in a \
+                 job instead"
+            )));
+        }
+        if !RUNNER_FUNCTIONS.contains(&function) && function != "mine.get" {
+            return self.functions.call(call).map(|value| to_json(&value));
+        }
+
+        let inner = InnerCall::of(call.clone());
+        let inner = inner.map_err(|error| PeerCallError::Failed(error.to_string()))?;
+        let read = self.runners.read_value(&inner.call, &self.function, self.grant.clone());
+        let value = self.runtime.block_on(read);
+        value.map(|value| inner.wrap(value)).map_err(|error| PeerCallError::Failed(error.message))
+    }
+
+    fn time_waited(&self) -> Duration {
+        self.waited.get()
     }
 
     fn is_stopped(&self) -> bool {
@@ -256,18 +300,18 @@ impl Peer for Master {
     }
 }
 
-impl Tree for Master {
+impl Tree for BaseTree {
     fn environments(&self) -> Vec<String> {
         vec![BASE.into()]
     }
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
-        let view = self.view.as_ref().filter(|_| environment == BASE);
+        let view = self.0.as_ref().filter(|_| environment == BASE);
         view.map_or(Ok(None), |view| view.read(path).map_err(io::Error::other))
     }
 
     fn list(&self, environment: &str) -> io::Result<Vec<String>> {
-        let Some(view) = self.view.as_ref().filter(|_| environment == BASE) else {
+        let Some(view) = self.0.as_ref().filter(|_| environment == BASE) else {
             return Ok(Vec::new());
         };
 

@@ -79,6 +79,13 @@ pub enum JobOrigin<'a> {
         /// The current permissions of the starter.
         grant: &'a Grant,
     },
+    /// A Python runner, which acts for its caller.
+    Runner {
+        /// The call of the runner.
+        started: &'a StartedRunner,
+        /// The current permissions of its caller.
+        grant: &'a Grant,
+    },
     /// An operation on machines, which runs the drivers on cloud minions.
     MachineOperation(&'a StartedRunner),
     /// A minion that calls other minions with `publish.*`.
@@ -142,6 +149,7 @@ impl<'a> JobOrigin<'a> {
             | Self::Schedule { .. }
             | Self::OrchestrationStep { .. }
             | Self::Rollout { .. }
+            | Self::Runner { .. }
             | Self::MachineOperation(_)
             | Self::Peer(_)
             | Self::Startup
@@ -210,6 +218,13 @@ impl<'a> Provenance<'a> {
                 revisions: RevisionSource::of_rollout(tables, rollout, purpose),
                 cause: Some(workflow.cause(&purpose.step_name(rollout.wave))),
                 ..Self::untrusted(workflow.starter.user())
+            },
+
+            // A program may build its arguments from what minions have returned.
+            JobOrigin::Runner { started, grant } => Self {
+                permissions: Permissions::granted(started.user().into(), grant),
+                cause: started.cause.clone(),
+                ..Self::untrusted(started.user())
             },
 
             // The starter's permissions are about machines, and not about the cloud minions.

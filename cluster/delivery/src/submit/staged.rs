@@ -75,6 +75,7 @@ pub(super) fn refuse_for_automation(
         }
         JobOrigin::Rule { .. }
         | JobOrigin::Schedule { .. }
+        | JobOrigin::Runner { .. }
         | JobOrigin::MachineOperation(_)
         | JobOrigin::Peer(_)
         | JobOrigin::Startup

@@ -18,18 +18,13 @@ use saltern_sls::pillar::with_overrides;
 use saltern_system::panic;
 use saltern_wire::files::Environment;
 use saltern_wire::io::draw;
-use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarPart, PillarRequest};
+use saltern_wire::pillar::{LABELS_GRAIN, PROCESS_GRAINS, Pillar, PillarPart, PillarRequest};
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, Value, decode};
 use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
-
-/// The grains that describe the requesting process rather than the host. They differ between
-/// `salt-minion` and `salt-call`, or between the connections to several masters.
-const PROCESS_GRAINS: [&str; 8] =
-    ["cwd", "locale_info", "master", "path", "pid", "pythonpath", "shell", "systempath"];
 
 /// The longest time to wait for a rendering. A stock minion repeats its request after this time.
 const RENDER_TIMEOUT: Duration = Duration::from_secs(60);

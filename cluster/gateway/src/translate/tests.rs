@@ -31,7 +31,7 @@ fn calls_are_rewritten_into_salts_form() {
     for (line, expected) in [
         ("cmd.run ls /tmp", json!(["cmd.run", ["ls"], {"cwd": "/tmp"}])),
         ("pkg.version a b", json!(["pkg.version", ["a", "b"], {}])),
-        ("lvm.lvdisplay a quiet=True", json!(["lvm.lvdisplay", ["a"], {"quiet": true}])),
+        ("raid.detail a quiet=True", json!(["raid.detail", ["a"], {"quiet": true}])),
         ("state.show_top False", json!(["state.show_top", [], {"queue": false}])),
         ("state.sls web 0", json!(["state.sls", ["web"], {"test": false}])),
         ("state.sls web Test=True", json!(["state.sls", ["web"], {"test": true}])),

@@ -4,7 +4,9 @@
 //! the sandbox has replaced nothing. None of these renderings uses the cache.
 
 use super::session::{Session, Stop, temporary};
+use crate::databases::NOT_IN_PREVIEWS;
 use crate::error::RenderError;
+use crate::pillar_host::NO_PYTHON_IN_PREVIEWS;
 use crate::pillar_rendering::{RenderRequest, Rendering};
 use crate::pillar_sandbox::{Sandbox, SandboxRecord};
 use crate::placeholder;
@@ -14,6 +16,7 @@ use saltern_wire::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The result of one rendering of a pillar.
 #[derive(Default)]
@@ -32,6 +35,8 @@ struct RenderedPillar {
     tops: BTreeMap<String, Vec<String>>,
     /// The mistakes that were tolerated, as the caller may read them.
     warnings: Vec<String>,
+    /// The secret texts of a real rendering.
+    hidden: Vec<String>,
 }
 
 impl Session {
@@ -78,6 +83,7 @@ impl Session {
             secrets,
             may_hide_change: branch.as_ref().is_some_and(|new| new.has_placeholders || !is_real),
             tops: real.as_ref().map(|real| real.tops.clone()).unwrap_or_default(),
+            hidden: real.as_ref().map(|real| real.hidden.clone()).unwrap_or_default(),
             real_pillar: real.map(|real| real.data),
             current_pillar: current.map(|current| current.data),
             branch_pillar: branch.map(|branch| branch.data),
@@ -88,10 +94,19 @@ impl Session {
     /// it may quote a decrypted or external value.
     fn render_real(&self, request: &RenderRequest) -> Result<RenderedPillar, Stop> {
         let rendering = self.prepare(request)?;
+        rendering.host.vault_reads.forbid(NOT_IN_PREVIEWS);
+        rendering.host.python.is_preview.store(true, Ordering::Relaxed);
         let rendered = self.render(&rendering).and_then(|pillar| {
-            Ok(RenderedPillar { tops: rendering.tops(&pillar.data)?, ..pillar })
+            let hidden = rendering.host.secrets.hidden();
+            Ok(RenderedPillar { tops: rendering.tops(&pillar.data)?, hidden, ..pillar })
         });
         check_size(&rendering)?;
+        if rendering.host.python.has_refused.load(Ordering::Relaxed) {
+            return Err(Stop::unknown(NO_PYTHON_IN_PREVIEWS));
+        }
+        if rendering.host.vault_reads.has_refused() {
+            return Err(Stop::unknown(NOT_IN_PREVIEWS));
+        }
 
         rendered.map_err(|error| match error {
             RenderError::Later(_) => Stop::Error(error),
@@ -106,12 +121,12 @@ impl Session {
     /// `external` replaces the external sources.
     fn render_in_sandbox(
         &self,
-        mut rendering: Rendering,
+        rendering: Rendering,
         side: Side,
         external: &[Value],
     ) -> Result<RenderedPillar, Stop> {
         let config = &self.master.config;
-        let host = Arc::get_mut(&mut rendering.host).ok_or_else(|| {
+        let mut host = Arc::into_inner(rendering.host).ok_or_else(|| {
             temporary("a rendering began outside its sandbox; this is a bug, please report it")
         })?;
 
@@ -125,7 +140,7 @@ impl Session {
             external: external.into(),
             scope: self.scope.clone(),
             frozen: self.frozen,
-            has_bridge: config.bridge.enabled,
+            has_python: config.bridge.enabled || config.host_access,
             record: SandboxRecord { has_placeholders, ..SandboxRecord::default() }.into(),
         });
 
@@ -136,6 +151,7 @@ impl Session {
             host.inputs.unmerged.extend(added);
         }
 
+        let rendering = Rendering { host: Arc::new(host) };
         let rendered = self.render(&rendering);
         check_size(&rendering)?;
         let sandbox = rendering.host.sandbox.as_ref();

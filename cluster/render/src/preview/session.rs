@@ -9,9 +9,10 @@ use crate::pillar_rendering::{RenderRequest, Rendering, has_reported_grains};
 use crate::placeholder::Frozen;
 use crate::snapshot::Snapshot;
 use crate::worker::preview::{
-    PreviewRequest, PreviewTask, Side, Sides, Trees, Verdict, encode_index,
+    MinionData, PreviewRequest, PreviewTask, Side, Sides, Trees, Verdict, encode_index,
 };
 use crate::worker::{MasterAccess, MasterResponse, WorkerRequest, WorkerTask, Workers};
+use saltern_bridge::recorded::{PythonInputs, existence_question, host_digest, pillar_digest};
 use saltern_model::access::{Grant, ReadScope, Role};
 use saltern_sls::Tree;
 use saltern_store::StoreError;
@@ -20,6 +21,7 @@ use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::template_answers::{TemplateAnswers, default_options};
 use saltern_wire::{Map, MinionId, Value, master_options};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -180,13 +182,15 @@ impl Session {
             ..RenderRequest::plain(minion, &self.revisions.pillar)
         };
 
+        let data = self.render_pillars(&request)?;
         let task = PreviewTask {
             trees: Trees {
                 environment: self.environment.to_string(),
                 names: Sides::from_fn(|side| self.files.get(side).environments()),
             },
             minion: minion.clone(),
-            data: self.render_pillars(&request)?,
+            python_code: recorded_code(&answers, &data, &options),
+            data,
             options,
             withheld_options: answers.withheld_options.clone(),
             has_bridge: answers.has_bridge,
@@ -293,6 +297,10 @@ impl MinionAccess {
             });
         }
 
+        if saltern_sls::databases::is_function(function) {
+            return Err(format!("a template calls {function}, whose values a preview never reads"));
+        }
+
         // Check the permission first, because even the existence of an answer tells its arguments.
         if !is_confidential && !session.grant.may_read_answer(&request.minion, call) {
             return Err(format!(
@@ -305,6 +313,16 @@ impl MinionAccess {
                 "a template calls {function}, and the minion has no recorded answer to that call"
             )
         })
+    }
+
+    /// Returns whether the minion's Python has `function`. Fails like [`Self::answer`].
+    fn has(&self, function: &str, is_confidential: bool) -> Result<Value, String> {
+        let call = Invocation { function: function.into(), ..Invocation::default() };
+        if !is_confidential && !self.session.grant.may_read_answer(&self.request.minion, &call) {
+            return Err("its answers need the permission to run it on the minion".into());
+        }
+        let answer = self.answers.answer(&existence_question(function));
+        answer.cloned().ok_or_else(|| "the minion has recorded no answer of it".into())
     }
 
     fn files(&self, side: Side) -> &Snapshot {
@@ -327,6 +345,9 @@ impl MasterAccess for MinionAccess {
                 entries.and_then(|(all, modes)| Ok(encode_index(&all, &modes)?))
             }
             PreviewRequest::Content { side, id, path } => self.files(side).content(id, &path),
+            PreviewRequest::Has { function, is_confidential } => {
+                return self.has(&function, is_confidential).map(MasterResponse::Value);
+            }
             PreviewRequest::Call { call, is_confidential } => {
                 return self.answer(&call, is_confidential).map(MasterResponse::Value);
             }
@@ -351,6 +372,21 @@ impl From<StoreError> for Stop {
     fn from(error: StoreError) -> Self {
         Self::Error(error.into())
     }
+}
+
+/// Returns the digests of the code that has given Python's `answers`, by environment. Returns
+/// `None` if there are no such answers, or if another input has changed since they were recorded.
+fn recorded_code(
+    answers: &TemplateAnswers,
+    data: &MinionData,
+    options: &Map,
+) -> Option<BTreeMap<String, String>> {
+    let recorded = answers.answer(&PythonInputs::question())?;
+    let inputs: PythonInputs = serde_json::from_value(recorded.clone()).ok()?;
+    let pillar = data.real_pillar.as_ref().or(data.current_pillar.as_ref().ok())?;
+    let is_current = inputs.pillar == pillar_digest(pillar, data.hidden.clone())
+        && inputs.host == host_digest(&data.grains, options);
+    is_current.then_some(inputs.code)
 }
 
 /// Returns whether a file of `environment` that is not an SLS file differs between the `trees`.

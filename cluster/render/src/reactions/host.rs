@@ -3,17 +3,19 @@
 //!
 //! Templates only read, because a reaction may be rendered twice (ADR 77).
 
+use crate::databases::NOT_IN_AUTOMATIONS;
 use crate::error::RenderError;
 use crate::master::PillarMaster;
+use crate::pillar_host::RenderHost;
 use crate::pillar_permit::RenderPermit;
 use crate::pillar_rendering::{RenderRequest, Rendering};
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::{MasterAccess, MasterResponse, TreeVersion, WorkerRequest};
 use saltern_api_types::ApiErrorCode;
 use saltern_model::access::Grant;
-use saltern_sls::Tree;
 use saltern_sls::data::fnmatch;
 use saltern_sls::pillar::RUNNER_FUNCTIONS;
+use saltern_sls::{Minion, Tree};
 use saltern_wire::files::{Environment, SaltUrl, TreeKind};
 use saltern_wire::id::MASTER_ID;
 use saltern_wire::io::draw;
@@ -49,6 +51,8 @@ pub(crate) struct ReactionHost {
     snapshots: BTreeMap<String, (Environment, Vec<Arc<Snapshot>>)>,
     /// The error of a runner that failed for a reason that may pass.
     passing_failure: OnceLock<String>,
+    /// The grains, pillar and options of an orchestration, for the Python functions that it calls.
+    pub template_data: Option<Minion>,
 }
 
 impl FileReference {
@@ -118,7 +122,7 @@ impl ReactionHost {
             let opened = opened.collect::<Result<Vec<_>, _>>()?;
             snapshots.insert(version.name(), (version.environment.clone(), opened));
         }
-        Ok(Self { master, grant, snapshots, passing_failure: OnceLock::new() })
+        Ok(Self { master, grant, snapshots, passing_failure: OnceLock::new(), template_data: None })
     }
 
     /// Opens every environment of the state tree at `revisions`, under its own name. Fails if this
@@ -133,7 +137,13 @@ impl ReactionHost {
             .keys()
             .map(|name| (name.to_string(), (name.clone(), vec![Arc::clone(&snapshot)])))
             .collect();
-        Ok(Self { master, grant: Some(grant), snapshots, passing_failure: OnceLock::new() })
+        Ok(Self {
+            master,
+            grant: Some(grant),
+            snapshots,
+            passing_failure: OnceLock::new(),
+            template_data: None,
+        })
     }
 
     /// Returns the files that `reference` names, sorted by path. Fails if there is none.
@@ -182,11 +192,14 @@ impl ReactionHost {
         &self,
         request: WorkerRequest,
     ) -> Result<MasterResponse, String> {
-        let id = MinionId::new(MASTER_ID).map_err(|error| error.to_string())?;
-        let grains = Some(Map::from_iter([("id".to_owned(), MASTER_ID.into())]));
-        let inputs = RenderRequest { grains, ..RenderRequest::plain(&id, &Revisions::new()) };
-        let rendering = Rendering::prepare(&self.master, inputs, RenderPermit::new(None));
-        rendering.map_err(|error| error.cause().to_owned())?.host.handle(request)
+        let host = host_of_master(&self.master, self.grant.clone())?;
+        host.python.template_data.lock().clone_from(&self.template_data);
+        let response = host.handle(request);
+
+        if let Err(error) = host.require_modules() {
+            self.passing_failure.get_or_init(|| error.cause().into());
+        }
+        response
     }
 
     /// Returns the snapshots to search for `name`, each with the environment to read in it.
@@ -198,6 +211,25 @@ impl ReactionHost {
             snapshots.iter().map(move |snapshot| (environment.as_str(), snapshot))
         })
     }
+}
+
+/// Returns the host of a rendering for the masters themselves, which has no files. Python calls
+/// runners under `grant`, or else as a pillar template does.
+pub(super) fn host_of_master(
+    master: &Arc<PillarMaster>,
+    grant: Option<Grant>,
+) -> Result<Arc<RenderHost>, String> {
+    let id = MinionId::new(MASTER_ID).map_err(|error| error.to_string())?;
+    let grains = Some(Map::from_iter([("id".to_owned(), MASTER_ID.into())]));
+    let inputs = RenderRequest { grains, ..RenderRequest::plain(&id, &Revisions::new()) };
+    let rendering = Rendering::prepare(master, inputs, RenderPermit::new(None));
+
+    let host = rendering.map_err(|error| error.cause().to_owned())?.host;
+    host.vault_reads.forbid(NOT_IN_AUTOMATIONS);
+    if let Some(grant) = grant {
+        host.python.grant.get_or_init(|| grant);
+    }
+    Ok(host)
 }
 
 /// Returns whether `line` names a runner or wheel function, such as `wheel.key.accept`.

@@ -15,6 +15,7 @@ pub(crate) use host::ReactionHost;
 use crate::error::RenderError;
 use crate::handle::Pillars;
 use crate::master::REACTION_TIMEOUT_SECONDS;
+use crate::pillar_host::PythonHost;
 use crate::pillar_rollback::has_retired_ciphertext;
 use crate::worker::{Calls, ReactionTask, WorkerRequest, WorkerTask};
 use host::{FileReference, ReactionFile};
@@ -174,12 +175,16 @@ impl Reactions {
         self.with_files(&files, None, find).await.ok().flatten()
     }
 
-    /// Runs the reaction file in Python that a call of [`PYTHON_REACTION`] names, in stock Salt.
+    /// Runs the reaction file in Python that a call of [`PYTHON_REACTION`] names.
     /// Returns the data that its `run()` returned, which describes the calls that it asks for.
     ///
-    /// Fails unless `salt_bridge` and `pillar_host_access` are set, and if the file raises an
-    /// exception.
-    pub async fn run_python(&self, call: &RunnerCall) -> Result<Value, PythonReactionError> {
+    /// The runners that it calls see what `grant` may read. Fails unless `pillar_host_access` is
+    /// set, and if the file raises an exception.
+    pub async fn run_python(
+        &self,
+        call: &RunnerCall,
+        grant: &Grant,
+    ) -> Result<Value, PythonReactionError> {
         let keyword = |name: &str| call.keywords.get(name).cloned().unwrap_or_default();
         let file = keyword("file").as_str().unwrap_or_default().to_owned();
         let variables = json!({"tag": keyword("tag"), "data": keyword("data")});
@@ -187,7 +192,17 @@ impl Reactions {
         let run = move |host: Arc<ReactionHost>, found: Vec<Found>| {
             Ok(run_python_file(&host, &found, &variables))
         };
-        self.with_files(&[file], None, run).await?.map_err(PythonReactionError::Failed)
+        let result = self.with_files(&[file], Some(grant.clone()), run).await?;
+        result.map_err(PythonReactionError::Failed)
+    }
+
+    /// Returns the built-in functions for a Python runner or returner, which reads what `grant`
+    /// allows. This method may block.
+    ///
+    /// Fails if this master cannot read its tables.
+    pub fn python_host(&self, grant: Grant) -> Result<Arc<dyn saltern_sls::Host>, Unavailable> {
+        let host = host::host_of_master(&self.pillars.master, Some(grant)).map_err(Unavailable)?;
+        Ok(Arc::new(PythonHost(host)))
     }
 
     /// Finds the files that `names` refer to at the current revisions, and runs `work` with them on
@@ -440,13 +455,11 @@ fn syntax_problems(
         };
 
     let mut problems = Vec::new();
-    let runs_python = master.config.host_access && master.config.bridge.enabled;
     for file in found {
         match file {
             Err((_, message)) => problems.push(message.clone()),
-            Ok(file) if file.is_python() && !runs_python => problems.push(format!(
-                "{} is a Python program; to run it, set `salt_bridge: true` and \
-                 `pillar_host_access: true` on all masters",
+            Ok(file) if file.is_python() && !master.config.host_access => problems.push(format!(
+                "{} is a Python program; to run it, set `pillar_host_access: true` on all masters",
                 file.reference.name
             )),
             Ok(file) => problems.extend(syntax_error(&file.reference.name, &file.source)?),

@@ -202,12 +202,12 @@ async fn each_kind_of_change_is_labelled() {
 #[tokio::test(start_paused = true)]
 async fn a_new_unknown_function_fails_unless_the_minion_may_have_the_bridge() {
     let fixture = Fixture::with_three_minions().await;
-    fixture.push_states(&[("app.sls", "a: lvm.vg_present")]).await;
+    fixture.push_states(&[("app.sls", "a: raid.present")]).await;
 
     // Only web-1 reports that it has no bridge.
     fixture.record_answer("").await;
 
-    for (function, failed, uncertain) in [("test.noop", 1, 2), ("lvm.vg_present", 0, 0)] {
+    for (function, failed, uncertain) in [("test.noop", 1, 2), ("raid.present", 0, 0)] {
         let sls = format!("b: {function}");
         let preview = fixture.preview(Grant::admin(), TreeKind::Files, &[("app.sls", &sls)]).await;
 
@@ -550,12 +550,17 @@ async fn custom_python_code_makes_a_minion_unknown() {
     let branch = [("app.sls", "x: shop.deployed"), ("_states/shop.py", ""), ("shop.conf", "")];
     assert_starts(&effect(&branch[..2], &branch).await, "unknown web-1: the state at app.sls:1");
 
-    // A minion without a bridge would refuse the whole highstate.
+    // A minion without Salt runs that code too.
     let fixture = Fixture::start().await;
     fixture.record_answer("root").await;
     fixture.push_states(&[("conf", "")]).await;
     let shown = fixture.preview_states(&[("conf", ""), ("_grains/rack.py", "")]).await;
     assert_eq!(shown, "unknown web-1: the branch changes Python code in _grains");
+
+    let preview = fixture.preview(Grant::admin(), TreeKind::Files, &branch).await;
+    assert_eq!((preview.failed.len(), preview.uncertain.len()), (0, 1), "{preview:?}");
+    let shown = fixture.preview_states(&[("app.sls", "#!py\n")]).await;
+    assert_starts(&shown, "unknown web-1: an SLS file uses a renderer");
 }
 
 #[tokio::test(start_paused = true)]

@@ -189,14 +189,19 @@ async fn a_python_file_becomes_a_call_and_is_not_run_while_rendering() {
     assert_eq!(call.function, PYTHON_REACTION);
     assert_eq!(json!(call.keywords), json!({"file": "a.sls", "tag": "shop/a", "data": {}}));
     assert!(
-        reactions.run_python(call).await.unwrap_err().to_string().contains("pillar_host_access")
+        reactions
+            .run_python(call, &Grant::viewer())
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("pillar_host_access")
     );
 
     let refused = fixture.react_with("#!py\nsalt.client.LocalClient()\n").await.calls.unwrap_err();
     assert!(refused.contains("LocalClient, which needs a Salt master; write its calls as local"));
 
     fixture.react_with("").await;
-    let refused = reactions.run_python(call).await.unwrap_err().to_string();
+    let refused = reactions.run_python(call, &Grant::viewer()).await.unwrap_err().to_string();
     assert_eq!(refused, "the argument file must name one file that begins with #!py");
 }
 
@@ -232,7 +237,7 @@ async fn a_check_names_missing_files_and_syntax_errors() {
     assert_eq!(problems.len(), 4, "{problems:?}");
     for expected in [
         "shop/*: salt://bad.sls:2: ",
-        "salt://py.sls is a Python program; to run it, set `salt_bridge: true` and",
+        "salt://py.sls is a Python program; to run it, set `pillar_host_access: true`",
         "salt://gone.sls does not exist",
         "grow: the condition `load >`:1: ",
     ] {
@@ -295,4 +300,14 @@ async fn an_option_of_the_master_has_its_value_or_fails_the_reaction() {
 
     assert_eq!(call_of(&files[0]).keywords["value"], json!(["base"]));
     assert!(files[1].calls.as_ref().unwrap_err().contains("'worker_threads' of Salt's master"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reaction_cannot_read_vault() {
+    let fixture = Fixture::start().await;
+
+    let file = fixture.react_with(&printing("salt.vault.read_secret('a/b', default=1)")).await;
+
+    let error = format!("{:?}", file.calls);
+    assert!(error.contains("reactions and orchestrations cannot read Vault"), "{error}");
 }

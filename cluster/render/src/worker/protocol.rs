@@ -119,7 +119,7 @@ pub(crate) enum WorkerRequest {
     },
     Has(String),
     Call(Invocation),
-    /// Renders an SLS file with stock Salt. `data` holds the grains, pillar, options and further
+    /// Renders an SLS file in Python. `data` holds the grains, pillar, options and further
     /// variables, each packed into JSON.
     Foreign {
         environment: String,

@@ -8,7 +8,9 @@ use super::link::MasterLink;
 use super::protocol::{MasterAccess, TaskInputs, WorkerRequest};
 use crate::snapshot::Revisions;
 use jiff::ZonedDateTime;
+use saltern_bridge::MasterModules;
 use saltern_sls::data::{load, pack};
+use saltern_sls::databases;
 use saltern_sls::secrets::{Secrets, scalar_texts};
 use saltern_sls::{
     Decrypt, DecryptError, Host, Minion, RendererFailure, SlsSource, Tree, check_sops_keys,
@@ -172,6 +174,16 @@ impl MasterProxy {
         self.link.request(WorkerRequest::Hide(derived)).map(drop)
     }
 
+    /// Masks what Python has read from Vault or `sdb` on the master, and so also what templates
+    /// derive from it. Without host access, templates run no Python.
+    fn fetch_secrets_of_python(&self) -> Result<(), String> {
+        if self.host_access {
+            let texts = self.link.request(WorkerRequest::Hide(Vec::new()))?;
+            self.secrets.hide(serde_json::from_value::<Vec<String>>(texts).unwrap_or_default());
+        }
+        Ok(())
+    }
+
     /// Takes the paths that templates have read or looked for, by environment. Fails if there are
     /// more than `PATHS_MAX`.
     pub(super) fn take_paths(&self) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
@@ -191,7 +203,7 @@ impl MasterProxy {
         self.paths.lock().entry(environment.into()).or_default().insert(path.into())
     }
 
-    /// Has the master render `sls` with stock Salt, for a renderer that is not built in.
+    /// Has the master render `sls` in Python, for a renderer that is not built in.
     fn render_with_salt(&self, minion: &Minion, sls: &SlsSource<'_>) -> Result<Value, String> {
         let data =
             Box::new([&minion.grains, &minion.pillar, &minion.options, sls.variables].map(pack));
@@ -199,7 +211,9 @@ impl MasterProxy {
         self.report_derived_secrets()?;
         let [environment, sls, path, source] =
             [sls.environment, sls.sls, sls.path, sls.source].map(String::from);
-        self.link.request(WorkerRequest::Foreign { environment, sls, path, source, data })
+        let rendered =
+            self.link.request(WorkerRequest::Foreign { environment, sls, path, source, data })?;
+        self.fetch_secrets_of_python().map(|()| rendered)
     }
 }
 
@@ -234,7 +248,17 @@ impl Host for MasterProxy {
         weigh(call.arguments.iter().chain(call.keywords.values()))
             .map_err(saltern_sls::Error::other)?;
         self.report_derived_secrets().map_err(saltern_sls::Error::other)?;
-        self.link.request(WorkerRequest::Call(call)).map_err(saltern_sls::Error::other)
+
+        // The worker must know a secret too, to track what templates derive from it.
+        let read = databases::is_function(&call.function).then(|| call.clone());
+        let value =
+            self.link.request(WorkerRequest::Call(call)).map_err(saltern_sls::Error::other)?;
+        if let Some(call) = read {
+            self.secrets.hide(databases::secret_texts(&call, &value));
+        } else {
+            self.fetch_secrets_of_python().map_err(saltern_sls::Error::other)?;
+        }
+        Ok(value)
     }
 
     fn render(
@@ -242,7 +266,8 @@ impl Host for MasterProxy {
         minion: &Minion,
         sls: &SlsSource<'_>,
     ) -> Option<Result<Value, RendererFailure>> {
-        self.bridge.then(|| self.render_with_salt(minion, sls).map_err(RendererFailure))
+        let is_possible = self.bridge || MasterModules::can_render(sls.source);
+        is_possible.then(|| self.render_with_salt(minion, sls).map_err(RendererFailure))
     }
 
     fn master_option(&self, name: &str) -> Option<Result<Value, saltern_sls::Error>> {

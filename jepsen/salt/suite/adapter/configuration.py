@@ -85,7 +85,8 @@ def usable_nodegroups(options):
 
 def built_in_ext_pillar(options):
     """Leaves out the sources that are Python modules, which would need the bridge."""
-    return [dict(source) for source in options.get("ext_pillar", []) if "cmd_yaml" in source]
+    sources = options.get("ext_pillar", [])
+    return [dict(source) for source in sources if "cmd_yaml" in source or "file_tree" in source]
 
 
 def translated_master(config):

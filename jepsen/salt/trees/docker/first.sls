@@ -37,3 +37,9 @@ db:
 {{ name }}:
   docker_container.running: [image: base]
 {% endfor %}
+
+stock:
+  docker_volume.present: [driver_opts: [type: tmpfs, device: tmpfs]]
+scratch: docker_volume.present
+once:
+  docker_container.run: [image: base, command: sh -c 'echo $A', environment: [A: b], binds: 'scratch:/data', replace: true]

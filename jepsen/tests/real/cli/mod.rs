@@ -7,6 +7,7 @@ mod events;
 mod imported;
 mod orchestration_states;
 mod orchestrations;
+mod python_runners;
 mod reactor;
 mod recorded;
 mod runners;

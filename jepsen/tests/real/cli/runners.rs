@@ -4,7 +4,7 @@
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
+use saltern_jepsen::real::{RealCluster, describe_output};
 use saltern_wait::Wait;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -480,46 +480,4 @@ async fn runners_and_the_templates_of_orchestrations_open_jobs() -> anyhow::Resu
     shell.run("saltern files push $LAB/tree")?;
     shell.check_output("salt-run state.orchestrate asks", 0, &["ran on minion-2", "hello"])?;
     Ok(())
-}
-
-const PYTHON_RUNNERS: &str = r#"
-import salt.client
-
-def census(word):
-    return [word, __salt__["manage.up"](), __salt__["salt.cmd"]("test.echo", "hello")]
-
-def ping():
-    return salt.client.LocalClient().cmd("*", "test.ping")
-
-def publish():
-    return __salt__["salt.cmd"]("publish.publish", "*", "test.ping")
-"#;
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn python_runners_come_from_the_tree_and_cannot_open_jobs() -> anyhow::Result<()> {
-    let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
-    let installed = std::process::Command::new(setup).output()?;
-    ensure!(installed.status.success(), "{}", describe_output(&installed));
-    let python = String::from_utf8(installed.stdout)?;
-    let test_cluster = RealCluster::start_with(RealClusterOptions {
-        masters: 1,
-        minions: 1,
-        master_extra: format!(
-            "salt_bridge: true\npillar_host_access: true\nsalt_python: {}\n",
-            python.trim()
-        ),
-        ..RealClusterOptions::default()
-    })
-    .await?;
-    let shell = Shell::of(&test_cluster)?;
-
-    shell.run("mkdir -p $LAB/tree/_runners")?;
-    std::fs::write(test_cluster.dir.path().join("tree/_runners/shop.py"), PYTHON_RUNNERS)?;
-    shell.run("saltern files push $LAB/tree")?;
-
-    let census = run_json(&shell, "salt-run shop.census all")?;
-    ensure!(census == json!(["all", ["minion-1"], "hello"]), "{census}");
-    shell.check_output("salt-run shop.ping", 1, &["cannot use Salt's LocalClient"])?;
-    shell.check_output("salt-run shop.publish", 1, &["a Python runner cannot call publish"])?;
-    shell.check_output("salt-run shop.absent", 1, &["'shop.absent' is not available"]).map(drop)
 }

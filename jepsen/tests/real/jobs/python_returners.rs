@@ -1,8 +1,9 @@
-//! Returners that stock Salt's Python runs on the leader.
+//! Returners that Python runs on the leader.
 
+use crate::support::python::salt_settings;
 use crate::support::shell::Shell;
 use anyhow::ensure;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use serde_json::json;
 
 /// A returner that writes one line for each record. Like Salt's `mysql`, it only logs that its
@@ -34,20 +35,26 @@ def event_return(events):
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_returner_of_the_tree_gets_everything_after_an_outage() -> anyhow::Result<()> {
-    let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
-    let installed = std::process::Command::new(setup).output()?;
-    ensure!(installed.status.success(), "{}", describe_output(&installed));
-    let python = String::from_utf8(installed.stdout)?;
-    let master_extra =
-        format!("salt_bridge: true\npillar_host_access: true\nsalt_python: {}\n", python.trim());
+async fn a_returner_of_the_tree_gets_everything_after_an_outage_without_salt() -> anyhow::Result<()>
+{
+    check_outage("").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_returner_of_the_tree_gets_everything_after_an_outage_with_salt() -> anyhow::Result<()> {
+    check_outage(&salt_settings()?).await
+}
+
+async fn check_outage(settings: &str) -> anyhow::Result<()> {
+    let master_extra = format!("pillar_host_access: true\n{settings}");
     let options = RealClusterOptions { masters: 1, minions: 1, master_extra, ..Default::default() };
     let test_cluster = RealCluster::start_with(options).await?;
     let shell = Shell::of(&test_cluster)?;
 
     let dir = test_cluster.dir.path();
     let config = json!({
-        "event_return": "ledger", "event_return_whitelist": ["shop/*"], "master_job_cache": "ledger",
+        "event_return": "ledger", "event_return_whitelist": ["shop/*"],
+        "master_job_cache": "ledger",
         "ledger.dir": dir.join("ledger"), "ledger.pass": {"secret": "ledger"},
     });
     shell.run("mkdir -p $LAB/tree/_returners")?;

@@ -14,4 +14,5 @@ mod revisions;
 mod runs;
 mod sources;
 mod ssh;
+mod vault;
 mod virt;

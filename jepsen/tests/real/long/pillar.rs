@@ -15,7 +15,7 @@ use std::net::TcpListener;
 use std::path::Path;
 
 /// The directory into which `ops/setup --all` installs the external pillar tools, such as `vault`.
-const TOOLS: &str = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/pillar-tools/bin";
+pub(super) const TOOLS: &str = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/pillar-tools/bin";
 
 /// Master settings with one external pillar source of each kind. The test replaces `VAULT` and
 /// `WEB` with the addresses of its servers.
@@ -289,7 +289,7 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
 }
 
 /// Appends `lines` to a master's configuration file and restarts that master.
-async fn configure(lab: &mut PillarLab, master: usize, lines: &str) -> Result<()> {
+pub(super) async fn configure(lab: &mut PillarLab, master: usize, lines: &str) -> Result<()> {
     let config = lab.test_cluster.cluster.fleet.masters[master].config();
     lab.write(&config.to_string_lossy(), &(fs::read_to_string(&config)? + lines))?;
     lab.test_cluster.kill_master(master)?;

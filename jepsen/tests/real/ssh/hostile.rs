@@ -86,7 +86,7 @@ impl Attacker {
         let question = PillarQuestion {
             grains: serde_json::from_value(grains)?,
             environment: environment.map(Environment::new).transpose()?,
-            saltenv: None,
+            ..PillarQuestion::default()
         };
         Ok(text_of(&self.ask(Question::Pillar(question)).await?))
     }

@@ -128,6 +128,43 @@ fn a_host_cannot_read_a_pillar_repository_inside_file_roots() -> anyhow::Result<
 }
 
 #[test]
+fn a_host_runs_custom_python_without_salt() -> anyhow::Result<()> {
+    let (host, caller) = start()?;
+    caller.write("salt/_grains/rack.py", "def rack():\n    return {'rack': 'r7'}\n")?;
+    caller
+        .write("salt/_modules/shop.py", "def sign():\n    return 'sign-' + __grains__['rack']\n")?;
+    let state = "def present(name):\n    \
+                 return __states__['file.managed'](name, contents=__salt__['shop.sign']())\n";
+    caller.write("salt/_states/sign.py", state)?;
+    caller.write("salt/sign.sls", "/etc/sign: sign.present")?;
+    configure(&caller, "")?;
+
+    caller.check_output("salt-ssh web1 shop.sign", 0, &["sign-r7"])?;
+    caller.run("salt-ssh web1 state.apply sign")?;
+
+    host.run("grep sign-r7 /etc/sign && ! python3 -c 'import salt.state'").map(drop)
+}
+
+#[test]
+fn the_pillar_runs_custom_python_without_salt() -> anyhow::Result<()> {
+    let (_host, caller) = start()?;
+    caller
+        .write("salt/_modules/shop.py", "def sign():\n    return __salt__['grains.get']('id')\n")?;
+    caller.write("pillar/local.sls", "include: [program]\nsign: {{ salt.shop.sign() }}-shop\n")?;
+    caller.write("pillar/program.sls", "#!py\ndef run():\n    return {'sum': 4700 + 11}\n")?;
+    let stock = "def ext_pillar(minion, pillar, word):\n    \
+                 return {'stock': __salt__['cmd.run']('echo ' + word * 2)}\n";
+    caller.write("extensions/pillar/stock.py", stock)?;
+    let settings = "extension_modules: $DIR/extensions\next_pillar: [stock: bon]\n";
+
+    configure(&caller, settings)?;
+    caller.check_output("salt-ssh web1 pillar.items", FAILED, &["pillar_host_access"])?;
+
+    configure(&caller, &format!("{settings}pillar_host_access: true"))?;
+    caller.check_output("salt-ssh web1 pillar.items", 0, &["web1-shop", "4711", "bonbon"]).map(drop)
+}
+
+#[test]
 fn a_setting_fails_only_the_calls_that_need_it() -> anyhow::Result<()> {
     let (_host, caller) = start()?;
     let files = "cp.get_file_str salt://motd.sls";
@@ -139,7 +176,8 @@ fn a_setting_fails_only_the_calls_that_need_it() -> anyhow::Result<()> {
         ("fileserver_backend: [s3fs]", pillar, files, "s3fs"),
         ("decrypt_pillar: [a]", "cmd.run true", pillar, "`decrypt_pillar` is not supported"),
         ("ext_pillar: [{cmd_yaml: 'exit 3'}]", "cmd.run true", pillar, "ext_pillar (cmd_yaml)"),
-        ("ext_pillar: [{file_tree: {root_dir: /a}}]", "cmd.run true", pillar, "salt_bridge"),
+        ("ext_pillar: [{file_tree: {root_dir: /a}}]", "cmd.run true", pillar, "/a does not exist"),
+        ("ext_pillar: [{stack: /a}]", "cmd.run true", pillar, "salt_bridge"),
         ("master_tops: {ext_nodes: cat}", "state.apply motd", "state.apply", "master_tops"),
     ] {
         configure(&caller, setting)?;
@@ -171,5 +209,28 @@ fn a_roster_that_gpg_has_encrypted_is_decrypted() -> anyhow::Result<()> {
     assert!(listed?.contains("192.0.2.77"));
     let refused = refused?;
     assert!(refused.contains("invalid port;") && !refused.contains("correct-horse"), "{refused}");
+    Ok(())
+}
+
+#[test]
+fn a_host_gets_only_its_own_files_of_a_file_tree_inside_file_roots() -> anyhow::Result<()> {
+    let (host, caller) = start()?;
+    caller.write("salt/tree/hosts/db1/password", "correct-horse")?;
+    caller.write("salt/tree/nodegroups/linux/keys/shared", "for-the-group")?;
+    caller.run(r"cd salt/tree/hosts; mkdir -p web1/keys; printf '\377\0a' > web1/keys/own")?;
+    caller.write("salt/key.sls", "/etc/key: {file.managed: [contents_pillar: 'keys:own']}")?;
+    configure(
+        &caller,
+        "nodegroups: {linux: 'G@kernel:Linux'}\n\
+         ext_pillar: [{file_tree: {root_dir: $DIR/salt/tree}}]",
+    )?;
+
+    caller.run("salt-ssh web1 state.apply key")?;
+    host.run(r"printf '\377\0a' | cmp - /etc/key")?;
+    let expected = ["for-the-group", "selects nodegroups/linux, but web1 can forge"];
+    caller.check_output("salt-ssh web1 pillar.get keys:shared", 0, &expected)?;
+
+    let listed = caller.run("salt-ssh web1 cp.list_master && salt-ssh web1 pillar.ls")?;
+    assert!(listed.contains("key.sls") && !listed.contains("password"), "{listed}");
     Ok(())
 }

@@ -9,6 +9,7 @@ pub mod minion_builds;
 pub mod namespace;
 pub mod packet_filter;
 pub mod prometheus;
+pub mod python;
 pub mod shell;
 pub mod ssh_host;
 

@@ -147,19 +147,24 @@ impl BeaconConfig {
         self.is_built_in
     }
 
-    /// Returns the message for a beacon `name` that is not built in, on a minion without the Salt
-    /// bridge.
+    /// Returns whether the beacon's module is built in, but only Salt's version has its options.
+    pub fn has_options_of_salt(&self) -> bool {
+        !self.is_built_in() && available().contains(&self.module.as_str())
+    }
+
+    /// Returns the message for a beacon `name` that is neither built in nor in the tree, on a
+    /// minion without stock Salt.
     pub fn needs_bridge(&self, name: &str) -> String {
         let module = &self.module;
-        if available().contains(&module.as_str()) {
+        if self.has_options_of_salt() {
             return format!(
                 "the beacon {name:?} has options that only Salt's own beacon {module} supports; \
                  remove them, or set `salt_bridge: true`"
             );
         }
         format!(
-            "the beacon {name:?} is not built in; set `salt_bridge: true` to run the Python module \
-             {module}, or set beacon_module to one of {}",
+            "the beacon {name:?} is not built in; set `salt_bridge: true` if Salt has the module \
+             {module}, or put it into the state tree's _beacons, or set beacon_module to one of {}",
             available().join(", ")
         )
     }

@@ -8,7 +8,8 @@ use super::daemon::{self, DockerDaemon, id};
 use super::endpoints::Endpoints;
 use super::{compare, settings};
 use saltern_host::{
-    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateResult,
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
+    StateResult,
 };
 use serde_json::{Value, json};
 
@@ -121,6 +122,63 @@ pub(super) fn on_watch(host: &Host, args: &Args) -> CheckResult {
     )
 }
 
+/// Checks the `docker_container.run` state, which runs a new container every time.
+pub(super) fn run(host: &Host, args: &Args) -> CheckResult {
+    for name in ["follow", "shutdown_timeout", "start", "watch_action"] {
+        args.reject_keyword(name, "remove it")?;
+    }
+    let is_background = args.flag("bg", false)?;
+    let checks_exit_code = args.flag("failhard", true)?;
+    let mut desired = DesiredContainer::read(host, &args.clone().with("start", false))?;
+    desired.check_bind_sources(host)?;
+
+    // The daemon would remove the container before its output has been read.
+    let removes = !is_background && desired.body["HostConfig"]["AutoRemove"] == true;
+    if removes {
+        desired.body["HostConfig"]["AutoRemove"] = false.into();
+    }
+
+    let old = desired.daemon.container(host, &desired.name)?;
+    if let Some(old) = &old {
+        let name = &desired.name;
+        if !args.flag("replace", false)? {
+            let problem = format!("Container '{name}' exists; set `replace: True` to remove it");
+            return Err(FunctionError::Failed(problem));
+        }
+        if status(old) != "stopped" && !args.flag("force", false)? {
+            let problem = format!("Container '{name}' is running; set `force: True` to kill it");
+            return Err(FunctionError::Failed(problem));
+        }
+    }
+
+    CheckOutcome::may_change(StateResult::unchanged("Container would be run"), move |host| {
+        let daemon = &desired.daemon;
+        let new = desired.launch(host, old.as_ref())?;
+        let mut changes = json!({"Id": id(&new), "Name": desired.name});
+        if let Some(old) = &old {
+            changes["Replaces"] = json!([id(old)]);
+        }
+        if is_background {
+            return Ok(StateResult::new("Container was run in the background", changes));
+        }
+
+        let ended = daemon.post(host, &format!("/containers/{}/wait", id(&new)), &Value::Null)?;
+        let code = &ended["StatusCode"];
+        changes["ExitCode"] = code.clone();
+
+        // Some logging drivers cannot be read. The output is then Docker's explanation.
+        let logs = Program { merges_output: true, ..daemon.client(host).args(["logs", id(&new)]) };
+        changes["Logs"] = host.query(&logs)?.stdout.into();
+        if removes {
+            remove(host, daemon, &new)?;
+        }
+
+        let comment = format!("Container ran and exited with a return code of {code}");
+        let report = StateResult::new(comment, changes);
+        Ok(if checks_exit_code && *code != 0 { report.failed() } else { report })
+    })
+}
+
 impl DesiredContainer {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         Ok(Self {
@@ -200,11 +258,7 @@ impl DesiredContainer {
         }
 
         // The name is free now, so give it to the new container.
-        daemon.post(
-            host,
-            &format!("/containers/{}/rename?name={}", id(&new), self.name),
-            &Value::Null,
-        )?;
+        self.give_name(host, &new)?;
         report.changes["container_id"]["added"] = id(&new).into();
 
         // As in Salt, a container is started once when it is first created, even with
@@ -215,6 +269,26 @@ impl DesiredContainer {
             return Ok(StateResult { comment, ..report }.failed());
         }
         Ok(report)
+    }
+
+    /// Starts a new container in place of `old`, which is killed, and returns its inspected data.
+    fn launch(&self, host: &HostMut, old: Option<&Value>) -> Result<Value, FunctionError> {
+        if self.daemon.image(host, &self.image)?.is_none() {
+            host.execute(&self.daemon.client(host).args(["pull", &self.image]))?;
+        }
+
+        let new = self.create_replacement(host)?;
+        if let Some(old) = old {
+            remove(host, &self.daemon, old)?;
+        }
+        self.give_name(host, &new)?;
+        self.start(host, &new).map(|()| new)
+    }
+
+    /// Replaces the temporary name of the container `new` with the desired one.
+    fn give_name(&self, host: &HostMut, new: &Value) -> Result<(), FunctionError> {
+        let path = format!("/containers/{}/rename?name={}", id(new), self.name);
+        self.daemon.post(host, &path, &Value::Null).map(drop)
     }
 
     /// Creates the new container under a temporary name, connects its networks, and returns its

@@ -165,12 +165,12 @@ pub(super) fn id(object: &Value) -> &str {
     object["Id"].as_str().unwrap_or_default()
 }
 
-/// Validates the name of a container or network, so that it is safe to use in a URL.
+/// Validates the name of a container, network or volume, so that it is safe to use in a URL.
 ///
 /// Fails if the name has characters that Docker does not allow.
 pub(super) fn validate_name(given: &str) -> Result<String, ArgumentError> {
     checked_word(
-        "a container or network name",
+        "a container, network or volume name",
         given,
         if given.starts_with('.') { "_-" } else { "._-" },
     )

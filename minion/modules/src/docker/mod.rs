@@ -1,11 +1,12 @@
-//! The `docker_container`, `docker_image` and `docker_network` states, which use the Docker
-//! daemon's HTTP API.
+//! The `docker_container`, `docker_image`, `docker_network` and `docker_volume` states, which use
+//! the Docker daemon's HTTP API.
 //!
 //! To find differences, Salt creates a temporary container or network and compares it with the
 //! existing one, even with `test=True`. This module creates nothing during a check. It computes
 //! what the daemon would create from the arguments instead.
 
 mod compare;
+pub(crate) mod compose;
 mod container;
 mod daemon;
 mod endpoints;
@@ -13,6 +14,7 @@ mod image;
 mod network;
 mod settings;
 mod values;
+mod volume;
 
 use crate::server_state;
 use saltern_host::{CheckOutcome, Limit, StateFunction, parameters, python};
@@ -35,7 +37,7 @@ pub(crate) const LIMITS: &[Limit] = &[
     })
     .of_states(&["docker_*"]),
     Limit::arguments(&["networking_config", "platform", "use_config_proxy"])
-        .of_states(&["docker_container.running"]),
+        .of_states(&["docker_container.run", "docker_container.running"]),
     Limit::arguments(&["insecure_registry"]).of_states(&["docker_image.present"]),
     Limit::arguments(&["timeout"]).of_states(&["docker_container.stopped"]),
 ];
@@ -43,6 +45,15 @@ pub(crate) const LIMITS: &[Limit] = &[
 /// The Docker states.
 pub const STATES: &[StateFunction] = &[
     server_state!("docker_container.absent", parameters!("name, force=False"), container::absent),
+    server_state!(
+        "docker_container.run",
+        parameters!(
+            "name, image=None, bg=False, failhard=True, replace=False, force=False, \
+             skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, \
+             client_timeout=60, **kwargs"
+        ),
+        container::run,
+    ),
     server_state!("docker_container.running", &settings::PARAMETERS, container::running,).on_watch(
         |host, args| CheckOutcome::or_missing_prerequisite(container::on_watch(host, args)),
     ),
@@ -87,5 +98,11 @@ pub const STATES: &[StateFunction] = &[
              iprange=None, ip_range=None, gateway=None, aux_addresses=None, aux_address=None, **kwargs"
         ),
         network::present,
+    ),
+    server_state!("docker_volume.absent", parameters!("name, ~driver=None"), volume::absent),
+    server_state!(
+        "docker_volume.present",
+        parameters!("name, driver=None, driver_opts=None, force=False"),
+        volume::present
     ),
 ];

@@ -26,7 +26,7 @@ mod line;
 mod lines;
 mod managed;
 mod node;
-mod ownership;
+pub(crate) mod ownership;
 mod patch;
 mod paths;
 mod prune;

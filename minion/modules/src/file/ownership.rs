@@ -113,7 +113,7 @@ impl Ownership {
 /// A number's digits are read as octal too, because Salt's YAML loader reads `0644` as 644.
 ///
 /// Fails if the value is not an octal number up to 7777.
-pub(super) fn mode(args: &Args, argument: &str) -> Result<Option<u32>, ArgumentError> {
+pub(crate) fn mode(args: &Args, argument: &str) -> Result<Option<u32>, ArgumentError> {
     let Some(text) = args.non_empty_text(argument)? else { return Ok(None) };
     let digits = text.trim_matches(['"', '\'']).trim_start_matches("0o");
     let mode = u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o7777);

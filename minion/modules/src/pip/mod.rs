@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 /// The features of Salt's `pip` and `virtualenv` modules that are not built in.
 pub(crate) const LIMITS: &[Limit] = &[
     Limit::check(|query| {
-        let mut names = query.args.keywords().keys().map(String::as_str);
+        let mut names = query.args.keywords().keys().filter(|name| *name != "group");
         let is_for_command = |name: &str| name == "env" || COMMAND_ARGUMENTS.contains(&name);
         let name = names.find(|name| is_for_command(name) && query.text(name).is_some())?;
         Some(format!("the argument '{name}' of {}", query.function))
@@ -115,6 +115,7 @@ impl Pip {
         let program = program
             .args(["--disable-pip-version-check", "--no-input"])
             .args(args.texts("global_options")?);
+        let program = Program { group: args.non_empty_line("group")?, ..program };
         Ok(Self {
             program: program.runas(args.non_empty_line("user")?).cwd(args.non_empty_line("cwd")?),
             target: args.non_empty_line("target")?,

@@ -74,7 +74,8 @@ fn managed(host: &Host, args: &Args) -> CheckResult {
         json!({"packages": {"new": predicted_packages}}),
     );
 
-    let version_command = Program::new(python).arg("--version").runas(args.non_empty_line("user")?);
+    let interpreter = Program { group: args.non_empty_line("group")?, ..Program::new(python) };
+    let version_command = interpreter.arg("--version").runas(args.non_empty_line("user")?);
     let apply = move |host: &HostMut| {
         let mut changes = json!({});
         if let Some(creation) = creation {
@@ -149,6 +150,8 @@ fn creation_command(
             .into());
         }
     };
+
+    let program = Program { group: args.non_empty_line("group")?, ..program };
 
     // `path_arg` adds `dir` as an argument, and `uses` only declares a path. `Access::Execute` says
     // that code runs from the path, so root refuses it if another user can change it.

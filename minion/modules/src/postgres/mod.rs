@@ -1,6 +1,7 @@
 //! The `postgres_*` states, which manage PostgreSQL roles, databases and the objects in them by
-//! running `psql`.
+//! running `psql`. Whole servers are the subject of [`cluster`].
 
+mod cluster;
 mod database;
 mod extension;
 mod password;
@@ -10,11 +11,22 @@ mod schema;
 mod tablespace;
 mod user;
 
+pub(crate) use cluster::FUNCTIONS;
+
 use crate::server_state;
 use saltern_host::{StateFunction, parameters};
 
 /// The table of all `postgres_*` states.
 pub const STATES: &[StateFunction] = &[
+    server_state!("postgres_cluster.absent", parameters!("version, name"), cluster::absent),
+    server_state!(
+        "postgres_cluster.present",
+        parameters!(
+            "version, name, port=None, encoding=None, locale=None, datadir=None, \
+             allow_group_access=None, data_checksums=None, wal_segsize=None"
+        ),
+        cluster::present,
+    ),
     server_state!(
         "postgres_database.absent",
         parameters!(

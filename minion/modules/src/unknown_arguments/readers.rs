@@ -6,7 +6,7 @@
 
 use crate::argument_names::has_word;
 use crate::limit::COMMAND_ARGUMENTS;
-use crate::{Args, beacon_states, module_arguments, pkg, schedule};
+use crate::{Args, beacon_states, lvm, module_arguments, pkg, schedule};
 
 /// The way in which a state function uses an argument in its `**kwargs`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,9 +22,10 @@ pub(super) enum Use {
 /// The arguments that states read from `**kwargs`, as (prefixes of state names, arguments). Both
 /// are separated by spaces, and the empty prefix matches every state.
 const READ: &[(&str, &str)] = &[
-    // The engine reads these, mostly for the commands of `onlyif` and `unless`.
-    ("", "cwd env onfail_stop prepend_path provider shell success_retcodes timeout"),
+    ("", crate::argument_names::ENGINE_ARGUMENTS),
     ("archive.extracted", "keep keep_source verify_ssl"),
+    ("blockdev.formatted", "fat inode_size lazy_itable_init"),
+    ("blockdev.tuned", "filesystem-read-ahead read-ahead read-only read-write"),
     (
         "cmd.",
         "encoded_cmd ignore_retcode ignore_timeout log_callback output_encoding pillar \
@@ -32,7 +33,7 @@ const READ: &[(&str, &str)] = &[
          template windows_codepage",
     ),
     ("cmd.script cmd.wait_script", "args retcode source_hash"),
-    ("docker_container.running", "networking_config platform use_config_proxy"),
+    ("docker_container.run", "networking_config platform use_config_proxy"),
     ("docker_container.stopped", "client_timeout"),
     ("file. pkg. service.", "beacon beacon_data"),
     ("file.copy file.directory file.hardlink file.managed file.serialize file.symlink", "owner"),
@@ -43,6 +44,10 @@ const READ: &[(&str, &str)] = &[
     ("file.serialize", "dir_mode formatter"),
     ("iptables.flush iptables.set_policy", "chain save"),
     ("iptables.set_policy", "policy"),
+    ("lvm.lv_present", lvm::LVCREATE_OPTIONS),
+    ("lvm.pv_present", lvm::PVCREATE_OPTIONS),
+    ("lvm.pv_present lvm.vg_present", "force"),
+    ("lvm.vg_present", lvm::VGCREATE_OPTIONS),
     ("module.", "returner"),
     (
         "mysql_",
@@ -50,6 +55,10 @@ const READ: &[(&str, &str)] = &[
          connection_default_group connection_host connection_pass connection_port \
          connection_unix_socket connection_use_unicode connection_user",
     ),
+    ("nftables.append nftables.delete nftables.insert", crate::nftables::RULE_ARGUMENTS),
+    ("nftables.delete nftables.insert", "position"),
+    ("nftables.flush", "chain table"),
+    ("nftables.set_policy", "chain policy save save_filename"),
     ("pip.installed virtualenv.", "disable_version_check pip_download"),
     (
         "pkg.",
@@ -77,6 +86,7 @@ const READ: &[(&str, &str)] = &[
 
 /// Pairs of states in which the first also accepts the arguments of the second.
 const DELEGATES: &[(&str, &str)] = &[
+    ("docker_container.run", "docker_container.running"),
     ("file.recurse", "file.managed"),
     ("pkg.downloaded", "pkg.installed"),
     ("pkg.group_installed", "pkg.installed"),
@@ -114,6 +124,7 @@ pub(super) fn is_one_of(function: &str, starts: &str) -> bool {
     starts.split(' ').any(|start| function.starts_with(start))
 }
 
+/// Returns whether `state` or the engine knows the undeclared argument `name`.
 fn is_read(state: &str, name: &str) -> bool {
     let delegate = DELEGATES.iter().find(|(delegating, _)| *delegating == state);
     let delegate = delegate.and_then(|(_, delegate)| crate::find_state(delegate));

@@ -160,6 +160,8 @@ fn deletion_limits(state: &str, args: &Args) -> &'static [&'static str] {
         "cron.absent" => &["identifier"],
         "iptables.flush" => &["chain", "table"],
         "mount.unmounted" => &["device"],
+        "nftables.flush" => &["chain", "family", "table"],
+        "nftables.set_policy" | "nftables.table_absent" => &["family", "table"],
         "pkg.purged" | "pkg.removed" => &["version"],
         _ => &[],
     }

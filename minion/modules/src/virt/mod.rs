@@ -10,7 +10,7 @@ mod functions;
 mod info;
 mod states;
 mod virsh;
-mod xml;
+pub(crate) mod xml;
 
 pub use definition::{Hardware, disk_element, free_target, new_domain};
 pub(crate) use functions::FUNCTIONS;

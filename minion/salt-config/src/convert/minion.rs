@@ -5,7 +5,7 @@ use super::{
 };
 use crate::read::{SaltConfig, items, merge};
 use saltern_config_loader::salt::{Role, classify, is_true};
-use saltern_wire::catalog::salt_modules::{EXECUTION_FILES, STATE_FILES};
+use saltern_wire::catalog::salt_modules::{BUILT_IN_BEACONS, EXECUTION_FILES, STATE_FILES};
 use saltern_wire::{Map, Value, catalog, mine};
 use std::net::Ipv6Addr;
 
@@ -64,12 +64,28 @@ impl Converter<'_> {
         true
     }
 
-    /// Reports the schedule `name` if the function in its `entry` needs the bridge.
-    fn report_bridged_schedule(&mut self, name: &str, entry: &Value) {
-        let Some(function) = entry["function"].as_str() else { return };
+    /// Reports `key` if the `function` that it names may need stock Salt.
+    fn report_python_function(&mut self, key: &str, function: &str) {
         if catalog::find(function).is_none() && !is_true(self.salt.get("salt_bridge")) {
-            let consequence = format!("{function} is not built in; set `salt_bridge: true`");
-            self.report(&format!("schedule:{name}:function"), Class::Differs, consequence);
+            let consequence = format!(
+                "{function} is not built in; set `salt_bridge: true`, unless the state tree's \
+                 _modules has it"
+            );
+            self.report(key, Class::Differs, consequence);
+        }
+    }
+
+    /// Reports the beacon `name` if the module that its `entry` selects may need stock Salt.
+    fn report_python_beacon(&mut self, name: &str, entry: &Value) {
+        let mut options = entry.as_array().into_iter().flatten().chain([entry]);
+        let module = options.find_map(|option| option["beacon_module"].as_str()).unwrap_or(name);
+        let runs = BUILT_IN_BEACONS.contains(&module) || is_true(self.salt.get("salt_bridge"));
+        if !runs && name != "enabled" {
+            let consequence = format!(
+                "the beacon {module} is not built in; set `salt_bridge: true`, unless the state \
+                 tree's _beacons has it"
+            );
+            self.report(&format!("beacons:{name}"), Class::Differs, consequence);
         }
     }
 
@@ -90,7 +106,14 @@ impl Converter<'_> {
                 for (name, mut entry) in to_mapping(&value) {
                     if key == "schedule" {
                         self.convert_schedule(&name, &mut entry);
-                        self.report_bridged_schedule(&name, &entry);
+                        if let Some(function) = entry["function"].as_str() {
+                            self.report_python_function(
+                                &format!("schedule:{name}:function"),
+                                function,
+                            );
+                        }
+                    } else {
+                        self.report_python_beacon(&name, &entry);
                     }
                     self.set_in(section, &format!("{key}:{name}"), &name, entry);
                 }
@@ -109,10 +132,14 @@ impl Converter<'_> {
             }
 
             "mine_functions" => {
-                for (name, function) in mine::unavailable_entries(&value) {
-                    let consequence =
-                        format!("the mine supports only built-in functions, and not {function}");
-                    self.report(&format!("{key}:{name}"), Class::Unsupported, consequence);
+                for (name, function) in mine::entries(&value) {
+                    let key = format!("{key}:{name}");
+                    if mine::is_available(function) {
+                        self.report_python_function(&key, function);
+                    } else {
+                        let consequence = format!("{function} cannot be a mine function");
+                        self.report(&key, Class::Unsupported, consequence);
+                    }
                 }
                 return Some(value);
             }

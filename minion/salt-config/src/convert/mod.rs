@@ -272,6 +272,17 @@ impl<'a> Converter<'a> {
             Handling::Unsupported => self.report(key, Class::Unsupported, consequence),
             Handling::Differs => self.report(key, Class::Differs, consequence),
             Handling::CliDefault => self.convert_cli_default(key, value, consequence),
+            // The credential for Vault may come from the environment, and has its own rules.
+            Handling::Rewritten if key == "vault" => return Some(value),
+            // A module reads its settings, such as `mysql.pass`, without resolving them.
+            Handling::Kept if refers_to_database(&value) && !key.contains('.') => {
+                let consequence = format!(
+                    "{consequence}; `config.get` and `config.option` look up its `sdb://` values, \
+                     but `opts` and `__opts__` have the URLs"
+                );
+                self.report(key, Class::Differs, consequence);
+                self.set_in("salt_options", key, key, value);
+            }
             Handling::Same | Handling::SaltOption | Handling::Kept | Handling::Rewritten
                 if refers_to_database(&value) =>
             {

@@ -440,7 +440,7 @@ mod tests {
             ("statistics_interval: 9\n", "9 is out of range; use 10 to 1800 seconds"),
             ("mine_interval: soon\n", ":1:"),
             ("schedule: {a: {hours: 1}}\n", "invalid schedule: \"a\": `function` is missing"),
-            ("beacons: {lod: []}\n", "invalid beacons: \"lod\": the beacon"),
+            ("beacons: {status: [netdev: [all]]}\n", "invalid beacons: \"status\": the beacon"),
             ("salt_options: {beacons: {a: []}}\n", "is a key of its own; move it to the top level"),
         ] {
             let text = load_yaml(yaml, &[]).expect_err(yaml).to_string();

@@ -5,8 +5,11 @@
 
 use super::offline::{OfflineHost, refuse_pillar_target};
 use parking_lot::Mutex;
-use saltern_bridge::{Bridge, NoFiles, Peer, PeerCallError, Request, needs_daemons};
+use saltern_bridge::{
+    Bridge, MasterModules, Peer, PeerCallError, Request, is_host_function, needs_daemons,
+};
 use saltern_sls::data::{map_of, pairs, to_json};
+use saltern_sls::databases;
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 use saltern_sls::{
     Decrypt, DecryptError, Error, ErrorKind, Host, Minion, Renderer, RendererFailure, SlsSource,
@@ -14,7 +17,7 @@ use saltern_sls::{
 };
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The functions that a master gives to the pillar templates of one minion.
@@ -27,6 +30,8 @@ pub(super) struct MasterHost {
     pub has_bridge: bool,
     /// The master's stock Salt, if the assessment may run it.
     pub salt: Option<Arc<Mutex<Bridge>>>,
+    /// The state tree's modules that pillar templates can call.
+    pub modules: Arc<MasterModules>,
     /// The minion as Python sees it, with the master's `salt_options` and without a pillar.
     pub minion: Minion,
 }
@@ -44,8 +49,27 @@ impl MasterHost {
         response.map_err(|error| offline(error.to_string()))
     }
 
+    /// Returns whether Python code on a master can call `function` without stock Salt.
+    pub(super) fn has_for_python(function: &str) -> bool {
+        is_built_in(function) || is_host_function(function)
+    }
+
+    /// Returns the file in the directory `kind` of `extension_modules` that provides `name`, which
+    /// is a module or one of its functions. Returns `None` if there is no such file.
+    pub(super) fn extension(&self, kind: &str, name: &str) -> Option<PathBuf> {
+        let root = self.minion.options.get_attr("extension_modules").ok()?;
+        let module = name.split('.').next()?;
+        Some(PathBuf::from(format!("{}/{kind}/{module}.py", root.as_str()?)))
+            .filter(|path| path.is_file())
+    }
+
+    /// Returns whether `function` runs in Python. Stock Salt stands in for the standalone provider.
     fn is_bridged(&self, function: &str) -> bool {
-        self.has_bridge && !HOST_FUNCTIONS.contains(&function) && !needs_daemons(function)
+        let is_custom = || {
+            self.modules.index().may_provide(function)
+                || self.extension("modules", function).is_some()
+        };
+        !is_built_in(function) && !needs_daemons(function) && (self.has_bridge || is_custom())
     }
 
     /// Returns `value`, and records that a real master would return something else.
@@ -61,15 +85,8 @@ impl Host for MasterHost {
             let lacks = self.ask_salt(&self.minion, &Request::Lacks { function, state: false });
             !lacks.is_ok_and(|reason| reason.is_string())
         };
-        let is_available = Renderer::has_function(function)
-            || MINE_FUNCTIONS.contains(&function)
-            || RUNNER_FUNCTIONS.contains(&function)
-            || HOST_FUNCTIONS.contains(&function)
-            || (self.is_bridged(function) && salt_has());
-
-        if !is_available && !function.starts_with("__filter__.") {
-            self.machine.observations.lock().missing_functions.insert(function.into());
-        }
+        let is_available = is_built_in(function) || (self.is_bridged(function) && salt_has());
+        self.machine.record_lookup(function, is_available);
         is_available
     }
 
@@ -83,10 +100,13 @@ impl Host for MasterHost {
         match call.function.as_str() {
             "mine.get" => empty_mine(0),
             "saltutil.runner" if runner == Some("mine.get") => empty_mine(1),
-            _ if master_calls::is_runner_for_pillar(&call) => {
+            name if master_calls::is_runner_for_pillar(&call) || databases::is_function(name) => {
                 Err(Error::new(ErrorKind::Offline, "only a running master can answer this call"))
             }
             function if self.is_bridged(function) => {
+                if !self.has_bridge && !self.host_access {
+                    return Err(Error::other(master_calls::NO_HOST_ACCESS));
+                }
                 Ok(self.ask_salt(&self.minion, &Request::Call(&call))?["value"].clone())
             }
             function if !HOST_FUNCTIONS.contains(&function) => {
@@ -109,7 +129,13 @@ impl Host for MasterHost {
         minion: &Minion,
         sls: &SlsSource<'_>,
     ) -> Option<Result<Value, RendererFailure>> {
-        let response = self.has_bridge.then(|| self.ask_salt(minion, &sls.into()))?;
+        let is_standalone = self.salt.is_some() && MasterModules::can_render(sls.source);
+        if is_standalone && !self.has_bridge && !self.host_access {
+            return Some(Err(RendererFailure(master_calls::NO_HOST_ACCESS.into())));
+        }
+
+        let response =
+            (self.has_bridge || is_standalone).then(|| self.ask_salt(minion, &sls.into()))?;
         Some(response.map_err(|error| RendererFailure(error.message)))
     }
 
@@ -155,7 +181,11 @@ impl Decrypt for MasterHost {
 
 impl Peer for MasterHost {
     fn tree(&self) -> &dyn Tree {
-        &NoFiles
+        &*self.modules
+    }
+
+    fn custom_module_files(&self) -> &[(String, String)] {
+        &self.modules.index().files
     }
 
     fn log(&self, _: &str, _: &str) {}
@@ -168,4 +198,13 @@ impl Peer for MasterHost {
         };
         result.map_err(|error| PeerCallError::Failed(error.to_string()))
     }
+}
+
+/// Returns whether a pillar template on a master can call `function` without Python.
+fn is_built_in(function: &str) -> bool {
+    Renderer::has_function(function)
+        || MINE_FUNCTIONS.contains(&function)
+        || RUNNER_FUNCTIONS.contains(&function)
+        || databases::is_function(function)
+        || HOST_FUNCTIONS.contains(&function)
 }

@@ -9,7 +9,8 @@
 //! 1. Render its pillar as a master would, compile its highstate without the bridge, and check each
 //!    state with the code that checks it in a real run.
 //! 2. If stock Salt may be used and the host needs the bridge, repeat that with the bridge.
-//! 3. Scan the files that it has read as text, for what a rendering does not show.
+//! 3. Scan the files that it has read as text, for what a rendering does not show. Check whether
+//!    the tree's Python that it has used needs Salt.
 //! 4. Check that no output depends on a grain that differs from Salt's.
 //! 5. If stock Salt may be used, render the same files with it, and compare the results.
 //!
@@ -25,6 +26,7 @@ mod layout;
 mod master;
 mod offline;
 mod orchestration;
+mod python;
 mod render;
 mod salt_failures;
 mod salt_functions;
@@ -37,6 +39,7 @@ mod unused;
 pub use grains::salt_release;
 pub use layout::Layout;
 pub use offline::OfflineHost;
+pub use python::PythonSurvey;
 pub use salt_failures::failure_only_in_salt;
 pub(crate) use subject::{add_to_pillar, merge_passes};
 pub use template::FileTemplate;
@@ -45,7 +48,7 @@ use crate::definitions::obstacles;
 use findings::{Findings, GRAINS_FILE, STATE_TREE};
 use parking_lot::Mutex;
 use render::{RenderPass, Rendered};
-use saltern_bridge::{Bridge, CustomModules, Request};
+use saltern_bridge::{Bridge, CustomModules, MasterModules, Request};
 use saltern_sls::compile::State;
 use saltern_sls::{BASE, Error, Host, Minion, Renderer, SourceLocation, Tree};
 use saltern_wire::id::MASTER_ID;
@@ -92,6 +95,10 @@ pub struct Site<'a> {
     pub configured_grains: &'a Map,
     /// Stock Salt, if the assessment may use it. Templates may then also run commands.
     pub salt: Option<SaltProcesses>,
+    /// The parser of the trees' Python files.
+    pub python: PythonSurvey,
+    /// The custom modules that masters load for pillar templates.
+    pub master_modules: Arc<MasterModules>,
     /// A function that creates the engine of a host from its id, its grains, and whether it has the
     /// bridge.
     pub new_engine: &'a NewEngine<'a>,
@@ -150,6 +157,8 @@ pub struct StateCheck {
     pub missing_inputs: Vec<Error>,
     /// The execution functions that the state calls, and that are not built in.
     pub calls: Vec<String>,
+    /// The directory and the name of each custom module that the state uses.
+    pub modules: Vec<(&'static str, String)>,
 }
 
 /// An assessment in progress.
@@ -225,6 +234,7 @@ impl Assessor<'_> {
             let rendered =
                 RenderPass::new(subject, subject.minion.clone(), &mut findings).render_host()?;
             text_pass::scan_files_of_host(subject, &mut findings);
+            python::check_host(subject, &mut findings);
             Ok((rendered, findings))
         };
 

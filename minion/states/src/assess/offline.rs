@@ -35,6 +35,8 @@ pub(super) struct Observations {
     /// The functions that are not available. A template may have called them, or only tested for
     /// them.
     pub missing_functions: BTreeSet<String>,
+    /// The available functions that templates have called or tested for, apart from the renderer's.
+    pub found_functions: BTreeSet<String>,
     /// The number of answers that came from this machine instead of the assessed one.
     pub local_answers: usize,
     /// The number of answers that were made up, such as an empty mine.
@@ -62,6 +64,16 @@ impl OfflineHost {
         Self { checks_mine, ..self }
     }
 
+    /// Records that a template has looked for `function`.
+    pub(super) fn record_lookup(&self, function: &str, is_available: bool) {
+        let mut observations = self.observations.lock();
+        if is_available {
+            observations.found_functions.insert(function.into());
+        } else if !function.starts_with("__filter__.") {
+            observations.missing_functions.insert(function.into());
+        }
+    }
+
     /// Returns a copy of the observations so far.
     pub(super) fn observed(&self) -> Observations {
         self.observations.lock().clone()
@@ -71,9 +83,7 @@ impl OfflineHost {
 impl Host for OfflineHost {
     fn has_function(&self, function: &str) -> bool {
         let is_available = self.host.has_function(function);
-        if !is_available && !function.starts_with("__filter__.") {
-            self.observations.lock().missing_functions.insert(function.into());
-        }
+        self.record_lookup(function, is_available);
         is_available
     }
 

@@ -67,7 +67,7 @@ pub(super) fn assess_salt_state(state: &State, findings: &mut Findings) {
         Ok(Some(name)) => {
             let message = format!(
                 "the runner {name} is not built in; masters run it in Python if they have \
-                 salt_bridge and pillar_host_access, and if it opens no jobs"
+                 pillar_host_access, and for one of Salt's also salt_bridge"
             );
             findings.add(Differs, STATE_TREE, &state.location, message);
         }

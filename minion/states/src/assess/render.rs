@@ -7,6 +7,7 @@
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::offline::is_pillar_target_refusal;
+use super::python::{Place, PythonPass};
 use super::salt_functions::FunctionKind;
 use super::subject::Subject;
 use super::{FileTemplate, failure_only_in_salt, unused};
@@ -18,7 +19,7 @@ use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{BASE, Document, Error, ErrorKind, Minion, Renderer, SourceLocation};
 use saltern_wire::files::SaltUrl;
 use saltern_wire::migration::FindingKind::{self, Bridge, Differs, Refused, Unknown, Warning};
-use saltern_wire::mine;
+use saltern_wire::{catalog, mine};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -143,8 +144,15 @@ impl<'a> RenderPass<'a> {
         }
 
         let checked = subject.engine.check_state(state, renderer.minion());
+        subject.used_modules.borrow_mut().extend(checked.modules);
         let mut named = vec![(FunctionKind::State, state.full_function())];
         named.extend(checked.calls.iter().map(|name| (FunctionKind::Execution, name.clone())));
+        for (kind, name) in named.iter().filter(|_| checked.obstacles.is_empty()) {
+            if subject.is_only_in_salt(*kind, name) {
+                let message = format!("'{name}', which the tree's module of that name lacks");
+                self.findings.add(Bridge, STATE_TREE, &state.location, message);
+            }
+        }
         for error in &checked.obstacles {
             let failure = if error.needs_bridge() { Warning } else { Refused };
             subject.report(self.findings, STATE_TREE, error, failure, &named);
@@ -188,8 +196,11 @@ impl<'a> RenderPass<'a> {
         let subject = self.subject;
         let served = subject.site.served;
         self.findings.enter(BASE);
-        for source in served.external_pillar.iter().chain(&served.master_tops) {
-            if !source.is_built_in {
+        let sources = served.external_pillar.iter().map(|source| ("pillar", source));
+        for (kind, source) in sources.chain(served.master_tops.iter().map(|top| ("tops", top))) {
+            if let Some(path) = subject.master.extension(kind, &source.name) {
+                PythonPass::new(subject, self.findings, Place::Master).check_extension(&path);
+            } else if !source.is_built_in {
                 let location = SourceLocation::new(source.file.clone(), source.line);
                 let message = format!("the module '{}', on masters with salt_bridge", source.name);
                 self.findings.add(Bridge, STATE_TREE, &location, message);
@@ -212,16 +223,24 @@ impl<'a> RenderPass<'a> {
         // The merged pillar does not say which file has set a key.
         let controls = saltern_sls::pillar::controls(&pillar);
         let location = SourceLocation::new(subject.site.top_file().into(), 0);
-        for (_, function) in mine::unavailable_entries(&controls.mine_functions) {
-            let message = format!("the mine supports only built-in functions, and not {function}");
-            self.findings.add(Refused, PILLAR_TREE, &location, message);
+        for (_, function) in mine::entries(&controls.mine_functions) {
+            if !mine::is_available(function) {
+                let message = format!("{function} cannot be a mine function");
+                self.findings.add(Refused, PILLAR_TREE, &location, message);
+            } else if catalog::find(function).is_none() && !subject.use_module("_modules", function)
+            {
+                let message = format!("the mine function '{function}'");
+                self.findings.add(Bridge, PILLAR_TREE, &location, message);
+            }
         }
 
         let definitions = controls.definitions;
         for warning in obstacles::warnings_of_pillar(&definitions) {
             self.findings.add(Warning, PILLAR_TREE, &location, warning);
         }
-        for error in obstacles::of_pillar(definitions, &location) {
+        for error in obstacles::of_pillar(definitions, &location, &mut |dir, name| {
+            subject.use_module(dir, name)
+        }) {
             let kind = if error.needs_bridge() { Bridge } else { Refused };
             self.findings.add(kind, PILLAR_TREE, &error.location, error.summary());
         }
@@ -358,7 +377,7 @@ impl<'a> RenderPass<'a> {
                 named
                     .borrow_mut()
                     .extend(name.contains('.').then(|| (FunctionKind::Execution, name.to_owned())));
-                subject.engine.is_built_in(name)
+                subject.engine.is_built_in(name) || subject.use_module("_modules", name)
             };
             let uses =
                 template.unsupported_uses(&*subject.files, &is_built_in, &mut BTreeSet::new());
@@ -372,15 +391,11 @@ impl<'a> RenderPass<'a> {
         subject.report(self.findings, STATE_TREE, &error, failure, &[]);
     }
 
-    /// Reports the custom modules that concern a host even if none of its states names them.
+    /// Reports the custom functions that have the name of a built-in one.
     fn check_custom_modules(&mut self) {
         let engine = &self.subject.engine;
         let custom = engine.custom_python();
         self.findings.enter(BASE);
-        if let Some(location) = custom.grains() {
-            self.findings.add(Bridge, STATE_TREE, &location, "a custom grains module");
-        }
-
         for (function, location) in
             custom.functions.iter().filter(|(name, _)| engine.is_built_in(name))
         {

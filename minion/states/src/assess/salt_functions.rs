@@ -15,7 +15,7 @@ pub(super) enum FunctionKind {
     State,
 }
 
-/// Returns the releases that have `function`, such as `npm.installed`, oldest first.
+/// Returns the releases that have `function`, such as `bower.installed`, oldest first.
 pub(super) fn releases_with(kind: FunctionKind, function: &str) -> Vec<u64> {
     let Some((module, name)) = function.split_once('.') else { return Vec::new() };
     let start = match kind {

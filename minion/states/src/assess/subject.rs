@@ -9,12 +9,16 @@ use super::salt_functions::{self, FunctionKind, RELEASES};
 use super::{HostEngine, OfflineHost, Site, compare, grains};
 use saltern_bridge::{Request, needs_daemons};
 use saltern_sls::data::{self, from_json, map_of, pairs};
+use saltern_sls::ext_pillar::file_tree;
 use saltern_sls::{BASE, Error, ErrorKind, Host, Minion, Renderer, SourceLocation, pillar};
 use saltern_wire::catalog::{self, Flag};
+use saltern_wire::ext_pillar::{ExtPillar, ExtPillarSource};
 use saltern_wire::migration::ExternalSource;
 use saltern_wire::migration::FindingKind::{self, Bridge, Refused, Unknown, Warning};
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -41,6 +45,8 @@ pub(super) struct Subject<'a> {
     /// The functions of this machine, for the pillar.
     pub pillar_host: Arc<OfflineHost>,
     pub master: Arc<MasterHost>,
+    /// The directory and the name of each custom module that the host uses outside of templates.
+    pub used_modules: RefCell<BTreeSet<(&'static str, String)>>,
 }
 
 impl<'a> Subject<'a> {
@@ -78,6 +84,7 @@ impl<'a> Subject<'a> {
             host_access: site.served.host_access,
             has_bridge,
             salt: site.salt.as_ref().map(|salt| salt.for_master.clone()),
+            modules: site.master_modules.clone(),
             minion: Minion { options, ..minion.clone() },
         });
 
@@ -97,6 +104,7 @@ impl<'a> Subject<'a> {
             host,
             pillar_host,
             master,
+            used_modules: RefCell::default(),
         };
 
         // Give the engine a renderer now. Otherwise it would render the pillar itself, and run the
@@ -139,7 +147,7 @@ impl<'a> Subject<'a> {
         let empty = || map_of::<&str>([]);
         let mut minion =
             Minion { grains: grains.clone(), pillar: empty(), options: self.pillar_options() };
-        let warnings = std::cell::RefCell::new(Vec::new());
+        let warnings = RefCell::new(Vec::new());
 
         let render = |index: usize, seen: &Minion| -> Result<data::Value, Error> {
             let tree = self.pillar_trees[index].clone();
@@ -175,6 +183,35 @@ impl<'a> Subject<'a> {
             message: format!("the data of '{}' is missing: {}", source.name, error.message),
             ..error
         })
+    }
+
+    /// Returns whether the tree's `dir` may provide `name`, and records that the host uses it.
+    pub(super) fn use_module(&self, dir: &'static str, name: &str) -> bool {
+        self.used_modules.borrow_mut().insert((dir, name.into()));
+        !self.engine.custom_python().paths_for(dir, name).is_empty()
+    }
+
+    /// Returns whether Salt has `function`, which is neither built in nor defined by the tree.
+    pub(super) fn is_only_in_salt(&self, kind: FunctionKind, function: &str) -> bool {
+        let custom = || self.engine.custom_python();
+        let exists = match kind {
+            FunctionKind::Execution => {
+                self.engine.is_built_in(function) || custom().functions.contains_key(function)
+            }
+            FunctionKind::State => {
+                saltern_modules::find_state(function).is_some()
+                    || custom().states.contains_key(function)
+            }
+        };
+        !exists && !salt_functions::releases_with(kind, function).is_empty()
+    }
+
+    /// Returns whether the renderers `pipe` are the tree's own Python, which needs no Salt.
+    pub(super) fn renders_without_salt(&self, pipe: &str, is_on_masters: bool) -> bool {
+        if is_on_masters {
+            return self.site.master_modules.index().can_render(pipe);
+        }
+        self.engine.custom_python().can_render(pipe)
     }
 
     /// Returns the advice for something that this assessment cannot decide.
@@ -249,6 +286,12 @@ impl<'a> Subject<'a> {
         let place =
             if is_on_masters { ", on masters with salt_bridge and pillar_host_access" } else { "" };
 
+        // An offline check runs no renderer in Python, although a real run may have this one.
+        let pipe = feature.strip_prefix("the renderer '").and_then(|rest| rest.strip_suffix('\''));
+        if pipe.is_some_and(|pipe| self.renders_without_salt(pipe, is_on_masters)) {
+            return (Unknown, format!("{feature} is not run during an offline check"));
+        }
+
         let host = if tree == PILLAR_TREE { &self.pillar_host } else { &self.host };
         let missed = host.observed().missing_functions.into_iter();
         let mut functions =
@@ -262,10 +305,13 @@ impl<'a> Subject<'a> {
         if is_on_masters && has_extensions && !self.has_bridge {
             return (Bridge, format!("{feature}{place}"));
         }
-        if is_on_masters && self.is_custom(kind, &name) {
-            let advice = "masters do not load the tree's _modules; copy the module into their \
-                          extension_modules directory";
-            return (Refused, format!("{feature}: {advice}"));
+
+        // Python has looked for the function. The real host may have what its module lacks here.
+        if !self.has_bridge
+            && self.is_custom(kind, &name)
+            && salt_functions::releases_with(kind, &name).is_empty()
+        {
+            return (Unknown, format!("{feature} is not available on this machine"));
         }
 
         let Some(releases) = self.releases_with(kind, &name) else {
@@ -300,15 +346,33 @@ impl<'a> Subject<'a> {
     /// Returns whether the tree has a custom module that may define `function`.
     fn is_custom(&self, kind: FunctionKind, function: &str) -> bool {
         let custom = self.engine.custom_python();
-        let (dir, defined) = match kind {
-            FunctionKind::Execution => ("_modules", &custom.functions),
-            FunctionKind::State => ("_states", &custom.states),
+        match kind {
+            FunctionKind::Execution => custom.may_provide(function),
+            FunctionKind::State => custom.may_provide_state(function),
+        }
+    }
+
+    /// Returns the data of one `ext_pillar` source. A `file_tree` needs no Salt, because reading it
+    /// runs nothing and contacts no server.
+    fn read_external_pillar(
+        &self,
+        source: &ExternalSource,
+        minion: &Minion,
+    ) -> Result<data::Value, Error> {
+        let entry = Map::from_iter([(source.name.clone(), source.arguments.clone())]);
+        let parsed = ExtPillar::try_from(entry).map(|entry| entry.source);
+        let Ok(ExtPillarSource::FileTree(tree)) = parsed else {
+            let request = Request::ExtPillar { name: &source.name, arguments: &source.arguments };
+            let part = self.read_source(source, minion, &request)?;
+            return Ok(from_json(&part, /* ordered */ false));
         };
 
-        // The lists of functions may be incomplete, so the name of the module is enough.
-        let module = format!("{}.", function.split('.').next().unwrap_or_default());
-        defined.keys().any(|name| name.starts_with(&module))
-            || custom.files.iter().any(|(_, path)| *path == format!("{dir}/{module}py"))
+        let option = |name: &str| minion.options.get_attr(name).unwrap_or_default();
+        let id = option("id").to_string();
+        file_tree::read(&tree, &id, &minion.grains, &option("nodegroups")).map_err(|error| Error {
+            location: SourceLocation::new(source.file.clone(), source.line),
+            ..Error::new(ErrorKind::Offline, format!("the data of 'file_tree' is missing: {error}"))
+        })
     }
 
     fn add_external_pillar(
@@ -317,10 +381,9 @@ impl<'a> Subject<'a> {
         warnings: &mut Vec<Error>,
     ) -> Result<(), Error> {
         for source in &self.site.served.external_pillar {
-            let request = Request::ExtPillar { name: &source.name, arguments: &source.arguments };
-            match self.read_source(source, minion, &request) {
-                Ok(Value::Null) => {}
-                Ok(part) => add_to_pillar(minion, from_json(&part, /* ordered */ false))?,
+            match self.read_external_pillar(source, minion) {
+                Ok(part) if part.is_none() => {}
+                Ok(part) => add_to_pillar(minion, part)?,
                 Err(error) => {
                     self.pillar_host.observations.lock().placeholders += 1;
                     warnings.push(error);

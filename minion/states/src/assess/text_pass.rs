@@ -2,12 +2,13 @@
 //! for functions, custom Python modules, and problems in branches that no host has reached.
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
+use super::python::{Place, PythonPass};
 use super::salt_functions::FunctionKind;
 use super::scan::{self, JinjaTag};
 use super::subject::Subject;
 use super::unused::OtherFindings;
 use super::{grains, orchestration, template};
-use saltern_bridge::needs_daemons;
+use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::find_state;
 use saltern_sls::{BASE, Host, SourceLocation, pillar};
 use saltern_wire::migration::Finding;
@@ -52,6 +53,10 @@ pub(super) fn scan_files_of_host(subject: &Subject<'_>, findings: &mut Findings)
     ] {
         let mut missing = host.observed().missing_functions;
         missing.retain(|name| subject.releases_with(FunctionKind::Execution, name).is_some());
+
+        // A custom module that has declined to load would do so in Salt too.
+        let custom = subject.engine.custom_python();
+        missing.retain(|name| !custom.functions.contains_key(name));
 
         for tree in trees {
             for (environment, file) in tree.files_read() {
@@ -104,6 +109,9 @@ pub(super) fn scan_trees(subject: &Subject<'_>, found: &mut OtherFindings) -> io
                     || ["/", ".md", ".rst"].iter().any(|end| file.ends_with(end))
                     || (prefix == STATE_TREE && site.layout.has_other_use(&file));
                 if file.starts_with('_') && file.ends_with(".py") {
+                    if prefix == STATE_TREE {
+                        check_python_file(subject, &environment, &file, found);
+                    }
                     let location = SourceLocation::new(file, 0);
                     report_python_file(prefix, &location, &mut found.installation);
                 } else if !is_skipped
@@ -115,6 +123,29 @@ pub(super) fn scan_trees(subject: &Subject<'_>, found: &mut OtherFindings) -> io
         }
     }
     Ok(())
+}
+
+/// Reports what the custom module `file` needs of Salt, whether or not a host uses it.
+fn check_python_file(
+    subject: &Subject<'_>,
+    environment: &str,
+    file: &str,
+    found: &mut OtherFindings,
+) {
+    let (findings, place) = match file.split('/').next().unwrap_or_default() {
+        "_runners" => (&mut found.installation, Place::Runner),
+        "_returners" => (&mut found.installation, Place::Master),
+        dir if CustomModules::DIRS.contains(&dir) => (&mut found.unused, Place::Minion),
+        _ => return,
+    };
+    if let Ok(Some(source)) = template::read(&*subject.site.files, environment, file) {
+        PythonPass::new(subject, findings, place).check_source(
+            STATE_TREE,
+            environment,
+            file,
+            &source,
+        );
+    }
 }
 
 /// Reports that a template tests whether `function` exists. It is not built in, so the template may
@@ -155,7 +186,7 @@ fn report_python_file(tree: &str, location: &SourceLocation, findings: &mut Find
             tree,
             location,
             format!(
-                "custom modules in {dir} run only on the masters, which need salt_bridge and \
+                "custom modules in {dir} run only on the masters, which need \
                  pillar_host_access for them"
             ),
         ),
@@ -231,16 +262,21 @@ fn scan_file(
             .next()
             .and_then(|line| line.strip_prefix("#!"))
             .filter(|renderers| !are_renderers_built_in(renderers));
+        let of_salt = renderers.filter(|pipe| !subject.renders_without_salt(pipe, is_on_masters));
         not_built_in
-            .extend(renderers.map(|renderers| (at(1), format!("the renderer '{renderers}'"))));
+            .extend(of_salt.map(|renderers| (at(1), format!("the renderer '{renderers}'"))));
         let states = if tree == STATE_TREE && file != "top.sls" && renderers.is_none() {
             scan::state_functions(source)
         } else {
             Vec::new()
         };
-        let is_built_in =
-            |name: &str| find_state(name).is_some() || orchestration::is_salt_state(name);
-        let states = states.iter().filter(|used| !is_built_in(used.name));
+        let custom = subject.engine.custom_python();
+        let exists = |name: &str| {
+            find_state(name).is_some()
+                || orchestration::is_salt_state(name)
+                || custom.may_provide_state(name)
+        };
+        let states = states.iter().filter(|used| !exists(used.name));
         not_built_in.extend(
             states.map(|used| (at(used.line), format!("the state function '{}'", used.name))),
         );

@@ -10,11 +10,19 @@ use saltern_wire::pillar::PillarDefinitions;
 use saltern_wire::{Map, Value, catalog};
 use serde_json::json;
 
+/// A function that takes a directory such as `_beacons` and the name of a module or function, and
+/// returns whether the tree may provide it there.
+pub(crate) type IsCustom<'a> = &'a mut dyn FnMut(&'static str, &str) -> bool;
+
 /// Returns an error at `location` for each schedule and beacon of a pillar that is invalid or needs
 /// the Salt bridge.
-pub(crate) fn of_pillar(pillar: PillarDefinitions, location: &SourceLocation) -> Vec<Error> {
-    let schedules = of_entries(Kind::Schedule, pillar.schedule, location);
-    [schedules, of_entries(Kind::Beacon, pillar.beacons, location)].concat()
+pub(crate) fn of_pillar(
+    pillar: PillarDefinitions,
+    location: &SourceLocation,
+    is_custom: IsCustom<'_>,
+) -> Vec<Error> {
+    let schedules = of_entries(Kind::Schedule, pillar.schedule, location, is_custom);
+    [schedules, of_entries(Kind::Beacon, pillar.beacons, location, is_custom)].concat()
 }
 
 /// Returns a warning for each option that the schedules and beacons of a pillar ignore.
@@ -27,7 +35,12 @@ pub(crate) fn warnings_of_pillar(pillar: &PillarDefinitions) -> Vec<String> {
 
 /// Returns an error at `location` if the state `function` defines a schedule or a beacon that is
 /// invalid or needs the Salt bridge.
-pub(crate) fn of_state(function: &str, args: &Args, location: &SourceLocation) -> Vec<Error> {
+pub(crate) fn of_state(
+    function: &str,
+    args: &Args,
+    location: &SourceLocation,
+    is_custom: IsCustom<'_>,
+) -> Vec<Error> {
     let name = args.required_text("name").unwrap_or_default();
     match function {
         "schedule.present" => {
@@ -39,13 +52,13 @@ pub(crate) fn of_state(function: &str, args: &Args, location: &SourceLocation) -
             // `schedule.add` refuses some entries that would only cause a warning in the pillar.
             let sources = Sources::new(Map::new(), &Value::Null, entries.clone());
             let warnings = ignored::warnings(Kind::Schedule, &sources);
-            let mut errors = of_entries(Kind::Schedule, entries, location);
+            let mut errors = of_entries(Kind::Schedule, entries, location, is_custom);
             errors.extend(warnings.into_iter().map(|warning| location.error(warning)));
             errors
         }
         "beacon.present" => {
             let config = saltern_modules::beacon_config_of_state(args);
-            of_entries(Kind::Beacon, json!({name: config}), location)
+            of_entries(Kind::Beacon, json!({name: config}), location, is_custom)
         }
         _ => Vec::new(),
     }
@@ -64,7 +77,12 @@ pub(crate) fn of_modules(modules: &CustomModules) -> Vec<Error> {
     saltern_modules::beacons::available().into_iter().filter_map(error).collect()
 }
 
-fn of_entries(kind: Kind, entries: Value, location: &SourceLocation) -> Vec<Error> {
+fn of_entries(
+    kind: Kind,
+    entries: Value,
+    location: &SourceLocation,
+    is_custom: IsCustom<'_>,
+) -> Vec<Error> {
     let sources = Sources::new(Map::new(), &Value::Null, entries);
     let has_bridge = true;
     let invalid = resolve::problems(kind, &sources, has_bridge);
@@ -75,17 +93,18 @@ fn of_entries(kind: Kind, entries: Value, location: &SourceLocation) -> Vec<Erro
         Kind::Schedule => {
             for (name, schedule) in resolve::schedules(&sources).0.entries {
                 let function = schedule.call.function;
-                if catalog::find(&function).is_none() {
+                if catalog::find(&function).is_none() && !is_custom("_modules", &function) {
                     let what = format!("the function '{function}' of the schedule '{name}'");
                     errors.push(location.needs_bridge(what));
                 }
             }
         }
         Kind::Beacon => {
-            let mut without_bridge = resolve::problems(kind, &sources, !has_bridge);
-            without_bridge.retain(|problem| !invalid.contains(problem));
-            for problem in without_bridge {
-                errors.push(location.needs_bridge(format!("the beacon '{}'", problem.name)));
+            for (name, config) in resolve::beacons(&sources, has_bridge).0.entries {
+                let Ok(beacon) = saltern_modules::beacons::parse(&name, &config) else { continue };
+                if !beacon.is_built_in() && !is_custom("_beacons", &beacon.module) {
+                    errors.push(location.needs_bridge(format!("the beacon '{name}'")));
+                }
             }
         }
     }

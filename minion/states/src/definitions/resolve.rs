@@ -77,13 +77,13 @@ pub(super) fn schedules(sources: &Sources) -> (Schedules, Vec<Problem>) {
     (Schedules { enabled, entries }, problems)
 }
 
-/// Returns the valid beacons in `sources`, and the invalid ones. A beacon that is not built in is
-/// invalid unless the minion `has_bridge`.
+/// Returns the valid beacons in `sources`, and the invalid ones. A beacon that only Salt can run is
+/// invalid unless the minion `has_bridge`. An unknown module may be in the tree's `_beacons`.
 pub(super) fn beacons(sources: &Sources, has_bridge: bool) -> (Beacons, Vec<Problem>) {
     let parse = |name: &str, config: &Value| {
         let parsed =
             saltern_modules::beacons::parse(name, config).map_err(|invalid| invalid.problem)?;
-        if !parsed.is_built_in() && !has_bridge {
+        if parsed.has_options_of_salt() && !has_bridge {
             return Err(parsed.needs_bridge(name));
         }
         Ok(config.clone())

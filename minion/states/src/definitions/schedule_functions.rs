@@ -7,9 +7,10 @@ use super::reply::{Reply, as_yaml, changed, done, needs_agent, refused, switch_w
 use super::resolve::is_setting;
 use super::sources::{ENABLED, Kind};
 use super::store::DefinitionStore;
+use crate::policy;
 use saltern_modules::{Args, ArgumentError, FunctionError};
 use saltern_wire::minion_schedule::MinionSchedule;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, catalog};
 use serde_json::json;
 
 const KIND: Kind = Kind::Schedule;
@@ -299,11 +300,8 @@ impl Editor<'_> {
         self.store.check(KIND, name, &entry).map_err(|reason| invalid(name, &reason))?;
 
         let function = entry["function"].as_str().unwrap_or_default();
-        if !self.store.may_have_function(function) {
-            let reason = format!(
-                "the function {function} is not built in; check its spelling, or set \
-                 `salt_bridge: true` to run it with Salt"
-            );
+        if catalog::find(function).is_none() && !policy::may_need_python(function) {
+            let reason = format!("the function {function} is not available; check its spelling");
             return Err(invalid(name, &reason));
         }
         Ok(entry)

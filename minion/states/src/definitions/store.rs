@@ -10,7 +10,7 @@ use saltern_modules::FunctionError;
 use saltern_modules::dir::{DataDirError, MinionDataDir};
 use saltern_wire::io::Entropy;
 use saltern_wire::pillar::PillarDefinitions;
-use saltern_wire::{Map, Value, catalog};
+use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -134,12 +134,6 @@ impl DefinitionStore {
             Kind::Schedule => &self.schedule_sources,
             Kind::Beacon => &self.beacon_sources,
         }
-    }
-
-    /// Returns whether the minion may be able to run `function`. With the Salt bridge, that is
-    /// known only when it is called.
-    pub(super) fn may_have_function(&self, function: &str) -> bool {
-        self.has_bridge || catalog::find(function).is_some()
     }
 
     /// Returns the path of the file that holds the saved changes.

@@ -202,7 +202,7 @@ fn an_invalid_entry_is_reported_and_does_not_stop_the_others() {
     let broken = json!({"function": "test.ping", "cron": "61 * * * *"});
     minion.set_pillar(json!({
         "schedule": {"a": broken, "b": hourly("test.ping"), "skip_function": "test.true"},
-        "beacons": {"lod": [], "status": []},
+        "beacons": {"net": [{"beacon_module": "status"}, {"netdev": ["all"]}], "status": []},
     }));
 
     assert_eq!(minion.schedules(), ["b=test.ping"]);
@@ -211,12 +211,12 @@ fn an_invalid_entry_is_reported_and_does_not_stop_the_others() {
     for expected in [
         "the schedule \"a\" does not run: ",
         "no function is called in place of a skipped run; remove the key",
-        "is not built in; set `salt_bridge: true`",
+        "remove them, or set `salt_bridge: true`",
     ] {
         assert!(problems.contains(expected), "{problems}");
     }
     assert!(minion.call("schedule.list return_yaml=False")["a"]["error"].is_string());
-    assert_eq!(minion.call("beacons.status")["lod"]["state"], "invalid");
+    assert_eq!(minion.call("beacons.status")["net"]["state"], "invalid");
 
     minion.set_pillar(json!({"schedule": {"enabled": "no"}, "beacons": ["status"]}));
     let problems = minion.problems();
@@ -438,7 +438,10 @@ fn a_mistake_is_refused_with_its_reason() {
         ("schedule.add a function=a.b cron='* * * * *' seconds=5", "Error: Unable to use"),
         ("schedule.add a function=a.b hours=1 timezone=Mars/Olympus", "unknown time zone"),
         ("schedule.add a function=a.b hours=1 args=[1]", "pass `job_args` instead of `args`"),
-        ("schedule.add a function=a.b hours=1", "a.b is not built in; check its spelling, or set"),
+        (
+            "schedule.add a function=state.run_all hours=1",
+            "state.run_all is not available; check its",
+        ),
         ("schedule.add a fun=a.b hours=1", "pass `function` instead of `fun`"),
         ("schedule.add splay function=a.b hours=1", "belongs to a setting for all entries"),
         ("schedule.build_schedule_item a hours=1", "Job a is invalid: `function` is missing"),

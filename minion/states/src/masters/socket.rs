@@ -165,7 +165,8 @@ impl Masters for SocketMasters {
 /// half done.
 fn begins_run(call: &Call) -> bool {
     matches!(call, Call::Files(FileRequest::Revisions) | Call::Freeze { at_start: true })
-        || matches!(call, Call::Pillar(request) if !request.reboot_key_only)
+        || matches!(call, Call::Pillar(request)
+            if !request.reboot_key_only && request.vault.is_none())
 }
 
 /// Calls `open` with a short address for the agent's socket in `data_dir`.

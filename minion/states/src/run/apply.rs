@@ -250,6 +250,8 @@ impl<'a> Applying<'a> {
             if engine.run_context.settings.salt.bridge {
                 results[&state.tag()]["__engine__"] =
                     if engine.is_bridged(state) { "salt" } else { "saltern" }.into();
+            } else if engine.is_bridged(state) {
+                results[&state.tag()]["__engine__"] = "python".into();
             }
             if let Some(revision) = engine.revision_of(state) {
                 results[&state.tag()]["__revision__"] = revision.into();
@@ -468,7 +470,7 @@ impl Engine {
 
         arguments.extend(reboots.argument_for(&state));
 
-        self.run_context.template_data.begin_state(&state);
+        self.run_context.template_data.begin_function(&state.chunk);
         self.host.set_login(runas, umask);
         let report = self.showing(sources_of_state(&state), || match changed {
             Some(_) => function.run_watch(&self.host, &arguments, test),

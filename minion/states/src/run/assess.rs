@@ -5,13 +5,14 @@ use super::engine::{Engine, RunLocation, failed};
 use super::roots::LocalRoots;
 use super::{checkouts, pillar_passes};
 use crate::assess::{
-    FileTemplate, HostEngine, Layout, PillarPass, SaltProcesses, Site, StateCheck, salt_release,
+    FileTemplate, HostEngine, Layout, PillarPass, PythonSurvey, SaltProcesses, Site, StateCheck,
+    salt_release,
 };
 use crate::definitions::obstacles;
 use crate::masters::{Masters, Pending, Request, RequestError, Response};
 use crate::settings::{GitSettings, StateSettings};
 use parking_lot::Mutex;
-use saltern_bridge::{Bridge, CustomModules};
+use saltern_bridge::{Bridge, CustomModules, MasterModules, Provider};
 use saltern_modules::{Context, FunctionError, find_state, module_run_calls};
 use saltern_sls::compile::State;
 use saltern_sls::data::from_json;
@@ -138,7 +139,8 @@ pub fn assess(
         pillar_passes::of_master(&served, &pillar_checkouts, pillar_environment, environment)
     };
 
-    let new_bridge = || Bridge::new(settings.salt.process.clone(), context.clock.clone());
+    let new_bridge =
+        |provider| Bridge::new(provider, settings.salt.process.clone(), context.clock.clone());
     let new_engine = |id: &MinionId, grains: Map, has_bridge: bool| -> Box<dyn HostEngine> {
         let context = Context { id: id.clone(), grains: Arc::new(grains), ..context.clone() };
         let mut settings = settings.clone();
@@ -149,15 +151,20 @@ pub fn assess(
             masters: Some(Arc::new(StubAgent)),
             ..RunLocation::local(data_dir.into())
         };
-        Box::new(Engine::at(context, settings, location))
+        let engine = Engine::at(context, settings, location);
+        engine.run_context.bridged.is_offline.set(!against_salt);
+        Box::new(engine)
     };
 
+    let files = Arc::new(LocalRoots::of_files(&settings, data_dir));
     let site = Site {
         served: &served,
         is_whole,
         has_masters,
         version,
-        files: Arc::new(LocalRoots::of_files(&settings, data_dir)),
+        python: PythonSurvey::new(new_bridge(Provider::Standalone)),
+        master_modules: Arc::new(MasterModules::of_tree(&*files).map_err(failed)?),
+        files,
         layout: Layout::of(&served, has_masters),
         environment,
         pillar,
@@ -166,9 +173,9 @@ pub fn assess(
         machine_grains: &context.grains,
         configured_grains: &settings.salt.grains,
         salt: against_salt.then(|| SaltProcesses {
-            for_states: RefCell::new(new_bridge()),
-            for_pillar: passes.iter().map(|_| RefCell::new(new_bridge())).collect(),
-            for_master: Arc::new(Mutex::new(new_bridge())),
+            for_states: RefCell::new(new_bridge(Provider::Salt)),
+            for_pillar: passes.iter().map(|_| RefCell::new(new_bridge(Provider::Salt))).collect(),
+            for_master: Arc::new(Mutex::new(new_bridge(Provider::Salt))),
         }),
         new_engine: &new_engine,
     };
@@ -207,7 +214,7 @@ impl HostEngine for Engine {
 
     fn check_state(&self, state: &State, minion: &Minion) -> StateCheck {
         let custom_python = self.custom_python();
-        let mut checked = self.find_problems(&custom_python, state, minion).into_check();
+        let mut checked = self.find_problems(&custom_python, state, minion).into_check(state);
         let mut calls = called_functions(state);
 
         // A schedule or a beacon may be defined without an error, and still never run.
@@ -219,17 +226,18 @@ impl HostEngine for Engine {
             if checked.obstacles.is_empty()
                 && let Ok(args) = function.bind(&arguments)
             {
-                checked.obstacles = obstacles::of_state(function.name, &args, &state.location);
+                let is_custom = &mut |dir: &'static str, name: &str| {
+                    checked.modules.push((dir, name.into()));
+                    !custom_python.paths_for(dir, name).is_empty()
+                };
+                checked.obstacles =
+                    obstacles::of_state(function.name, &args, &state.location, is_custom);
             }
         }
 
-        let syncs = calls.iter().any(|call| call.function.starts_with("saltutil.sync_"));
-        let mut files = custom_python.files.iter();
-        if syncs && files.any(|(_, path)| custom_python.sync_needs_bridge(path)) {
-            checked.obstacles.push(state.location.needs_bridge("syncing the custom modules"));
-        }
         checked.calls = calls.into_iter().map(|call| call.function).collect();
         checked.calls.retain(|name| !self.is_built_in(name));
+        checked.modules.extend(checked.calls.iter().map(|name| ("_modules", name.clone())));
 
         let missing =
             FileTemplate::for_state(&*self.run_context.files(), state).and_then(|templates| {

@@ -149,7 +149,7 @@ impl RunContext {
     /// check its configuration. Returns a message for each one that cannot run.
     pub(super) fn validate_python_beacons(&self, beacons: &Value) -> Vec<String> {
         let salt = &self.settings.salt;
-        if !salt.bridge || salt.shadow || beacons["enabled"] == false {
+        if salt.shadow || beacons["enabled"] == false {
             return Vec::new();
         }
 
@@ -169,7 +169,7 @@ impl RunContext {
     ///
     /// Fails if the agent does not respond.
     pub(super) fn refresh_python_beacons(&self) -> Result<(), FunctionError> {
-        if !self.settings.salt.bridge || self.location.masters.is_none() {
+        if self.location.masters.is_none() {
             return Ok(());
         }
         let function = definitions::REFRESH_BEACONS.into();

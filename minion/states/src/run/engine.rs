@@ -28,7 +28,7 @@ use saltern_modules::{
     TreeEntry,
 };
 use saltern_sls::data::{self, from_json, is_binary, to_json};
-use saltern_sls::{BASE, Minion, Renderer, pillar};
+use saltern_sls::{BASE, Minion, Renderer, databases, pillar};
 use saltern_system::clock::SystemEntropy;
 use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fetch::Revisions;
@@ -116,7 +116,7 @@ pub(super) struct RunContext {
     pub location: RunLocation,
     /// The local state tree, which is used if there are no masters' files.
     pub(super) roots: Arc<LocalRoots>,
-    /// The connection to stock Salt, which runs the functions that are not built in.
+    /// The connection to Python, which runs the functions that are not built in.
     pub bridged: BridgeState,
     /// The masters' files, or `None` if the call uses the local state tree.
     pub remote: Option<Arc<RemoteFiles>>,
@@ -558,24 +558,42 @@ impl modules::Tree for RunContext {
             if of_states {
                 !super::validate::is_orchestration_state(name)
             } else {
-                policy::is_bridged(&self.settings.salt, name)
+                policy::may_need_python(name)
             }
         };
 
-        Some(self.call_salt(call)?.map(|mut returned| {
-            if let Some(names) = returned.value.as_array_mut() {
+        // The built-in functions are described even if the tree cannot be listed.
+        let dir = if of_states { "_states" } else { "_modules" };
+        let may_select = |own: &saltern_bridge::CustomModules| {
+            let mut filters = call.arguments.iter().filter_map(Value::as_str);
+            call.arguments.is_empty()
+                || filters.any(|one| one.contains('*') || !own.paths_for(dir, one).is_empty())
+        };
+        let has_modules =
+            || self.custom_python().is_ok_and(|own| own.has_modules_in(dir) && may_select(&own));
+        if !self.settings.salt.bridge && !has_modules() {
+            return None;
+        }
+
+        Some(self.request_salt(&saltern_bridge::Request::Call(call)).map(|response| {
+            let mut value = response["value"].clone();
+            if let Some(names) = value.as_array_mut() {
                 names.retain(|name| name.as_str().is_some_and(is_usable));
-            } else if let Some(descriptions) = returned.value.as_object_mut() {
+            } else if let Some(descriptions) = value.as_object_mut() {
                 descriptions.retain(|name, _| is_usable(name));
             }
-            returned.value
+            value
         }))
     }
 
     fn call_unsupported(&self, call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
         self.answers.note_dependency();
         let refusal = limits::call_refusal(&self.settings.salt, call, unsupported);
-        let result = if refusal.needs_bridge() { self.call_salt(call) } else { None };
+        let result = if self.settings.salt.bridge && refusal.needs_bridge() {
+            self.call_salt(call)
+        } else {
+            None
+        };
         result.unwrap_or_else(|| Err(failed(refusal)))
     }
 
@@ -606,6 +624,9 @@ impl modules::Tree for RunContext {
         }
         if pillar::RUNNER_FUNCTIONS.contains(&call.function.as_str()) {
             return Some(self.call_runner_function(call));
+        }
+        if databases::is_function(&call.function) {
+            return Some(self.read_database(call));
         }
         if call.function == "cp.push" {
             return Some(push::push(&*self.host()?, self.templates.masters.as_deref(), call));
@@ -650,12 +671,6 @@ impl TemplateHost {
         CURRENT.with_borrow(Weak::upgrade)
     }
 
-    /// Returns the run context of this thread's engine, or `None` if the thread has no engine or
-    /// the bridge to stock Salt is disabled.
-    fn bridged_run_context() -> Option<Rc<RunContext>> {
-        Self::run_context().filter(|run_context| run_context.settings.salt.bridge)
-    }
-
     /// Returns whether `disable_modules` forbids `function`.
     fn is_disabled(function: &str) -> bool {
         Self::run_context().is_some_and(|run_context| {
@@ -685,8 +700,11 @@ impl saltern_sls::Host for TemplateHost {
         if self.is_built_in(function) {
             return true;
         }
-        if let Some(run_context) = Self::bridged_run_context() {
-            return run_context.salt_has_function(function);
+        if let Some(run_context) = Self::run_context()
+            && run_context.python_may_call(function)
+        {
+            let exists = run_context.lack_in_python(function).is_none();
+            return run_context.answers.record_existence(function, exists);
         }
 
         // A template cannot test for a filter in this way, so a missing filter is always an error.
@@ -713,7 +731,11 @@ impl saltern_sls::Host for TemplateHost {
         } else if saltern_bridge::needs_daemons(function) {
             "is not available to templates, because it needs Salt's own daemons; remove the call"
         } else {
-            Self::bridged_run_context()?;
+            let run_context = Self::run_context().filter(|one| one.python_may_call(function))?;
+            if !run_context.settings.salt.bridge {
+                let reason = run_context.lack_in_python(function)?;
+                return Some(reason.trim_start_matches(&format!("'{function}' ")).into());
+            }
             "is not built in, and the installed Salt lacks it too; check its name, and install \
              what its module needs"
         };
@@ -726,7 +748,10 @@ impl saltern_sls::Host for TemplateHost {
         sls: &saltern_sls::SlsSource<'_>,
     ) -> Option<Result<Value, saltern_sls::RendererFailure>> {
         Some(
-            Self::bridged_run_context()?
+            Self::run_context()
+                .filter(|run_context| {
+                    run_context.python_may_have(|own| own.can_render(sls.source))
+                })?
                 .request_salt_as(minion, &sls.into())
                 .map_err(|failure| saltern_sls::RendererFailure(failure.to_string())),
         )
@@ -753,7 +778,7 @@ impl saltern_sls::Host for TemplateHost {
     }
 
     fn reacts_to_watch(&self, module: &str) -> bool {
-        Self::bridged_run_context().is_some_and(|run_context| run_context.may_react(module))
+        Self::run_context().is_some_and(|run_context| run_context.may_react(module))
     }
 
     /// Runs an execution function for a template, as in `salt['cmd.run'](…)`, and returns its
@@ -795,7 +820,11 @@ impl saltern_sls::Host for TemplateHost {
         self.secrets.save_if_new().map_err(saltern_sls::Error::other)?;
 
         let returned = match run_context.call_custom_function(&call) {
-            Some(result) => result?,
+            Some(result) => run_context.record_call(&call, || {
+                // A preview would take a module that replaces a built-in function for that one.
+                run_context.answers.note_dependency();
+                result
+            })?,
             // The output of a template's command is not in the return, so it is not shown live.
             None => host
                 .with_live_target(None, || {
@@ -874,6 +903,7 @@ mod tests {
                 || name.starts_with("machine.")
                 || name.starts_with("publish.")
                 || pillar::RUNNER_FUNCTIONS.contains(&name)
+                || databases::is_function(name)
                 || matches!(name, "schedule.reload" | "schedule.copy" | "schedule.move")
                 || matches!(name, "event.send" | "event.fire" | "event.fire_master")
                 || matches!(name, "key.finger" | "key.finger_master" | "saltutil.pillar_refresh")

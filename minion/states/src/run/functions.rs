@@ -47,6 +47,7 @@ impl Engine {
 
         // These functions have arguments with the names of run options, but with other meanings.
         let has_own_meanings = entry.name == "pillar.filter_by"
+            || entry.name == "sdb.get"
             || entry.name.starts_with("slsutil.")
             || entry.name.starts_with("publish.")
             || RUNNER_FUNCTIONS.contains(&entry.name)

@@ -26,6 +26,7 @@ mod checkouts;
 mod command_globs;
 mod condition;
 mod controls;
+mod databases;
 mod definitions;
 mod disabled;
 mod engine;
@@ -84,6 +85,7 @@ pub use partial::with_partial_results;
 pub use reboot::PendingReboot;
 pub use sensitive::{SealedArgumentsError, fill_sealed_arguments, sealed_arguments_request};
 pub use served_pillar::{PillarAccess, render_pillar_of_host};
+pub use served_sources::read_vault_for_host;
 pub use validate::arguments_for;
 
 use crate::policy;
@@ -163,7 +165,7 @@ async fn run_opened(
         return modules::outcome(&call.function, Err(FunctionError::Failed(reason)), duration_ms);
     }
 
-    // A function that is not built in needs the engine only to be passed on to stock Salt.
+    // A function that is not built in needs the engine only to be passed on to Python.
     let needs_engine = match catalog::runner_of(&call.function) {
         Some(Runner::Engine) => true,
         Some(Runner::Module) => modules::takes_host(&call.function),
@@ -172,7 +174,7 @@ async fn run_opened(
                 || modules::grains::is_setter(&call.function)
                 || crate::definitions::is_function(&call.function)
         }
-        None => policy::is_bridged(&settings.salt, &call.function),
+        None => policy::may_need_python(&call.function),
     };
 
     if !needs_engine && !limits::may_be_reached(&context, &settings, &call) {
@@ -195,7 +197,11 @@ async fn run_opened(
         let engine = Engine::with_tree_grains(context, settings, location, &call, |stopper| {
             drop(stopper_sender.send(stopper))
         })?;
-        let result = if needs_engine {
+        let is_unknown = catalog::find(&call.function).is_none()
+            && !engine.run_context.python_may_call(&call.function);
+        let result = if is_unknown {
+            None
+        } else if needs_engine {
             Some(engine.run_context.with_staleness(&call, engine.call(&call)))
         } else {
             modules::limits::divert(&engine.host, &call)
@@ -218,7 +224,7 @@ async fn run_opened(
         )))
     });
 
-    // The engine was needed only to evaluate the function's limits, and the call reaches none.
+    // The engine has found neither a limit that the call reaches, nor a module for an unknown name.
     let Some(result) = result.transpose() else {
         let (context, call, data_dir) = plain_call;
         let outcome = modules::run(context, call).await;

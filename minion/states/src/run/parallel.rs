@@ -197,6 +197,7 @@ impl Engine {
         let recording = run_context.answers.recording.get().cloned();
         let known_stamps = self.known_stamps.clone();
         let faults = self.faults.clone();
+        let share_modules = run_context.bridged.share_modules();
 
         Ok(move || {
             let mut engine = Self::at(context, settings, location);
@@ -207,6 +208,7 @@ impl Engine {
             }
 
             let copy = &engine.run_context;
+            share_modules(&copy.bridged);
             if let Some(recording) = recording {
                 copy.answers.recording.get_or_init(|| recording);
             }

@@ -179,9 +179,11 @@ impl Engine {
         lock.set_progress("the end of its reboot");
         let (low, loaded) = self.load_saved_run(pending, ending).map_err(refuse)?;
 
-        // Validation also hands the states that are not built in to stock Salt. That would fail in
+        // Validation also hands the states that are not built in to Python. That would fail in
         // a run that has been ended, which only reports its results.
-        if self.run_context.settings.salt.bridge && ending.reason_to_end().is_none() {
+        if ending.reason_to_end().is_none()
+            && self.run_context.python_may_have(|own| own.has_modules_in("_states"))
+        {
             self.validate(&low)?;
         }
         let is_terse = self.is_terse(options, &self.renderer().map_err(refuse)?);

@@ -207,7 +207,7 @@ impl Engine {
         let check_content = |function: &str, args: &Args| {
             self.run_as_trial(|| preflight::check_content(&self.host, function, args))?.err()
         };
-        self.run_context.template_data.begin_state(state_files.state);
+        self.run_context.template_data.begin_function(&state_files.state.chunk);
 
         if self.is_bridged(state_files.state) {
             // Stock Salt renders these templates with its own variables. The trial only fetches

@@ -1,29 +1,36 @@
 //! Renders the pillar of another host from this machine's sources, for `salt-ssh`.
 //!
 //! The other host chooses its grains, so the templates get the same restrictions as on a master.
-//! They run commands and read files of this machine only with `pillar_host_access`.
+//! They run commands or Python, and read files of this machine, only with `pillar_host_access`.
 
 use super::engine::{Engine, TemplateHost, by_environment};
 use super::pillar_passes;
 use super::roots::LocalRoots;
-use super::served_sources::ExternalSources;
+use super::served_sources::{ExternalSources, ServedPython, read_vault_for_host};
 use crate::assess::{PillarPass, merge_passes};
 use crate::settings::StateSettings;
 use jiff::ZonedDateTime;
+use parking_lot::Mutex;
+use saltern_bridge::{Request, is_host_function};
 use saltern_modules::{Context, Invocation};
 use saltern_repository::remote::{Checkout, CheckoutError};
 use saltern_sls::data::{self, from_json, pack};
+use saltern_sls::databases::{self, Databases};
+use saltern_sls::ext_pillar::VaultResult;
 use saltern_sls::pillar::{self, HOST_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{Decrypt, DecryptError, Error, Host, Minion, Renderer};
+use saltern_sls::{
+    Decrypt, DecryptError, Error, Host, Minion, Renderer, RendererFailure, SlsSource,
+};
 use saltern_wire::ext_pillar::{PillarRepository, PillarSources};
 use saltern_wire::migration::{PillarSource, ServedTrees};
 use saltern_wire::pillar::{Pillar, PillarOrigins};
 use saltern_wire::value::check_depth;
+use saltern_wire::vault::VaultQuery;
 use saltern_wire::{Map, Value};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 /// What the templates of another host's pillar may use of this machine.
 #[derive(Debug, Clone, Default)]
@@ -38,10 +45,19 @@ pub struct PillarAccess {
 struct RestrictedHost {
     machine: Arc<TemplateHost>,
     access: PillarAccess,
+    sources: PillarSources,
     /// The values from gpg and from external sources, which the other host masks in its output.
     decrypted: Secrets,
     has_decrypted: AtomicBool,
+    python: ServedPython,
+    /// The grains, pillar and options of the templates, for the Python functions that they call.
+    template_data: Mutex<Minion>,
+    /// This value itself, which answers Python's calls.
+    this: Weak<Self>,
 }
+
+/// This machine as Python code sees it. Unlike a template, it gets only built-in functions.
+struct PythonHost(Arc<RestrictedHost>);
 
 /// Renders the pillar tree of `settings` and the other `sources` for the id and the grains of
 /// `context`, in the environment of the option `pillarenv` or else in all environments. `scratch`
@@ -73,16 +89,22 @@ pub fn render_pillar_of_host(
     let clock = Arc::clone(&context.clock);
     let engine = Engine::new(context, settings, scratch.into());
     let machine = Arc::clone(&engine.run_context.templates);
-    let host = Arc::new(RestrictedHost {
+    let host = Arc::new_cyclic(|this| RestrictedHost {
         machine,
         access,
+        sources: sources.clone(),
         decrypted: Secrets::default(),
         has_decrypted: AtomicBool::new(false),
+        python: ServedPython::new(&sources, clock),
+        template_data: Mutex::new(minion.clone()),
+        this: this.clone(),
     });
-    let external = ExternalSources::new(&sources, id, &minion, &*host, clock)?;
+    let for_python = Arc::new(PythonHost(Arc::clone(&host)));
+    let external = ExternalSources::new(&sources, id, &minion, for_python, &host.python)?;
 
     let render = |index: usize, seen: &Minion| -> Result<data::Value, Error> {
         let renderer = Renderer::new(Arc::clone(&passes[index].tree), host.clone(), seen);
+        host.template_data.lock().clone_from(seen);
 
         // A function that reads the pillar must not render it again without the restrictions.
         engine.run_context.template_data.renderer.replace(Some(renderer.clone()));
@@ -144,6 +166,58 @@ fn passes(
     pillar_passes::of_master(&served, &checkouts, pillarenv, sources.saltenv.as_deref())
 }
 
+impl RestrictedHost {
+    /// Runs `request` in Python for a template that has the data `minion`.
+    fn ask_python(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, Error> {
+        self.require_host_access()?;
+        let this = self.this.upgrade().ok_or_else(|| Error::other("the rendering has ended"))?;
+        self.python.request(Arc::new(PythonHost(this)), minion, request).map_err(Error::other)
+    }
+
+    /// Returns whether Python has `function`, or does not answer. A call then reports the reason.
+    fn python_has(&self, function: &str) -> bool {
+        let lacks = || {
+            let request = Request::Lacks { function, state: false };
+            self.ask_python(&self.template_data.lock(), &request).is_ok_and(|why| why.is_string())
+        };
+        self.access.has_host_access && self.python.may_call(function) && !lacks()
+    }
+
+    /// Fails unless templates may use this machine.
+    fn require_host_access(&self) -> Result<(), Error> {
+        if self.access.has_host_access {
+            return Ok(());
+        }
+        Err(Error::other(
+            "pillar templates are not allowed to access the machine that runs salt-ssh; to allow \
+             it, set `pillar_host_access: true` in the file `master` of --config-dir",
+        ))
+    }
+}
+
+impl Databases for RestrictedHost {
+    fn vault(&self, query: &VaultQuery) -> VaultResult {
+        let Context { id, grains, .. } = &self.machine.context;
+        read_vault_for_host(&self.sources, id, grains, /* is_pillar */ true, query)
+    }
+
+    fn profile(&self, name: &str) -> Result<Value, Error> {
+        Ok(self.sources.salt_options.get(name).cloned().unwrap_or_default())
+    }
+
+    fn variable(&self, name: &str) -> Result<Value, Error> {
+        self.require_host_access()?;
+        Ok(std::env::var(name).ok().into())
+    }
+
+    fn other_driver(&self, driver: &str, _: &Invocation) -> Result<Value, Error> {
+        Err(Error::other(format!(
+            "the sdb driver '{driver}' is not built in for the pillar of salt-ssh; move the call \
+             to a state template"
+        )))
+    }
+}
+
 impl Host for RestrictedHost {
     fn pillar_root_has(&self, _: &str, root: &str, path: &str) -> Result<bool, Error> {
         Ok(Path::new(root).join(path).exists())
@@ -151,21 +225,43 @@ impl Host for RestrictedHost {
 
     fn has_function(&self, function: &str) -> bool {
         HOST_FUNCTIONS.contains(&function)
+            || databases::is_function(function)
+            || self.python_has(function)
+    }
+
+    fn advice_for_missing_function(&self, _function: &str) -> Option<String> {
+        let advice = if self.access.has_host_access {
+            "is not built in, and no module defines it; check its name, or set `salt_bridge: true` \
+             if it is one of Salt's"
+        } else {
+            "is not built in; to let pillar templates call Python, set `pillar_host_access: true` \
+             in the file `master` of --config-dir"
+        };
+        Some(advice.into())
+    }
+
+    fn render(
+        &self,
+        minion: &Minion,
+        sls: &SlsSource<'_>,
+    ) -> Option<Result<Value, RendererFailure>> {
+        let render = || self.ask_python(minion, &sls.into());
+        let rendered = self.python.may_render(sls.source).then(render)?;
+        Some(rendered.map_err(|error| RendererFailure(error.message)))
     }
 
     fn call(&self, call: Invocation) -> Result<Value, Error> {
-        if !self.has_function(&call.function) {
-            return Err(Error::other(
-                "this function is not built in for pillar templates; remove the call, or move it \
-                 to a state template",
-            ));
+        if databases::is_function(&call.function) {
+            self.has_decrypted.store(true, Ordering::Relaxed);
+            let value = databases::call(self, &call)?;
+            self.decrypted.hide(databases::secret_texts(&call, &value));
+            return Ok(value);
         }
-        if !self.access.has_host_access {
-            return Err(Error::other(
-                "pillar templates are not allowed to access the machine that runs salt-ssh; to \
-                 allow it, set `pillar_host_access: true` in the file `master` of --config-dir",
-            ));
+        if !HOST_FUNCTIONS.contains(&call.function.as_str()) {
+            let reply = self.ask_python(&self.template_data.lock(), &Request::Call(&call))?;
+            return Ok(reply["value"].clone());
         }
+        self.require_host_access()?;
         self.machine.call(call)
     }
 
@@ -181,8 +277,42 @@ impl Host for RestrictedHost {
         self.machine.log(level, message);
     }
 
+    fn secrets(&self) -> Option<&Secrets> {
+        Some(&self.decrypted)
+    }
+
     fn decrypter(&self) -> Option<&dyn Decrypt> {
         Some(self)
+    }
+}
+
+impl Host for PythonHost {
+    fn has_function(&self, function: &str) -> bool {
+        is_host_function(function) || databases::is_function(function)
+    }
+
+    fn call(&self, call: Invocation) -> Result<Value, Error> {
+        if databases::is_function(&call.function) {
+            self.0.call(call)
+        } else {
+            self.0.machine.call(call)
+        }
+    }
+
+    fn now(&self) -> ZonedDateTime {
+        self.0.now()
+    }
+
+    fn random(&self) -> u64 {
+        self.0.random()
+    }
+
+    fn log(&self, level: &str, message: &str) {
+        self.0.log(level, message);
+    }
+
+    fn secrets(&self) -> Option<&Secrets> {
+        self.0.secrets()
     }
 }
 

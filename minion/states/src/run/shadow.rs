@@ -51,7 +51,7 @@ impl Engine {
     /// state results by tag.
     fn test_with_salt(&self, keywords: &Map) -> Result<Map, FunctionError> {
         let salt = &self.run_context.settings.salt;
-        let python = salt.process.python().to_string_lossy();
+        let python = salt.process.python(saltern_bridge::Provider::Salt).to_string_lossy();
         let program = Program::new(&*python)
             .args(["-I", "-c", SALT_CALL, "--out=json", "--out-indent=-1", "--log-level=quiet"])
             .args(salt.config_dir.iter().map(|dir| format!("--config-dir={dir}")))

@@ -8,14 +8,17 @@ use super::prefetch::TrialRendering;
 use crate::mine;
 use saltern_modules::Invocation;
 use saltern_sls::Renderer;
-use saltern_sls::compile::State;
+use saltern_sls::compile::Chunk;
 use saltern_sls::data::{self, from_json, pairs, to_json};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::pillar::Pillar;
+use saltern_wire::vault::{VaultEntry, VaultQuery};
 use saltern_wire::{Map, Value, master_options};
 use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The grains, `opts`, pillar and mine of one call, and the renderer that is built from them.
 #[derive(Default)]
@@ -30,6 +33,8 @@ pub(super) struct TemplateData {
     /// The results of this run's `mine.get` calls, cached so that repeating a call gives the same
     /// result.
     pub mine_cache: RefCell<Vec<(Invocation, Result<Value, String>)>>,
+    /// The secrets that this call has read from Vault, each with the monotonic time of the read.
+    pub vault_entries: RefCell<BTreeMap<VaultQuery, (Duration, VaultEntry)>>,
     /// The renderer of the state tree. It is created on first use, which loads the pillar.
     pub renderer: RefCell<Option<Renderer>>,
     /// Whether `renderer` is that of the local pillar tree, whose messages may be confidential.
@@ -123,17 +128,15 @@ impl TemplateData {
         values.extend(pinned.clone());
     }
 
-    /// Prepares for the function of `state` to run, by remembering the original values of its
-    /// `contents`, `context`, `defaults` and `dataset` arguments.
-    pub(super) fn begin_state(&self, state: &State) {
+    /// Prepares for a state function to run with the arguments `chunk`, by remembering the original
+    /// values of `contents`, `context`, `defaults` and `dataset`.
+    pub(super) fn begin_function(&self, chunk: &Chunk) {
         self.has_broken_template.set(false);
-        self.contents.replace(state.chunk.get("contents").cloned());
-        let variables = ["context", "defaults"]
-            .into_iter()
-            .filter_map(|name| state.chunk.get(name))
-            .flat_map(pairs);
+        self.contents.replace(chunk.get("contents").cloned());
+        let variables =
+            ["context", "defaults"].into_iter().filter_map(|name| chunk.get(name)).flat_map(pairs);
         self.originals.replace(
-            variables.map(|(_, value)| value).chain(state.chunk.get("dataset").cloned()).collect(),
+            variables.map(|(_, value)| value).chain(chunk.get("dataset").cloned()).collect(),
         );
     }
 

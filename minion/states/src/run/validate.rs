@@ -1,7 +1,7 @@
 //! Validates a compiled run before its first state.
 //!
-//! Anything that is not built in is passed to stock Salt through the bridge. If the bridge is off
-//! or cannot help, the state gets a fault that names the feature and its location.
+//! Custom states go to Python through the bridge. With `salt_bridge`, so does anything else that is
+//! not built in. Otherwise the state gets a fault that names the feature and its location.
 
 use super::engine::Engine;
 use super::faults::{FailsAt, state_error};
@@ -11,7 +11,7 @@ use crate::definitions::obstacles;
 use crate::policy;
 use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::{self as modules, FunctionError, find_state};
-use saltern_sls::compile::{Low, State, is_global_argument};
+use saltern_sls::compile::{Chunk, Low, State, is_global_argument};
 use saltern_sls::data::{is_binary, to_json};
 use saltern_sls::run::called_functions;
 use saltern_sls::{Error, Minion, Renderer, SourceLocation};
@@ -23,7 +23,9 @@ use std::sync::Arc;
 /// The problems that can be found in a state's declaration, without running it.
 #[derive(Default)]
 pub(super) struct StateProblems {
-    /// The reasons why the state cannot run with built-in functions alone.
+    /// Whether the state's function is one of the tree's `_states`.
+    is_custom: bool,
+    /// The reasons why the state cannot run without stock Salt.
     faults: Vec<(FailsAt, Error)>,
     /// The mistakes with which the state still runs, as it does in Salt.
     pub warnings: Vec<Error>,
@@ -44,8 +46,9 @@ impl StateProblems {
     /// Converts the problems for an assessment, which separates those that Salt has too
     /// (`mistakes`) from those of Saltern alone (`obstacles`). A `FailsAt::Start` fault means that
     /// the arguments do not fit the function's signature, so Salt fails the state too.
-    pub(super) fn into_check(self) -> StateCheck {
+    pub(super) fn into_check(self, state: &State) -> StateCheck {
         let mut check = StateCheck { mistakes: self.warnings, ..StateCheck::default() };
+        check.modules.extend(self.is_custom.then(|| ("_states", state.module.clone())));
         for (point, error) in self.faults {
             if matches!(point, FailsAt::Start) {
                 check.mistakes.push(error);
@@ -65,10 +68,9 @@ impl StateProblems {
 
 impl Engine {
     /// Validates all states of a run before the first one starts, records their faults, and
-    /// prepares stock Salt for those that are not built in.
+    /// prepares Python for those that are not built in.
     ///
-    /// Fails if the pillar or the tree's modules cannot be loaded, or if the tree has custom grains
-    /// that cannot be computed. A template would silently treat those as unset.
+    /// Fails if the pillar or the tree's modules cannot be loaded.
     pub(super) fn validate(&self, low: &Low) -> Result<RunProblems, Vec<Error>> {
         let without_location =
             |failure: FunctionError| vec![SourceLocation::default().error(failure.to_string())];
@@ -87,7 +89,7 @@ impl Engine {
         let mut clean_imports = BTreeSet::new();
         for state in low.states() {
             let mut problems = self.find_problems(&custom_python, state, renderer.minion());
-            if has_bridge && problems.state_needs_salt() {
+            if problems.is_custom || (has_bridge && problems.state_needs_salt()) {
                 bridged.push(state);
             }
 
@@ -128,22 +130,9 @@ impl Engine {
             }
         }
 
-        let grains = custom_python.grains();
-        let grains = Vec::from_iter(grains.map(|file| file.needs_bridge("a custom grains module")));
-        if !has_bridge {
-            return if grains.is_empty() {
-                Ok(found)
-            } else {
-                Err([grains, found.errors].concat())
-            };
-        }
-
-        if (needs_salt || !grains.is_empty())
+        if (!bridged.is_empty() || (has_bridge && needs_salt))
             && let Err(failure) = self.delegate_to_salt(low, &bridged)
         {
-            if !grains.is_empty() {
-                return Err(without_location(failure));
-            }
             for state in bridged {
                 self.faults.borrow_mut().add(
                     state,
@@ -174,19 +163,18 @@ impl Engine {
     ) -> StateProblems {
         if let Some(reason) = self.reason_to_forbid(state) {
             let faults = vec![(FailsAt::Start, state_error(state, reason))];
-            return StateProblems { faults, warnings: Vec::new() };
+            return StateProblems { faults, ..StateProblems::default() };
         }
 
         let name = state.full_function();
         let not_built_in = |error| StateProblems {
             faults: vec![(FailsAt::Function, error)],
-            warnings: Vec::new(),
+            ..StateProblems::default()
         };
+        let custom = || StateProblems { is_custom: true, ..StateProblems::default() };
 
         let mut problems = match (find_state(&name), custom_python.states.get(&name)) {
-            (_, Some(location)) => not_built_in(
-                state.location.needs_bridge(format!("the state function '{name}' of {location}")),
-            ),
+            (_, Some(_)) => custom(),
             (None, None) if is_orchestration_state(&name) => not_built_in(state_error(
                 state,
                 format!(
@@ -194,6 +182,7 @@ impl Engine {
                      its own, and start that with `salt-run state.orchestrate`"
                 ),
             )),
+            (None, None) if custom_python.may_provide_state(&name) => custom(),
             (None, None) => {
                 not_built_in(state.location.needs_bridge(format!("the state function '{name}'")))
             }
@@ -252,7 +241,7 @@ impl Engine {
         minion: &Minion,
     ) -> StateProblems {
         let arguments = arguments_for(function, state.arguments());
-        let features = salt_only_features(function, state).into_iter();
+        let features = salt_only_features(function, &state.chunk).into_iter();
         let mut errors = Vec::from_iter(features.map(|name| state.location.needs_bridge(name)));
 
         let lookup = |layer, key: &str| limits::lookup(minion, layer, key);
@@ -278,6 +267,13 @@ impl Engine {
         if state.module == "module" {
             for call in modules::module_run_calls(&arguments) {
                 errors.extend(self.check_call(custom_python, &call, state, minion));
+
+                // The built-in `module.run` would call the built-in function.
+                let name = &call.function;
+                if catalog::find(name).is_some() && custom_python.functions.contains_key(name) {
+                    let feature = format!("module.run with the tree's own version of {name}");
+                    errors.push(state.location.needs_bridge(feature));
+                }
             }
         }
 
@@ -315,6 +311,8 @@ impl Engine {
                  Salt's own daemons; remove the call from the SLS file"
             );
             vec![state_error(state, reason)]
+        } else if self.runs_standalone(custom_python, name) {
+            Vec::new()
         } else {
             vec![state.location.needs_bridge(format!("the execution function '{name}'"))]
         }
@@ -325,6 +323,11 @@ impl Engine {
     fn runs_built_in(&self, custom_python: &CustomModules, function: &str) -> bool {
         self.run_context.templates.is_built_in(function)
             && !custom_python.functions.contains_key(function)
+    }
+
+    /// Returns whether an execution function may be a custom one, and would run without stock Salt.
+    fn runs_standalone(&self, custom_python: &CustomModules, function: &str) -> bool {
+        !self.run_context.settings.salt.bridge && custom_python.may_provide(function)
     }
 
     /// Returns an error for each function or filter that the state's file templates need and that
@@ -347,7 +350,10 @@ impl Engine {
             let unsupported = template
                 .unsupported_uses(
                     &*files,
-                    &|name| self.runs_built_in(custom_python, name),
+                    &|name| {
+                        self.runs_built_in(custom_python, name)
+                            || self.runs_standalone(custom_python, name)
+                    },
                     clean_imports,
                 )
                 .ok()?;
@@ -420,13 +426,13 @@ fn is_read_only(function: &str) -> bool {
 /// Describes each feature that the state's arguments request and that no built-in state function
 /// supports. These are `provider`, and binary data anywhere but in the `contents` of
 /// `file.managed`. The limits of single functions are declared in their modules.
-fn salt_only_features(function: &modules::StateFunction, state: &State) -> Vec<String> {
+pub(super) fn salt_only_features(function: &modules::StateFunction, chunk: &Chunk) -> Vec<String> {
     let takes_binary = |key: &str| function.name == "file.managed" && key == "contents";
-    let binary = state.chunk.iter().filter(|(key, value)| is_binary(value) && !takes_binary(key));
+    let binary = chunk.iter().filter(|(key, value)| is_binary(value) && !takes_binary(key));
     let mut features: Vec<String> =
         binary.map(|(key, _)| format!("binary data as '{key}'")).collect();
 
-    let has_provider = state.chunk.get("provider").is_some_and(|provider| provider.is_true());
+    let has_provider = chunk.get("provider").is_some_and(|provider| provider.is_true());
     if has_provider && !function.has_parameter("provider") {
         features.push("the global argument 'provider'".into());
     }

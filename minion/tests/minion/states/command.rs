@@ -217,7 +217,7 @@ fn each_function_selects_its_states() {
 #[test]
 fn unsupported_features_are_named_and_stop_the_run_only_if_strict_or_grains_do() {
     let sls = "touch TMP/ran: cmd.run
-a: lvm.vg_present
+a: raid.present
 b: {test.nop: [{unless: [{fun: lvm.version}]}]}
 c: {module.run: [{name: state.apply}]}
 d: {test.configurable_test_state: [{colour: red}]}
@@ -226,10 +226,11 @@ f: {file.append: [{text: !!binary /w==}]}
 g: {file.managed: [{template: mako}]}
 h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 ";
-    let sandbox = StateSandbox::new(&[("salt/a.sls", sls), ("salt/_grains/rack.py", "")]);
+    let grains = ("salt/_grains/rack.py", "import salt.utils.cloud");
+    let sandbox = StateSandbox::new(&[("salt/a.sls", sls), grains]);
 
     let parts = [
-        "a.sls:2: the state function 'lvm.vg_present' is not built in",
+        "a.sls:2: the state function 'raid.present' is not built in",
         "a.sls:3: the execution function 'lvm.version' is not built in",
         "a.sls:4: the execution function 'state.apply'",
         "Usage: test.configurable_test_state(name",
@@ -239,8 +240,7 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "lvm.fullversion",
     ];
 
-    let grains = "_grains/rack.py:1: a custom grains module is not built in";
-    sandbox.assert_fails("state.apply a", 1, &[grains]);
+    sandbox.assert_fails("state.apply a", 1, &["_grains/rack.py", "salt.utils.cloud"]);
     fs::remove_file(sandbox.path("salt/_grains/rack.py")).expect("removed");
     sandbox.assert_fails("state.apply a strict=True", 1, &parts);
     assert!(!sandbox.path("ran").exists());

@@ -20,7 +20,7 @@ fn sandbox(sls: &str) -> StateSandbox {
         ("salt/a.sls", sls),
         ("salt/dir/broken", "{{ nothing.at.all }}"),
         ("salt/late", "{{ salt['cmd.run']('true') }}{{ nothing.at.all }}"),
-        ("salt/python", "{{ salt['cmd.run']('true') }}{{ salt['lvm.vgdisplay']() }}"),
+        ("salt/python", "{{ salt['cmd.run']('true') }}{{ salt['raid.list']() }}"),
         ("salt/_modules/test.py", "def ping(): pass"),
     ])
 }
@@ -28,20 +28,20 @@ fn sandbox(sls: &str) -> StateSandbox {
 #[test]
 fn a_fault_fails_its_state_where_salt_would_come_upon_it() {
     for (state, succeeds) in [
-        ("lvm.vg_present: []", false),
-        ("lvm.vg_present: [onchanges: [first]]", true),
-        ("lvm.vg_present: [onlyif: 'false']", true),
-        ("lvm.vg_present: [check_cmd: ['true'], retry: {interval: 3600}]", false),
+        ("raid.present: []", false),
+        ("raid.present: [onchanges: [first]]", true),
+        ("raid.present: [onlyif: 'false']", true),
+        ("raid.present: [check_cmd: ['true'], retry: {interval: 3600}]", false),
         ("salt.state: [tgt: '*']", false),
         ("test.configurable_test_state: [colour: red, onlyif: 'false']", false),
         ("test.configurable_test_state: [colour: red, onfail: [first]]", true),
         ("test.nop: [onlyif: [fun: no.such]]", false),
-        ("test.nop: [onlyif: [fun: test.ping]]", false),
         ("test.nop: [onlyif: ['false', fun: no.such]]", true),
         ("test.nop: [x: '__slot__:salt:no.such()']", false),
         ("test.nop: [x: '__slot__:salt:no.such()', creates: /]", true),
         ("test.nop: [fire_event: [1]]", true),
         ("module.run: [no.such: []]", false),
+        ("module.run: [test.ping: []]", false),
         ("module.wait: [no.such: [], watch: [first]]", true),
     ] {
         let sandbox = sandbox(&format!("first: test.nop\nfaulty: {{{state}}}\nlast: test.nop"));
@@ -84,7 +84,7 @@ fn clean_keeps_the_file_of_a_faulty_state() {
         "TMP/d/e/broken: {file.managed: [source: salt://late, template: mako]}",
         "TMP/d/e/broken: {file.managed: [require: [test: nosuch]]}",
         "TMP/d/e/broken: {file.managed: [source: salt://python, template: jinja]}",
-        "a: lvm.vg_present
+        "a: raid.present
 b: {test.nop: [require: [a]]}
 TMP/d/e/broken: {file.managed: [require: [b]]}",
         "TMP/d/e: {file.recurse: [source: salt://dir, template: jinja, clean: true]}",
@@ -115,9 +115,9 @@ fn the_file_of_a_faulty_state_is_no_leftover() {
 #[test]
 fn a_plan_marks_only_the_faulty_states_that_would_run() {
     let sandbox = sandbox(
-        "a: lvm.vg_present
+        "a: raid.present
 TMP/b: {file.managed: [source: salt://late, template: jinja]}
-c: {lvm.vg_present: [creates: /]}
+c: {raid.present: [creates: /]}
 TMP/d: file.exists",
     );
 

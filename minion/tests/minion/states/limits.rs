@@ -11,6 +11,8 @@ const STATES: &[(&str, &str, &str)] = &[
     ("{debconf.set_file: [{source: /a}, {template: mako}]}", "{}", "the template engine 'mako'"),
     ("{pip.installed: [{prepend_path: /a}]}", "{}", "the argument 'prepend_path' of pip.installed"),
     ("{virtualenv.managed: [{symlinks: true}]}", "{}", "the argument 'symlinks'"),
+    ("{xml.value_present: [{xpath: 'a[2]'}, {value: b}]}", "{}", "the xpath 'a[2]'"),
+    ("{acme.cert: [{dns_plugin: a}]}", "{}", "the argument 'dns_plugin' of acme.cert"),
     ("{service.enabled: [{root: /a}]}", "{}", "the argument 'root' of service.enabled"),
     ("{mysql_user.present: [{password_column: a}]}", "{}", "the password column 'a'"),
     ("{virt.running: [{graphics: {type: vnc}}]}", "{}", "the argument 'graphics' of virt.running"),
@@ -45,6 +47,9 @@ const STATES: &[(&str, &str, &str)] = &[
         "{}",
         "a template with the argument 'pillarenv'",
     ),
+    ("{nftables.append: [{in-interface: lo}]}", "{}", "the argument 'in-interface' of an nftables"),
+    ("{nftables.insert: [{source: example.org}]}", "{}", "a host name in the argument 'source'"),
+    ("{nftables.flush: [{chian: input}]}", "{}", "which looks like 'chain'"),
     ("{cmd.run: [{template: mako}]}", "{}", "the template engine 'mako'"),
     ("{cron.file: [{backup: minion}]}", "{}", "the argument 'backup' of cron.file"),
     (
@@ -146,7 +151,6 @@ fn a_script_gets_the_pillar_with_the_keys_of_the_call() {
     assert_eq!(returned["stdout"], "own 1");
 }
 
-/// Without the bridge, a sync fails only if it includes a module that would be ignored.
 #[test]
 fn a_sync_skips_the_modules_that_its_lists_exclude() {
     let sandbox = sandbox("test.nop", "{}");
@@ -158,9 +162,9 @@ fn a_sync_skips_the_modules_that_its_lists_exclude() {
     assert_eq!(synced, json!(["modules.shop"]));
 
     sandbox.write("salt/_grains/rack.py", "");
-    sandbox.assert_fails("saltutil.sync_grains", 1, &["rack.py"]);
+    assert_eq!(sandbox.call("saltutil.sync_grains"), json!(["grains.rack"]));
     sandbox.write("salt/_modules/test.py", "def ping():\n    return False\n");
-    sandbox.assert_fails("saltutil.sync_modules", 1, &["_modules/test.py"]);
+    assert_eq!(sandbox.call("saltutil.sync_modules"), json!(["modules.test"]));
 }
 
 #[test]

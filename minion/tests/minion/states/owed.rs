@@ -368,7 +368,7 @@ fn faulty_states_are_not_aggregated() {
     install(&sandbox, "dpkg-query", "#!/bin/sh\n");
     install(&sandbox, "apt-get", "#!/bin/sh\necho ran >TMP/log\n");
 
-    sandbox.assert_fails("state.apply a", 2, &["'pkg.installed' of _states/pkg.py:1"]);
+    sandbox.assert_fails("state.apply a", 2, &["Python, which would ignore state_root"]);
 
     assert_eq!(sandbox.read("log"), "");
 }

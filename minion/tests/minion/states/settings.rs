@@ -10,7 +10,7 @@ fn sandbox() -> StateSandbox {
         (
             "pillar/a.sls",
             "{hash_type: md5, app.list: [b], master: {colour: red}, key: 'sdb://db/x', db: \
-             {driver: env}}",
+             {driver: etcd}}",
         ),
     ]);
     let options = "salt_options: {app.list: [a], pki_dir: /keys}\nmaster: m1:7\n";
@@ -56,6 +56,8 @@ fn functions_that_read_settings_or_calculate_return_what_salt_does() {
         ("network.is_private 9.9.9.9", json!(false)),
         ("network.is_loopback 127.0.0.2", json!(true)),
         ("network.interface_ip lo", json!("127.0.0.1")),
+        ("network.ifacestartswith 127.0.0", json!(["lo"])),
+        ("network.ifacestartswith 27.0.0.1", json!([])),
         ("network.in_subnet 127.0.0.0/8", json!(false)),
         (
             "network.convert_cidr 10.0.1.2/24",

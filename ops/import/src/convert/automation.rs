@@ -112,6 +112,9 @@ impl MasterConverter<'_> {
             for (callers, permissions) in self.mapping_of(key) {
                 let mut kept = Vec::new();
                 for (index, permission) in items(&permissions).iter().enumerate() {
+                    if key == "peer_run" && self.is_converted_for_vault(permission) {
+                        continue;
+                    }
                     kept.push(permission.clone());
                     let mut extended = config.clone();
                     extended.entry(key).or_insert(Value::Null)[&callers] = json!(kept);
@@ -216,7 +219,7 @@ impl MasterConverter<'_> {
         self.secrets.extend(secrets);
 
         if !BUILT_IN.contains(&name) {
-            self.enable_python(&format!("the returner {name} is not built in"));
+            self.enable_module("returners", name, &format!("the returner {name} is not built in"));
         }
     }
 

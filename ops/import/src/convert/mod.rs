@@ -9,6 +9,7 @@ mod reactor;
 mod security;
 mod sign_in;
 mod sources;
+mod vault;
 
 pub(crate) use access::review_steps;
 pub(crate) use security::text_files;

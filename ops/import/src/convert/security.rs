@@ -68,11 +68,27 @@ impl MasterConverter<'_> {
             let module = function.split('.').next().unwrap_or_default();
             if HOST_FUNCTIONS.contains(&function) {
                 self.converter.add("pillar_host_access", true.into(), &reason);
+            } else if function == "sdb.get" {
+                self.allow_drivers(source, &reason);
             } else if !Renderer::has_function(function)
+                && !saltern_sls::databases::is_function(function)
                 && !DAEMON_MODULES.contains(&module)
                 && function != SIGNATURE_FUNCTION
             {
-                self.enable_python(&reason);
+                self.enable_module("modules", function, &reason);
+            }
+        }
+    }
+
+    /// Turns on what the drivers of the `sdb` profiles that `source` names need on a master.
+    fn allow_drivers(&mut self, source: &str, reason: &str) {
+        let salt = self.salt;
+        for (name, profile) in &salt.options {
+            match profile["driver"].as_str().filter(|_| source.contains(&format!("sdb://{name}/")))
+            {
+                None | Some("vault") => {}
+                Some("env") => self.converter.add("pillar_host_access", true.into(), reason),
+                Some(_) => self.enable_python(reason),
             }
         }
     }
@@ -93,12 +109,14 @@ impl MasterConverter<'_> {
         for (name, line) in names {
             let is_public = PUBLIC_OPTIONS.contains(&name.as_str())
                 || master_options::names().any(|public| public == name);
-            let value = self.salt.options.get(&name).filter(|value| !refers_to_database(value));
+            let is_kept = self.converter.names_in("salt_options").contains(&name.as_str());
+            let value = self.salt.options.get(&name);
+            let value = value.filter(|value| is_kept || !refers_to_database(value));
             let Some(value) = value.filter(|_| !is_public) else { continue };
 
             let reason = format!("{}:{line} uses `{name}`", path.display());
             self.converter.add("pillar_host_access", true.into(), &reason);
-            if !self.converter.names_in("salt_options").contains(&name.as_str()) {
+            if !is_kept {
                 let key = format!("salt_options:{name}");
                 self.converter.set_in("salt_options", &key, &name, value.clone());
                 self.converter.report(&key, Class::Added, reason);
@@ -116,9 +134,14 @@ impl MasterConverter<'_> {
 
         // The built-in `gpg` renderer works only as the last step. In any other place it needs
         // Python.
-        let mut earlier = steps.strip_suffix(&["gpg"]).unwrap_or(&steps).iter();
-        if let Some(name) = earlier.find(|name| !["jinja", "yaml", "json"].contains(*name)) {
-            self.enable_python(&format!("{}:1 uses the renderer {name}", path.display()));
+        let earlier = steps.strip_suffix(&["gpg"]).unwrap_or(&steps).iter();
+        for name in earlier.filter(|name| !["jinja", "yaml", "json"].contains(*name)) {
+            let reason = format!("{}:1 uses the renderer {name}", path.display());
+            if *name == "py" {
+                self.converter.add("pillar_host_access", true.into(), &reason);
+            } else {
+                self.enable_python(&reason);
+            }
         }
 
         let keydir = self.salt.get("gpg_keydir").as_str().unwrap_or("gpgkeys");

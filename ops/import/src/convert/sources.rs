@@ -5,7 +5,7 @@ use saltern_config_loader::salt::{self, Role, is_true};
 use saltern_salt_config::convert::{Class, to_mapping, to_text};
 use saltern_salt_config::items;
 use saltern_wire::Value;
-use serde_json::json;
+use saltern_wire::ext_pillar::FileTree;
 
 /// The modules of `ext_pillar` that work without stock Salt.
 const BUILT_IN_PILLARS: [&str; 5] = ["cmd_json", "cmd_yaml", "http_json", "http_yaml", "vault"];
@@ -73,10 +73,17 @@ impl MasterConverter<'_> {
     pub(super) fn add_defaults(&mut self) {
         self.converter.add_git_defaults();
 
-        let sources = to_mapping(self.salt.get("ext_pillar"));
-        let needs_salt =
-            |name: &String| name != "git" && !BUILT_IN_PILLARS.contains(&name.as_str());
-        if sources.keys().any(needs_salt) || self.converter.is_set("master_tops") {
+        let mut sources = items(self.salt.get("ext_pillar")).iter().flat_map(to_mapping);
+        let needs_salt = |(name, arguments): (String, Value)| match name.as_str() {
+            "file_tree" => !FileTree::is_built_in(&arguments),
+            name => {
+                name != "git"
+                    && !BUILT_IN_PILLARS.contains(&name)
+                    && !self.is_extension("pillar", name)
+            }
+        };
+        let tops = to_mapping(self.salt.get("master_tops"));
+        if sources.any(needs_salt) || tops.keys().any(|name| !self.is_extension("tops", name)) {
             let reason = "some modules of `ext_pillar` or `master_tops` are not built in, so every \
                           master needs stock Salt";
             self.converter.add("salt_bridge", true.into(), reason);
@@ -94,6 +101,11 @@ impl MasterConverter<'_> {
 
     /// Converts a key about the sources of files or pillar, and records the secrets of its remotes.
     fn convert_sources(&mut self, key: &str, value: &Value) -> Option<Value> {
+        if key == "ext_pillar" && to_mapping(value).contains_key("file_tree") {
+            let consequence = "its `root_dir` is not replicated; keep it the same on every master";
+            self.converter.report("ext_pillar:file_tree", Class::Differs, consequence);
+        }
+
         let mut credentials = Vec::new();
         let converted = self.converter.convert_sources(key, value, &mut credentials);
         for (name, credential) in credentials {
@@ -102,35 +114,8 @@ impl MasterConverter<'_> {
         converted
     }
 
-    /// Converts the address and the token of a Vault server, in either of Salt's layouts.
-    fn convert_vault(&mut self, vault: &Value) -> Option<Value> {
-        let token = &vault["auth"]["token"];
-        if !token.is_string() {
-            let consequence = "only a token can authenticate to Vault; set `url` and \
-                               `token_secret` under `vault`";
-            self.converter.report("vault", Class::Unsupported, consequence);
-            return None;
-        }
-
-        let server = vault.get("server").unwrap_or(vault);
-        let name = self.add_secret("vault-token", token);
-        let consequence = format!(
-            "masters read pillar from the same server with the secret {name}; minions get no \
-             tokens from them"
-        );
-        self.converter.report("vault", Class::Differs, consequence);
-
-        let mut converted = json!({"token_secret": name});
-        for key in ["url", "namespace", "verify"] {
-            if server[key].is_string() {
-                converted[key] = server[key].clone();
-            }
-        }
-        Some(converted)
-    }
-
     /// Records a secret and returns its name. The `value` of a private key is the path of its file.
-    fn add_secret(&mut self, name: &str, value: &Value) -> String {
+    pub(super) fn add_secret(&mut self, name: &str, value: &Value) -> String {
         let value = if name.ends_with("privkey") {
             SecretValue::File(to_text(value).into())
         } else {

@@ -1,5 +1,5 @@
 //! `ops/bench states`: measures a state run with nothing to change, the rendering of many SLS
-//! files, and a minion's memory after a run.
+//! files, a run with a custom module, and a minion's memory after a run.
 //!
 //! Times cover whole `salt-call` processes, including their start. A time only counts if the run
 //! returned all its states and changed none. The benchmark writes only to a temporary directory,
@@ -50,6 +50,19 @@ const GENERATED_SLS: &str = "{% from 'map.jinja' import app with context %}
     - watch_in: [service: {{ sls }}]
 {% endfor %}";
 
+/// A custom state that reads a grain and runs a command. Its comment is the peak resident memory of
+/// its Python process, in KiB.
+const CUSTOM_STATE: &str = "import salt.exceptions
+import salt.utils.files
+
+def checked(name):
+    if __salt__['cmd.run']('uname') != __salt__['grains.get']('kernel'):
+        raise salt.exceptions.CommandExecutionError('another kernel')
+    with salt.utils.files.fopen('/proc/self/status') as status:
+        peak = next(line.split()[1] for line in status if line.startswith('VmHWM'))
+    return {'name': name, 'result': True, 'changes': {}, 'comment': peak}
+";
+
 /// The command-line arguments of `ops/bench states`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Arguments {
@@ -93,6 +106,23 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             "x",
             Some((LimitKind::AtLeast, 50.0)),
         );
+    }
+
+    // Time a run with one custom module. With --peers, both providers get the same interpreter.
+    let python = if arguments.peers { peer::stock_salt("python")? } else { "python3".into() };
+    let settings = format!("salt_python: {}", python.display());
+    let (seconds, mib) = measure_custom_module(dir, &settings)?;
+    print("custom_module_ms", seconds * 1e3, "ms", None);
+    print("custom_module_python_mib", mib, "MiB", None);
+
+    if arguments.peers {
+        let (salt_seconds, salt_mib) =
+            measure_custom_module(dir, &(settings + "\nsalt_bridge: true"))?;
+        let at_least = |limit| Some((LimitKind::AtLeast, limit));
+        print("custom_module_with_salt_ms", salt_seconds * 1e3, "ms", None);
+        print("custom_module_with_salt_python_mib", salt_mib, "MiB", None);
+        print("custom_module_times_faster", salt_seconds / seconds, "x", at_least(5.0));
+        print("custom_module_times_smaller", salt_mib / mib, "x", at_least(3.0));
     }
 
     // Time the rendering and compiling of many SLS files.
@@ -213,6 +243,35 @@ pub(crate) fn check_unchanged(run: &Value, count: usize) -> anyhow::Result<()> {
         states.filter(|state| state["result"] == true && state["changes"] == json!({})).count();
     ensure!(unchanged == count, "only {unchanged} of {count} states were found as wanted");
     Ok(())
+}
+
+/// Applies [`CUSTOM_STATE`] on a minion with these further `settings`. Returns the duration of the
+/// median run in seconds, and the peak memory of its Python process in MiB.
+fn measure_custom_module(dir: &Path, settings: &str) -> anyhow::Result<(f64, f64)> {
+    let dir = dir.join("custom");
+    let root = dir.display();
+    fs::create_dir_all(dir.join("salt/_states"))?;
+    fs::write(dir.join("salt/_states/kernel.py"), CUSTOM_STATE)?;
+    fs::write(dir.join("salt/custom.sls"), "linux: kernel.checked")?;
+    let config = format!(
+        "id: bench\ndata_dir: {root}/data\nfile_roots: {{base: [{root}/salt]}}\n\
+         pillar_roots: {{base: [{root}/pillar]}}\n{settings}"
+    );
+    fs::write(dir.join("minion.yaml"), config)?;
+
+    let mut command = salt_call(&dir)?;
+    timed(command.args(["state.apply", "custom"]))?;
+
+    let mut runs = Vec::new();
+    for _ in 0..ROUNDS {
+        let (seconds, run) = timed(&mut command)?;
+        check_unchanged(&run, 1)?;
+        let peak_kib = run["kernel_|-linux_|-linux_|-checked"]["comment"].as_str();
+        runs.push((seconds, peak_kib.context("no comment")?.parse::<f64>()? / 1024.0));
+    }
+
+    runs.sort_by(|left, right| left.0.total_cmp(&right.0));
+    Ok(runs[ROUNDS / 2])
 }
 
 /// Returns the median duration, in seconds, of a state run that changes nothing. An untimed first

@@ -10,8 +10,8 @@ use super::git::TreeRemotes;
 use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::{Directory, Hashed, KnownIds};
 use saltern_repository::{
-    MemoryRepository, Repository, RepositoryError, ResponseRanges, ServedRevision, layer, overlay,
-    remote,
+    MemoryRepository, Repository, RepositoryError, ResponseRanges, ServedRevision, View, layer,
+    overlay, remote,
 };
 use saltern_system::atomic_file::AtomicFile;
 use saltern_system::clock::SystemClock;
@@ -148,6 +148,27 @@ impl ServedFiles {
             }
         }
         Ok(parts)
+    }
+
+    /// Returns the path and the content of each file in `_modules` and `_utils` of `base`.
+    ///
+    /// Fails if a file has changed since the scan.
+    pub(super) fn custom_modules(&self) -> Result<Vec<(String, Vec<u8>)>, RepositoryError> {
+        let base = self.revisions.files.get(&Environment::base());
+        let Some(commit) = base.filter(|commit| self.served.contains_key(*commit)) else {
+            return Ok(Vec::new());
+        };
+
+        let view = View::open(self.structure.clone(), *commit)?;
+        let mut files = Vec::new();
+        for (path, entry) in view.list("_modules")?.into_iter().chain(view.list("_utils")?) {
+            let mut directories = self.directories.iter();
+            let found = directories.find_map(|(directory, hashed)| {
+                Some(directory.read_range(hashed, entry.id, 0..hashed.file_size(entry.id)?))
+            });
+            files.extend(found.transpose()?.map(|content| (path, content)));
+        }
+        Ok(files)
     }
 
     /// Reads the next of the `ranges` from the object `id`.

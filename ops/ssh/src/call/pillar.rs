@@ -84,10 +84,11 @@ impl PillarTree {
             has_host_access: self.has_host_access,
             gpg_keydir: self.gpg_keydir.clone(),
             sources: PillarSources { saltenv, ..self.sources.clone() },
+            vault: question.vault,
         })
     }
 
-    /// Performs `task`, and returns the encoded [`Pillar`].
+    /// Performs `task`, and returns the encoded [`Pillar`] or the entry from Vault.
     ///
     /// Fails with a message that only the operator may read.
     pub(super) async fn render(&self, task: &PillarTask) -> Result<Vec<u8>, String> {
@@ -101,7 +102,7 @@ impl PillarTree {
             && repositories.is_empty()
             && external.is_empty()
             && tops.is_empty();
-        if has_no_source && !task.options.contains_key("pillarenv") {
+        if has_no_source && task.vault.is_none() && !task.options.contains_key("pillarenv") {
             return Ok(encode(&Pillar { data: Map::new().into(), ..Pillar::default() }));
         }
 

@@ -129,16 +129,26 @@ impl<'a> Server<'a> {
     }
 
     async fn pillar(&self, question: PillarQuestion) -> Result<Answer, String> {
-        let task = self.trees.pillar.task(self.host, self.task.call, question)?;
+        let mut task = self.trees.pillar.task(self.host, self.task.call, question)?;
         let Ok(rendering) = self.renderings.try_acquire() else {
             return Err(format!(
-                "the host has asked for its pillar more than {RENDERINGS_MAX} times in one call; \
-                 use reload_pillar in fewer states"
+                "the host has asked for its pillar more than {RENDERINGS_MAX} times in one call, \
+                 counting its reads of Vault; use reload_pillar in fewer states, or fewer paths"
             ));
         };
         rendering.forget();
 
         let _turn = self.renderer.acquire().await;
+        if task.has_host_access {
+            let modules = self
+                .trees
+                .custom_modules()
+                .await
+                .map_err(|error| self.withhold(&error.to_string()))?;
+            task.sources
+                .custom_modules
+                .extend(modules.into_iter().map(|(path, content)| (path, content.into())));
+        }
         let pillar = self.trees.pillar.render(&task).await;
         pillar.map(Answer::Pillar).map_err(|reason| self.withhold(&reason))
     }

@@ -121,6 +121,16 @@ impl Trees {
         Self { file_roots, files: OnceCell::new(), pillar }
     }
 
+    /// Returns the files of the state tree's modules that pillar templates can call. There are none
+    /// if the state tree cannot be served, which must not keep a host from getting its pillar.
+    ///
+    /// Fails if one of the files cannot be read.
+    pub(super) async fn custom_modules(&self) -> Result<Vec<(String, Vec<u8>)>, RepositoryError> {
+        let Ok(files) = self.files().await else { return Ok(Vec::new()) };
+        let read = tokio::task::spawn_blocking(move || files.custom_modules()).await;
+        read.map_err(|error| RepositoryError::Io(error.to_string()))?
+    }
+
     /// Returns the revisions of the state tree. The first call makes them, so all hosts get the
     /// same files.
     ///

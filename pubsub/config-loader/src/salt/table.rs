@@ -420,7 +420,7 @@ pub static ROWS: &[Row] = &[
         MASTER,
         Same,
         "master_tops extension_modules",
-        "stock Salt runs these modules on the masters, with `salt_bridge`",
+        "these modules run on the masters; Salt's own need `salt_bridge`",
     ),
     row(
         BOTH,
@@ -448,7 +448,7 @@ pub static ROWS: &[Row] = &[
         Kept,
         "proxy_port proxy_username proxy_password no_proxy use_os_truststore features \
          use_superseded gpg_keydir username password",
-        "only templates, and the modules that `salt_bridge` runs, read it",
+        "only templates and Python modules read it",
     ),
     row(
         MASTER,
@@ -678,7 +678,8 @@ pub static ROWS: &[Row] = &[
         MASTER,
         Rewritten,
         "vault",
-        "set `url`, and name a `saltern secret` with the token in `token_secret`",
+        "set `url`, name a `saltern secret` with the token in `token_secret`, and list under \
+         `access` what minions may read",
     ),
     row(
         BOTH,

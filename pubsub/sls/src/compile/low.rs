@@ -64,6 +64,9 @@ pub fn is_global_argument(name: &str) -> bool {
     GLOBAL_ARGUMENTS.contains(&name) || is_requisite(name)
 }
 
+/// The arguments and the metadata of a [`State`], by name.
+pub type Chunk = IndexMap<String, Value>;
+
 /// One call of a state function, which Salt calls a low chunk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -82,7 +85,7 @@ pub struct State {
     /// The complete low chunk under Salt's keys: arguments, requisites, `__id__`, `__env__` and so
     /// on.
     #[serde(with = "crate::data::saved::by_name")]
-    pub chunk: IndexMap<String, Value>,
+    pub chunk: Chunk,
     /// The state's position in the `names` list of its declaration, counted from 1. Zero if the
     /// declaration has no `names`.
     pub(super) name_order: u32,

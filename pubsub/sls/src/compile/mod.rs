@@ -27,7 +27,7 @@ mod requisite;
 pub use checked_pillar::CHECKED_PILLAR;
 pub use high::High;
 pub use inputs::affects_result;
-pub use low::{Low, State, is_global_argument};
+pub use low::{Chunk, Low, State, is_global_argument};
 pub(crate) use order::{MissingListenTarget, Step};
 pub(crate) use reaction::Reaction;
 pub use reaction::ReactionKind;

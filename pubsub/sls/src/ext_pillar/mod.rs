@@ -1,18 +1,23 @@
-//! Reads `ext_pillar` sources: commands, HTTP, Vault's key-value store and Salt's Python modules.
+//! Reads `ext_pillar` sources: commands, HTTP, directories, Vault and Salt's Python modules.
 //!
 //! Masters and `salt-ssh` share these rules, and each runs the programs as a [`SourceHost`]. A
 //! source that fails makes the pillar fail. Salt would log the error and continue without the
 //! source's data.
 
+pub mod file_tree;
 mod vault;
+
+pub use vault::{SendRequest, VaultClient, VaultResult};
 
 use crate::data::{self, Value, ValueKind, from_json, lookup_path, map_of, python_str};
 use crate::secrets::scalar_texts;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use saltern_system::curl;
 use saltern_wire::ext_pillar::{ExtPillar, ExtPillarSource, Http, Vault, VaultPath};
 use saltern_wire::limits::SECRET_CHARS_MIN;
-use saltern_wire::{Decoder, Value as Json};
+use saltern_wire::pillar::{LABELS_GRAIN, labels_in};
+use saltern_wire::vault::{VaultQuery, VaultReader};
+use saltern_wire::{Decoder, MinionId, Value as Json};
 use std::collections::BTreeSet;
 
 /// The bytes that are percent-encoded when a value is inserted into a URL.
@@ -41,13 +46,16 @@ pub trait SourceHost {
     /// Returns the id of the minion.
     fn id(&self) -> &str;
 
-    /// Returns the grains of the minion.
+    /// Returns the grains of the minion, with the labels that an operator has given it.
     fn grains(&self) -> Value;
+
+    /// Returns the master's node groups, as a map from their names to their targets.
+    fn nodegroups(&self) -> Value;
 
     /// Runs `line` with `/bin/sh` and returns its output. Fails unless it exits with 0.
     fn shell(&self, line: &str) -> Result<Vec<u8>, SourceError>;
 
-    /// Sends a GET request with these `options` of `curl`, and returns the status and the body.
+    /// Sends a request with these `options` of `curl`, and returns the status and the body.
     /// Fails if no response arrives.
     fn get(&self, options: &[(&str, String)]) -> Result<(u16, Vec<u8>), SourceError>;
 
@@ -88,6 +96,9 @@ pub fn read(
         ExtPillarSource::Command(line) => parse(name, &host.shell(&line.replace("%s", id))?)?,
         ExtPillarSource::Http(http) => parse(name, &download(host, http)?)?,
         ExtPillarSource::Vault(path) => from_vault(host, path, pillar)?,
+        ExtPillarSource::FileTree(tree) => {
+            file_tree::read(tree, id, &host.grains(), &host.nodegroups())?
+        }
         ExtPillarSource::Module(arguments) => {
             let ordered = false;
             from_json(&host.module(name, arguments, pillar)?, ordered)
@@ -208,8 +219,24 @@ fn from_vault(
                 None => (name == "minion").then(|| host.id().into()),
             }
         });
-    let client = vault::Client { host, vault, token };
-    let data = client.read(&path.map_err(SourceError)?)?;
+    let path = path.map_err(SourceError)?;
+
+    // The client encodes the path itself.
+    let client =
+        VaultClient { send: &|options| host.get(options), vault: &vault, credential: &token };
+    let path = percent_decode_str(&path).decode_utf8_lossy().into_owned();
+    let query = VaultQuery { path, ..VaultQuery::default() };
+    let entry = if vault.limits_ext_pillar {
+        let id = MinionId::new(host.id()).map_err(SourceError::of)?;
+        let labels = labels_in(&data::to_json(&host.grains())[LABELS_GRAIN]);
+        let reader = VaultReader { id: &id, labels: &labels, is_pillar: true };
+
+        // As in Salt, the policies select which of the configured paths a minion gets.
+        client.read_under_rules(reader, &query, |_| Ok(None))?
+    } else {
+        client.read_configured(&query)?
+    };
+    let data = entry.map(|entry| entry.data).unwrap_or_default();
 
     let ordered = false;
     let value = from_json(&data, ordered);

@@ -12,7 +12,9 @@ use crate::data::{
 };
 use crate::guard::Harm;
 use crate::options;
+use crate::secrets::scalar_texts;
 use saltern_wire::Value as Json;
+use saltern_wire::vault::split_sdb_url;
 use std::sync::LazyLock;
 
 type Result<T = Value> = std::result::Result<T, minijinja::Error>;
@@ -66,24 +68,21 @@ pub(super) fn get_setting(scope: &CallScope<'_>, arguments: &Arguments) -> Resul
         let maps: Vec<&Value> =
             found.iter().take_while(|one| one.kind() == ValueKind::Map).collect();
         let merged = map_of::<&str>([]);
-        return Ok(maps
-            .iter()
-            .rev()
-            .fold(merged, |weak, strong| merge_in_place(&weak, strong, false)));
+        let merged =
+            maps.iter().rev().fold(merged, |weak, strong| merge_in_place(&weak, strong, false));
+        return resolve_option(scope, top, &merged);
     }
 
-    if !is_database_reference(minion, first) {
-        return Ok(first.clone());
+    if first.as_str().and_then(split_sdb_url).is_some() {
+        return resolve(scope, first);
     }
-    read_database(scope, first).map_err(|cause| {
-        let context = "config.get found an sdb:// value, which it cannot resolve: ";
-        from_jinja(&cause).with_context(context).into_jinja()
-    })
+    resolve_option(scope, top, first)
 }
 
 /// Implements `config.option`, which returns the first value of a top-level key, or a map of all
 /// keys that match a glob.
-pub(super) fn option(minion: &Minion, arguments: &Arguments) -> Result {
+pub(super) fn option(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let minion = scope.renderer.minion();
     let key = arguments.text(0, "value")?;
     let omits_all = arguments.flag(6, "omit_all", false);
     let omitted = [(2, "omit_opts"), (3, "omit_grains"), (4, "omit_pillar"), (5, "omit_master")]
@@ -94,6 +93,7 @@ pub(super) fn option(minion: &Minion, arguments: &Arguments) -> Result {
 
     if !arguments.flag(7, "wildcard", false) {
         let found = sources.iter().find_map(|source| get(source, key.as_str()));
+        let found = found.map(|value| resolve_option(scope, &key, &value)).transpose()?;
         return Ok(found.or(default).unwrap_or_else(|| "".into()));
     }
 
@@ -212,21 +212,58 @@ fn options_with(minion: &Minion, key: &str) -> Result {
     Ok(map_of(super::master_options::default_of(key).transpose()?.map(|value| (key, value))))
 }
 
-/// Returns whether `value` is an `sdb://` URL that Salt would replace by a value from a database.
-fn is_database_reference(minion: &Minion, value: &Value) -> bool {
-    let reference = value.as_str().and_then(|url| url.strip_prefix("sdb://")?.split_once('/'));
-    let Some((profile, key)) = reference else { return false };
+/// Returns `value`, which was found under the top-level `key`, with the `sdb://` URLs of the option
+/// `key` resolved at any depth. Salt resolves those when it loads its configuration.
+fn resolve_option(scope: &CallScope<'_>, key: &str, value: &Value) -> Result {
+    let option = get(&scope.renderer.minion().options, key);
+    let mut urls = option.as_ref().map(scalar_texts).unwrap_or_default();
+    urls.retain(|text| split_sdb_url(text).is_some());
+    if urls.is_empty() { Ok(value.clone()) } else { resolve_within(scope, &urls, value) }
+}
+
+/// Returns a copy of `value` in which each of `urls` is resolved.
+fn resolve_within(scope: &CallScope<'_>, urls: &[String], value: &Value) -> Result {
+    match value.kind() {
+        ValueKind::Map => {
+            let mut entries = Vec::new();
+            for (key, inner) in pairs(value) {
+                entries.push((key, resolve_within(scope, urls, &inner)?));
+            }
+            Ok(map_of(entries))
+        }
+        ValueKind::Seq => {
+            let resolved: Result<Vec<Value>> =
+                items(value).iter().map(|item| resolve_within(scope, urls, item)).collect();
+            Ok(list_of(resolved?))
+        }
+        _ if urls.iter().any(|url| value.as_str() == Some(url.as_str())) => resolve(scope, value),
+        _ => Ok(value.clone()),
+    }
+}
+
+/// Returns the result of [`read_database`], with the name of the calling function in an error.
+fn resolve(scope: &CallScope<'_>, url: &Value) -> Result {
+    read_database(scope, url).map_err(|cause| {
+        let context =
+            format!("{} found an sdb:// value, which it cannot resolve: ", scope.function);
+        from_jinja(&cause).with_context(&context).into_jinja()
+    })
+}
+
+/// Returns whether the minion's options or its pillar have the profile of the `sdb://` URL `url`.
+fn has_profile(minion: &Minion, url: &Value) -> bool {
+    let Some((profile, _)) = url.as_str().and_then(split_sdb_url) else { return false };
 
     let driver = |source: &Value| get(source, profile).and_then(|one| get(&one, "driver"));
-    !key.is_empty() && driver(&minion.options).or_else(|| driver(&minion.pillar)).is_some()
+    driver(&minion.options).or_else(|| driver(&minion.pillar)).is_some()
 }
 
 /// Returns the value at the `sdb://` URL `url`. It calls `sdb.get` as a template would, so the same
 /// restrictions apply.
 ///
-/// Fails if `sdb.get` fails or does not find the profile. Also fails if `url` contains foreign text
-/// or is in a grain, because the template's author has not asked for that lookup. A caller that may
-/// only set grains could otherwise read the whole database.
+/// Fails if `sdb.get` fails or misses an existing profile. Also fails if `url` contains foreign
+/// text or is in a grain, because the template's author has not asked for that lookup. A caller
+/// that may only set grains could otherwise read the whole database.
 fn read_database(scope: &CallScope<'_>, url: &Value) -> Result {
     scope.renderer.guard().forbid(url, Harm::Database)?;
     if has_text(&to_json(&scope.renderer.minion().grains), &python_str(url)) {
@@ -238,7 +275,7 @@ fn read_database(scope: &CallScope<'_>, url: &Value) -> Result {
     // Salt returns the URL if it does not see the profile. On a master, it gets no pillar.
     let salt = Salt::new(scope.renderer, scope.environment);
     let value = salt.run("sdb.get", std::slice::from_ref(url))?;
-    if value.as_str() == url.as_str() {
+    if value.as_str() == url.as_str() && has_profile(scope.renderer.minion(), url) {
         return Err(template_error("sdb.get does not find the profile; move it to `salt_options`"));
     }
     Ok(value)

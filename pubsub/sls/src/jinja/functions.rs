@@ -84,6 +84,19 @@ pub(super) fn check_arguments(function: &str, arguments: &Arguments) -> Result<(
     )))
 }
 
+/// Checks the arguments of `call` like [`check_arguments`]. Internal keywords such as `__env__` are
+/// always accepted.
+pub(crate) fn check_call(call: &Invocation) -> std::result::Result<(), Error> {
+    let convert = |value| data::from_json(value, /* ordered */ false);
+    let keywords = call.keywords.iter().filter(|(name, _)| !name.starts_with("__"));
+    let arguments = Arguments::new(
+        call.arguments.iter().map(convert).collect(),
+        keywords.map(|(name, value)| (name.clone(), convert(value))).collect(),
+    );
+    check_arguments(&call.function, &arguments)
+        .map_err(|error| super::environment::from_jinja(&error))
+}
+
 /// Returns the first of `parameters` that refuses its value in `arguments`.
 fn refusing_parameter<'a>(
     parameters: &'a [Parameter],
@@ -137,9 +150,7 @@ fn implementation(name: &str) -> Option<BuiltInFn> {
         },
         ("pillar" | "grains", "filter_by") => filter_by,
         ("config", "get") => config::get_setting,
-        ("config", "option") => {
-            |scope, arguments| config::option(scope.renderer.minion(), arguments)
-        }
+        ("config", "option") => config::option,
         ("config", "merge") => |scope, arguments| config::merge(scope.renderer.minion(), arguments),
         ("config", "items") => |scope, _| Ok(config::all_options(scope.renderer.minion())),
         ("config", "dot_vals") => {

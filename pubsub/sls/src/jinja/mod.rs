@@ -47,6 +47,7 @@ pub use document::Document;
 pub(crate) use encrypted::PGP_BEGIN;
 pub use encrypted::{Decrypt, DecryptError, check_sops_keys};
 pub use foreign::{FOREIGN_FILTERS, RendererFailure, SlsSource};
+pub(crate) use functions::check_call;
 pub use reads::DataReads;
 pub use syntax::check_syntax;
 pub use warning::warn;
@@ -658,6 +659,25 @@ impl Renderer {
             function(&scope, &Arguments::new(positional, keywords))
                 .map_err(|error| environment::from_jinja(&error)),
         )
+    }
+
+    /// Runs an execution function for Python code on a master, by the rules of a template's call.
+    ///
+    /// Fails if neither this crate nor the [`Host`] has the function, or if it fails.
+    pub fn call_like_template(&self, call: &Invocation) -> Result<Value, Error> {
+        let convert = |value: &Json| from_json(value, false);
+        let mut values = Vec::from_iter(call.arguments.iter().map(convert));
+        if !call.keywords.is_empty() {
+            let keywords = call.keywords.iter().map(|(name, value)| (name.clone(), convert(value)));
+            values.push(minijinja::value::Kwargs::from_iter(keywords).into());
+        }
+
+        // The master's options are looked up through the rendering in progress.
+        let rendering = (self.clone(), SourceLocation::default());
+        RENDERINGS.with_borrow_mut(|renderings| renderings.push(rendering));
+        let result = salt::Salt::new(self, BASE).run(&call.function, &values);
+        RENDERINGS.with_borrow_mut(Vec::pop);
+        result.map_err(|error| environment::from_jinja(&error))
     }
 
     /// Marks the grains as foreign, unless their own minion renders. The masters set the id and the

@@ -7,12 +7,13 @@ use super::Renderer;
 use super::arguments::Arguments;
 use super::functions::{self, CallScope};
 use super::{master_options, master_pillar};
-use crate::data::{Value, from_json, template_error};
+use crate::data::{Value, from_json, list_of, template_error};
 use crate::error::Feature;
 use crate::guard::{Call, Harm, Refusal, Source, SourceKind};
 use crate::master_calls;
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
+use saltern_wire::catalog;
 use saltern_wire::files::SaltUrl;
 use std::fmt;
 use std::sync::Arc;
@@ -114,6 +115,8 @@ impl Salt {
         let guard = &self.renderer.0.guard;
         let arguments = Arguments::from_values(values);
         let is_mine_runner = || arguments.text_or(0, "name", "") == "mine.get";
+        let is_python_on_master = catalog::find(function).is_none() && self.renderer.is_on_master();
+        let has_foreign_argument = || values.iter().any(|value| guard.source_in(value).is_some());
         Ok(match SourceKind::of_function(function) {
             Some(SourceKind::Runner) if is_mine_runner() => {
                 guard.receive_by_minion(&result, SourceKind::Mine)
@@ -121,6 +124,12 @@ impl Salt {
             Some(SourceKind::Runner) => guard.receive(&result, SourceKind::Runner, None),
             Some(kind) => guard.receive_by_minion(&result, kind),
             None if keeps_marks(function, &arguments) => result,
+            // Python can return grains and pillar values that were not among its arguments.
+            None if is_python_on_master && !has_foreign_argument() => {
+                let minion = self.renderer.minion();
+                let inputs = list_of([minion.grains.clone(), minion.pillar.clone()]);
+                guard.mark_copies(&inputs, &result)
+            }
             None => guard.derive_from_call(values, result),
         })
     }

@@ -4,9 +4,11 @@
 //! The comparisons of states with stock Salt need real execution functions, so they are in the
 //! minion's tests.
 
+mod databases;
 mod encodings;
 mod environments;
 mod errors;
+mod file_tree;
 mod fuzz;
 mod guard;
 mod hostile;

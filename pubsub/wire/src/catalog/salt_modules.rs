@@ -14,6 +14,7 @@ pub const EXECUTION_FILES: &[(&str, &str)] = &[
     ("debconfmod", "debconf"),
     ("groupadd", "group"),
     ("ini_manage", "ini"),
+    ("linux_lvm", "lvm"),
     ("linux_shadow", "shadow"),
     ("linux_sysctl", "sysctl"),
     ("localemod", "locale"),
@@ -34,6 +35,23 @@ pub const STATE_FILES: &[(&str, &str)] = &[
     ("ini_manage", "ini"),
     ("pip_state", "pip"),
     ("virtualenv_mod", "virtualenv"),
+];
+
+/// The names of the beacon modules that are built in.
+pub const BUILT_IN_BEACONS: &[&str] = &[
+    "cert_info",
+    "diskusage",
+    "inotify",
+    "load",
+    "log",
+    "memusage",
+    "network_settings",
+    "pkg",
+    "ps",
+    "service",
+    "statistic",
+    "status",
+    "swapusage",
 ];
 
 /// Returns whether an execution function needs Salt's own master or minion daemon, in which case

@@ -60,7 +60,7 @@ fn only_these_functions_run_without_a_journal_entry() {
         status.uptime sys.reload_modules test.arg test.arg_clean test.arg_type test.collatz
         test.deprecation_warning test.echo test.exception test.fail test.false test.fib test.kwarg
         test.outputter test.ping test.raise_exception test.retcode test.true test.version
-        test.versions_report
+        test.versions_report network.ifacestartswith
         saltutil.clear_job_cache saltutil.refresh_matchers saltutil.refresh_modules
         beacons.list beacons.status schedule.build_schedule_item schedule.is_enabled
         schedule.job_status schedule.list schedule.show_next_fire_time statistics.sample
@@ -71,8 +71,19 @@ fn only_these_functions_run_without_a_journal_entry() {
 #[test]
 fn only_these_functions_are_strictly_read_only_without_being_pure() {
     let expected = "
+        firewalld.default_zone firewalld.get_icmp_types firewalld.get_interfaces
+        firewalld.get_masquerade firewalld.get_rich_rules firewalld.get_service_ports
+        firewalld.get_service_protocols firewalld.get_services firewalld.get_sources
+        firewalld.get_zones firewalld.list_all firewalld.list_icmp_block firewalld.list_port_fwd
+        firewalld.list_ports firewalld.list_services firewalld.list_zones firewalld.version
+        nftables.build_rule nftables.check_chain nftables.check_table nftables.get_policy
+        nftables.get_rules nftables.get_rules_json nftables.get_saved_rules nftables.list_tables
+        nftables.version
         mount.active mount.fstab mount.get_device_from_path mount.get_mount_from_path
         mount.is_mounted mount.swaps
+        apache.check_conf_enabled apache.check_mod_enabled apache.check_site_enabled apache.version
+        chroot.in_chroot lvm.lvdisplay lvm.pvdisplay lvm.vgdisplay postgres.cluster_exists
+        postgres.cluster_list
         aliases.get_target aliases.has_target aliases.list_aliases alternatives.check_exists
         alternatives.check_installed alternatives.display alternatives.show_current
         alternatives.show_link cmd.has_exec cmd.which cmd.which_bin cp.hash_file cp.is_cached
@@ -110,6 +121,7 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
 #[test]
 fn only_these_functions_are_read_only_but_not_strictly() {
     let expected = "
+        nftables.check nftables.get_rule_handle
         archive.list dnsutil.A dnsutil.AAAA file.check_file_meta file.get_source_sum
         file.source_list git.config_get git.config_get_regexp git.current_branch git.describe
         git.diff git.is_worktree git.list_branches git.list_tags git.ls_remote git.merge_base
@@ -117,7 +129,7 @@ fn only_these_functions_are_read_only_but_not_strictly() {
         pip.freeze pip.is_installed pip.list pip.list_upgrades pip.version pkg.available_version
         pkg.latest_version pkg.list_repo_pkgs pkg.list_upgrades pkg.upgrade_available
         ssh.check_key_file ssh.recv_known_host_entries beacons.list_available
-        lxc.exists lxc.info lxc.list lxc.state
+        apache.modules lxc.exists lxc.info lxc.list lxc.state npm.list
         virt.get_xml virt.list_active_vms virt.list_domains virt.node_info virt.vm_info
         virt.vm_state
     ";
@@ -180,6 +192,9 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 #[test]
 fn these_functions_declare_nothing_for_limited_callers() {
     let expected = "
+        nftables.append nftables.build_rule nftables.check nftables.delete nftables.get_rule_handle
+        nftables.insert
+        dockercompose.pull dockercompose.up
         agent.upgrade cp.get_template event.fire file.check_file_meta file.check_managed_changes
         file.get_managed file.manage_file git.config_set grains.setvals http.query
         jinja.import_json jinja.import_yaml jinja.load_map lxc.clone lxc.create lxc.run
@@ -188,7 +203,9 @@ fn these_functions_declare_nothing_for_limited_callers() {
         publish.runner saltutil.revoke_auth saltutil.runner saltutil.ssh saltutil.wheel
         schedule.copy schedule.move slsutil.renderer ssh.host_keys ssh.user_keys state.high
         state.low state.single state.template state.template_str temp.dir temp.file
+        gpg.import_key npm.install npm.uninstall
         test.cross_test test.get_opts virt.define_xml_str
+        sdb.get vault.list_secrets vault.read_secret
     ";
     let closed = all().filter(|entry| !entry.is_open(MinionKind::Native));
     assert_eq!(closed.map(|entry| entry.name).collect::<BTreeSet<_>>(), names(expected));

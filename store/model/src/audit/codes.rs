@@ -94,6 +94,8 @@ pub enum AuditTarget {
     ForOccurrence { target: Box<AuditTarget>, schedule: AutomationId, due_ms: u64 },
     #[error("{target}, for {} {jid}", kind.noun())]
     ForWorkflow { target: Box<AuditTarget>, kind: WorkflowKind, jid: JobId },
+    #[error("{target}, for runner {jid}")]
+    ForRunner { target: Box<AuditTarget>, jid: JobId },
     #[error("{}: {minions}", plural(*count, "key"))]
     ImportedKeys { count: u64, minions: String },
     #[error("{minion} to {to}")]

@@ -4,6 +4,7 @@
 //!   mod            admins push definitions, and pause and resume them
 //!   step           the fenced step of the leader, and an operator's retry
 //!   runner         runner and wheel calls, with their events
+//!   runner_jobs    the jobs that a Python runner opens
 //!   schedule       the records of a schedule's runs, and an operator's extra run and reset
 //!   shares         the limits on open jobs and on runner calls in progress
 //!   history        the records of reactions, and the results of runner calls
@@ -31,6 +32,7 @@ mod history;
 mod orchestration;
 pub(crate) mod rollout;
 mod runner;
+pub(crate) mod runner_jobs;
 mod schedule;
 pub(crate) mod shares;
 mod step;
@@ -94,7 +96,10 @@ pub(super) fn apply(
             push(tx, definitions, *based_on, &actor.name)?
         }
         AutomationCommand::SetPaused { id, paused } => set_paused(tx, id, *paused, &actor.name)?,
-        AutomationCommand::Step(step) => step::apply(tx, step)?,
+        AutomationCommand::Step(step) => match runner_jobs::job_of(step) {
+            Some((job, batch)) => reply = Reply::Runner(runner_jobs::open(tx, step, job, batch)?),
+            None => step::apply(tx, step)?,
+        },
         AutomationCommand::MoveCursors(moves) => move_cursors(tx, moves),
         AutomationCommand::ExpireOffline(turns) => super::order::expire_turns(tx, turns)?,
         AutomationCommand::Retry { id, cause, actions } => step::retry(tx, id, cause, actions)?,

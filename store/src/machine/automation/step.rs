@@ -203,7 +203,7 @@ fn perform_returned(
 /// Returns a copy of the row from which `step` was computed.
 ///
 /// Fails with `Conflict` if that row has been changed, paused or deleted, or is frozen.
-fn fenced_row(tx: &Transaction<'_>, step: &Step) -> Result<AutomationRow, CommandError> {
+pub(super) fn fenced_row(tx: &Transaction<'_>, step: &Step) -> Result<AutomationRow, CommandError> {
     // Tests can switch on this deliberate bug to prove that they detect it.
     let ignores_version = planted::is(Planted::StepVersionNotChecked);
 

@@ -260,7 +260,16 @@ pub(crate) fn current_grant(
     time: LogicalTime,
     workflow: &Workflow,
 ) -> Result<Grant, CommandError> {
-    match &workflow.starter {
+    grant_of(index, time, &workflow.starter)
+}
+
+/// Returns the permissions that `starter` has at `time`, or why it has none.
+pub(crate) fn grant_of(
+    index: &Index,
+    time: LogicalTime,
+    starter: &Starter,
+) -> Result<Grant, CommandError> {
+    match starter {
         Starter::Operator(actor) => access::current_grant(index, time, actor),
         Starter::Automation(cause) => match index.automations.rows.get(&cause.rule) {
             Some(row) => Ok(row.automation.definition.grant.clone()),

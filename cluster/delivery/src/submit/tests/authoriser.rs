@@ -73,6 +73,7 @@ struct Scene {
     revisions: Revisions,
     orchestration: Workflow,
     rollout: (Workflow, Rollout),
+    runner: StartedRunner,
     operation: StartedRunner,
     run: ScheduledRun,
 }
@@ -94,6 +95,7 @@ fn is_expected(
         | JobOrigin::Schedule { .. }
         | JobOrigin::OrchestrationStep { .. }
         | JobOrigin::Rollout { .. }
+        | JobOrigin::Runner { .. }
         | JobOrigin::Peer(_) => actual == authorised,
 
         // Killing a job needs the permission to open it. Any minion may get the kill itself.
@@ -152,6 +154,7 @@ impl Scene {
             revisions: consensus.tables().revisions(),
             orchestration: start_orchestration(&consensus, &token, jobs.new_jid(), Form::Sls),
             rollout: start_rollout(&consensus, &token, jobs.new_jid(), ordinal),
+            runner: start_runner(&consensus, &token, jobs.new_jid()),
             operation: start_operation(&consensus, &token, jobs.new_jid()),
             run: ScheduledRun { name: "hourly".into(), due_ms: 1, metadata: Map::new() },
             consensus,
@@ -187,6 +190,7 @@ impl Scene {
                 purpose: JobPurpose::Apply,
                 grant: &self.grant,
             },
+            JobOrigin::Runner { started: &self.runner, grant: &self.grant },
             JobOrigin::MachineOperation(&self.operation),
             JobOrigin::Peer(&self.minion),
             JobOrigin::Startup,
@@ -273,6 +277,7 @@ impl Scene {
                 let action = RolloutAction::OpenJob(Some(prepared.into_signed()));
                 self.step(workflow.id(), Vec::new(), Some(WorkflowChange::Rollout(action)))
             }
+            JobOrigin::Runner { started, .. } => self.step_of_runner(started, prepared),
             JobOrigin::MachineOperation(started) => {
                 let change = WorkflowChange::MachineJob(prepared.into_signed());
                 self.step(AutomationId::of_runner(started.jid), Vec::new(), Some(change))
@@ -289,6 +294,14 @@ impl Scene {
         // A step succeeds even if its job is refused, so only the tables show the decision.
         drop(apply(&self.consensus, origin.actor(), command));
         jid
+    }
+
+    /// Returns the command with which the Python runner `started` opens `prepared`.
+    fn step_of_runner(&self, started: &StartedRunner, prepared: PreparedJob) -> Command {
+        let id = AutomationId::of_runner(started.jid);
+        let cause = Cause::of(id.clone());
+        let actions = vec![(ActionSource::default(), prepared.into_action())];
+        self.step(id, vec![Decision { cause, skipped: None, actions, occurrences: None }], None)
     }
 
     /// Returns the command for the next step of the automation `id`.
@@ -360,6 +373,14 @@ fn define_automations(consensus: &MemoryReplica, functions: &[&str]) -> [(Cause,
         let grant = consensus.tables().automation(&id).unwrap().definition.grant;
         (Cause::of(id), grant)
     })
+}
+
+fn start_runner(consensus: &MemoryReplica, caller: &Actor, jid: JobId) -> StartedRunner {
+    let call = RunnerCall { function: "shop.deploy".into(), ..RunnerCall::default() };
+    let action = RunnerAction { jid, call: call.clone(), work: RunnerWork::Start };
+    apply(consensus, Some(caller), Command::Automation(AutomationCommand::Run(action))).unwrap();
+
+    StartedRunner { jid, call, actor: Some(caller.clone()), cause: None, updates_files: false }
 }
 
 fn start_orchestration(
@@ -538,4 +559,17 @@ async fn an_operation_calls_the_drivers_although_its_starter_may_not() {
 
     let operation = JobOrigin::MachineOperation(&scene.operation);
     assert_ne!(scene.submit(operation, line).await, Reaches::Neither);
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_two_attempts_to_open_the_job_of_a_runner_only_one_counts() {
+    let scene = Scene::new("test.ping");
+    let origin = JobOrigin::Runner { started: &scene.runner, grant: &scene.grant };
+    let first = scene.step_of_runner(&scene.runner, scene.prepare(origin, "test.ping").await);
+    let second = scene.step_of_runner(&scene.runner, scene.prepare(origin, "test.ping").await);
+
+    apply(&scene.consensus, None, first).unwrap();
+    apply(&scene.consensus, None, second).unwrap_err();
+
+    assert_eq!(scene.consensus.tables().open_jobs_for(scene.ordinal).len(), 1);
 }

@@ -86,6 +86,7 @@ fn expected(origin: JobOrigin<'_>) -> Row {
         JobOrigin::Rollout { rollout, .. } => {
             ("ann", rollout.spec.by_admin, true, Earlier, Some("rollout"))
         }
+        JobOrigin::Runner { .. } => ("ann", false, true, Current, None),
         JobOrigin::MachineOperation(_) => ("ann", false, false, Current, Some("machine operation")),
         JobOrigin::Peer(_) => ("minion web-1", false, false, Current, None),
         JobOrigin::Startup => ("startup_states", false, false, Current, None),
@@ -191,6 +192,7 @@ impl Scene {
             JobOrigin::Master { user: "bench" },
             JobOrigin::Rule { cause: &self.reaction, grant },
             JobOrigin::Schedule { cause: &self.occurrence, grant },
+            JobOrigin::Runner { started: &self.operation, grant },
             JobOrigin::MachineOperation(&self.operation),
             JobOrigin::Peer(&self.minion),
             JobOrigin::Startup,

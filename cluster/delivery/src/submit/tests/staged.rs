@@ -102,6 +102,7 @@ async fn no_automatic_job_gets_a_staged_revision() {
             }
             JobOrigin::Rule { .. }
             | JobOrigin::Schedule { .. }
+            | JobOrigin::Runner { .. }
             | JobOrigin::MachineOperation(_)
             | JobOrigin::Peer(_)
             | JobOrigin::Startup => true,

@@ -5,6 +5,7 @@
 use super::task::{PreviewRequest, Side, Sides, Trees};
 use crate::worker::protocol::{MasterAccess, WorkerRequest};
 use saltern_bridge::CustomModules;
+use saltern_bridge::recorded::code_digest;
 use saltern_repository::Listing;
 use saltern_sls::Tree;
 use saltern_system::lock::Mutex;
@@ -13,7 +14,7 @@ use saltern_wire::files::{Modes, ObjectId, split_path};
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The size in bytes of a regular file's entry in the JSON of an [`Index`], without its path.
 const ENTRY_JSON_BYTES: usize = 66;
@@ -40,6 +41,8 @@ pub(super) struct StateFiles {
     environments: Vec<String>,
     indexes: Mutex<BTreeMap<String, Arc<Index>>>,
     contents: Mutex<BTreeMap<ObjectId, Vec<u8>>>,
+    /// The custom modules of each environment. `None` if they cannot be read.
+    modules: BTreeMap<String, OnceLock<Option<CustomModules>>>,
 }
 
 /// The differences between the two state trees.
@@ -83,7 +86,47 @@ pub(super) fn normalize(path: &str) -> String {
 impl StateFiles {
     pub(super) fn new(master: Arc<dyn MasterAccess>, side: Side, trees: &Trees) -> Self {
         let environments = trees.names.get(side).clone();
-        Self { master, side, environments, indexes: Mutex::default(), contents: Mutex::default() }
+        let modules = environments.iter().map(|name| (name.clone(), OnceLock::new())).collect();
+        Self {
+            master,
+            side,
+            environments,
+            indexes: Mutex::default(),
+            contents: Mutex::default(),
+            modules,
+        }
+    }
+
+    /// Returns whether the custom modules of any environment satisfy `predicate`, or cannot be
+    /// read.
+    pub(super) fn any_modules(&self, predicate: impl Fn(&CustomModules) -> bool) -> bool {
+        self.modules.iter().any(|(environment, modules)| {
+            let read = || {
+                let mut modules = CustomModules::default();
+                let files = self.module_files(environment).ok()?;
+                for (path, _) in files.iter().filter(|(path, _)| path.ends_with(".py")) {
+                    modules.add(self, environment, path).ok()?;
+                }
+                Some(modules)
+            };
+            modules.get_or_init(read).as_ref().is_none_or(&predicate)
+        })
+    }
+
+    /// Returns whether the custom modules of each environment in `digests` have that digest.
+    pub(super) fn has_code(&self, digests: &BTreeMap<String, String>) -> bool {
+        digests.iter().all(|(environment, digest)| {
+            self.module_files(environment).is_ok_and(|files| {
+                code_digest(files.iter().map(|(path, id)| (path.as_str(), *id))) == *digest
+            })
+        })
+    }
+
+    /// Returns the files of `environment` that may belong to custom modules, with their ids.
+    fn module_files(&self, environment: &str) -> io::Result<Vec<(String, ObjectId)>> {
+        let index = self.index(environment)?;
+        let entries = index.range("_".to_owned()..).take_while(|(path, _)| path.starts_with('_'));
+        Ok(entries.filter_map(|(path, entry)| Some((path.clone(), entry.id?))).collect())
     }
 
     /// Returns the entries of `environment`, of which there are none if it does not exist.

@@ -24,6 +24,8 @@ pub(super) struct StateHost {
     pub differences: Arc<Differences>,
     /// Whether the rendering gets real values that the caller may not read.
     pub is_confidential: bool,
+    /// Whether the recorded answers of Python are from the current modules and pillar.
+    pub has_python_answers: bool,
     pub secrets: Secrets,
     pub trace: Mutex<Trace>,
 }
@@ -36,6 +38,8 @@ pub(super) struct Trace {
     pub reads_difference: bool,
     /// Whether the rendering has used a placeholder, or only a part of the mine.
     pub has_placeholders: bool,
+    /// Whether the rendering has used a recorded answer of Python.
+    pub uses_python: bool,
     /// The number of requests for secrets, random values and the results of functions.
     pub requests: u64,
     /// The number of random values drawn so far.
@@ -74,6 +78,23 @@ impl StateHost {
         Error::new(ErrorKind::Offline, reason)
     }
 
+    /// Returns whether the minion's Python has `function`. A template asks this before each call.
+    ///
+    /// Fails if that is not recorded, or if the caller may not know it.
+    fn python_has(&self, function: &str) -> Result<bool, String> {
+        let mut trace = self.trace.lock();
+        trace.requests += 1;
+        trace.uses_python = true;
+        if !self.has_python_answers {
+            let reason = "the minion has recorded no answers for the current modules and pillar";
+            return Err(reason.into());
+        }
+
+        let is_confidential = self.is_confidential;
+        let request = PreviewRequest::Has { function: function.into(), is_confidential };
+        Ok(self.master.handle(WorkerRequest::Preview(request))?.into_value() == true)
+    }
+
     /// Returns whether the tree has `path`, or the `init.sls` that is tried after it.
     fn is_public(&self, environment: &str, path: &str) -> bool {
         let Ok(index) = self.files.index(environment) else { return false };
@@ -105,13 +126,21 @@ impl Tree for StateHost {
 
 impl Host for StateHost {
     fn has_function(&self, function: &str) -> bool {
-        let is_built_in = is_built_in(function);
-        if !is_built_in && self.task.has_bridge {
+        if is_built_in(function) {
+            return true;
+        }
+        if !self.task.has_bridge && !self.files.any_modules(|own| own.may_provide(function)) {
+            return false;
+        }
+
+        self.python_has(function).unwrap_or_else(|reason| {
             // A template can compute the name from a confidential value.
             let name = if self.is_confidential { "a function or filter" } else { function };
-            self.unanswered(format!("a template uses {name:.100}, which is not built in"));
-        }
-        is_built_in
+            self.unanswered(format!(
+                "a template uses {name:.100}, which is not built in; {reason}"
+            ));
+            false
+        })
     }
 
     fn call(&self, call: Invocation) -> Result<Value, Error> {
@@ -121,13 +150,17 @@ impl Host for StateHost {
         }
 
         weigh(call.arguments.iter().chain(call.keywords.values())).map_err(Error::other)?;
+        let hides_name = self.is_confidential && !is_built_in(&call.function);
         let request = PreviewRequest::Call { call, is_confidential: self.is_confidential };
         let response = self.master.handle(WorkerRequest::Preview(request));
-        response.map(MasterResponse::into_value).map_err(|reason| self.unanswered(reason))
+        response.map(MasterResponse::into_value).map_err(|reason| {
+            let without_name = "a template calls Python, and the minion has no recorded answer";
+            self.unanswered(if hides_name { without_name.into() } else { reason })
+        })
     }
 
-    fn render(&self, _: &Minion, _: &SlsSource<'_>) -> Option<Result<Value, RendererFailure>> {
-        if self.task.has_bridge {
+    fn render(&self, _: &Minion, sls: &SlsSource<'_>) -> Option<Result<Value, RendererFailure>> {
+        if self.task.has_bridge || self.files.any_modules(|own| own.can_render(sls.source)) {
             self.unanswered("an SLS file uses a renderer that is not built in".into());
         }
         None

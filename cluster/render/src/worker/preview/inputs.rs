@@ -57,13 +57,10 @@ pub(super) fn are_possible(host: &StateHost, state: &State, arguments: &str) -> 
 
 /// Returns whether `state` may run Python code from the tree, which can read any file.
 fn may_run_custom_code(host: &StateHost, state: &State) -> bool {
-    let paths = match state.module.as_str() {
-        "module" => vec!["_modules/".to_owned()],
-        module => vec![format!("_states/{module}.py"), format!("_states/{module}/")],
-    };
-    let environments = host.task.trees.names.current.iter().filter(|_| host.task.has_bridge);
-    let mut indexes = environments.filter_map(|name| host.files.index(name).ok());
-    indexes.any(|index| paths.iter().any(|path| index.contains_key(path)))
+    host.files.any_modules(|own| match state.module.as_str() {
+        "module" => own.has_modules_in("_modules"),
+        module => own.may_provide_state(module),
+    })
 }
 
 /// Returns the inputs of `state`. If it may have others, the trace of `host` says so.

@@ -32,6 +32,7 @@ use changes::Describer;
 use files::{Differences, StateFiles};
 use highstate::{Highstate, HighstateRenderer};
 use host::StateHost;
+use inputs::Input;
 use saltern_api_types::preview::PreviewChange;
 use saltern_sls::data::{from_json, unpack};
 use saltern_sls::secrets::Secrets;
@@ -44,6 +45,9 @@ use std::sync::Arc;
 /// The reason why a comparison with placeholders is not certain.
 const PLACEHOLDERS: &str =
     "the templates got placeholders for confidential values, which can hide a difference";
+
+/// The reason why a comparison with the recorded answers of Python is not certain.
+const OUTDATED_ANSWERS: &str = "the branch may change the inputs of Python's recorded answers";
 
 /// The reason why a minion fails if the branch takes all of its SLS files away.
 const NO_STATES: &str = "no top file assigns states to the minion any more, so its highstate would \
@@ -146,6 +150,7 @@ impl StateComparer {
         let restricted = restricted.transpose()?;
         let current = restricted.as_ref().unwrap_or(&real);
         let branch = self.render(subject, View::Shown(Side::Branch))?;
+        let doubt = doubt.or(self.doubt_about_python(data, current, &branch)?);
         warnings.extend(new_warnings(current, &branch));
         let has_placeholders =
             data.may_hide_change || current.trace.has_placeholders || branch.trace.has_placeholders;
@@ -186,7 +191,7 @@ impl StateComparer {
         }
 
         // Without the bridge, a state with an unknown function fails on the minion.
-        let unknown_function = functions::first_unknown(current, &branch);
+        let unknown_function = functions::first_unknown(current, &branch, &self.files.branch);
         if let Some(error) =
             unknown_function.as_ref().filter(|_| !task.has_bridge && failure.is_none())
         {
@@ -200,6 +205,36 @@ impl StateComparer {
             return doubt.map_or(Ok(Verdict::Unchanged), Err);
         }
         Ok(changes::verdict_of(changes, &task.minion, doubt, failure))
+    }
+
+    /// Returns a doubt if Python might answer the templates of `branch` differently than it has.
+    ///
+    /// Fails if the branch then also has an error, which an outdated answer may have caused.
+    fn doubt_about_python(
+        &self,
+        data: &MinionData,
+        current: &Highstate,
+        branch: &Highstate,
+    ) -> Result<Option<String>, String> {
+        let is_other_pillar = |new: &Value| data.current_pillar.as_ref() != Ok(new);
+        let may_differ = self.differences.custom_code().is_some()
+            || data.may_hide_change
+            || data.branch_pillar.as_ref().is_some_and(is_other_pillar)
+            || current.has_modified_data
+            || branch.has_modified_data;
+        if !branch.trace.uses_python || !may_differ {
+            return Ok(None);
+        }
+
+        let mut inputs = branch.inputs.iter().flat_map(|inputs| inputs.values());
+        let broken = inputs.find_map(|input| match input {
+            Input::Broken(error) => Some(error),
+            Input::File(_) | Input::Text(_) | Input::Pillar(_) => None,
+        });
+        match branch.states.as_ref().err().or(broken) {
+            Some(error) => Err(format!("{OUTDATED_ANSWERS}, and fails with them: {error}")),
+            None => Ok(Some(OUTDATED_ANSWERS.into())),
+        }
     }
 
     /// Returns the message for an `error` in the branch. Fails if a placeholder may
@@ -269,6 +304,10 @@ impl StateComparer {
             files: Arc::clone(files),
             differences: Arc::clone(&self.differences),
             is_confidential: view == View::Confidential,
+            has_python_answers: task
+                .python_code
+                .as_ref()
+                .is_some_and(|code| self.files.current.has_code(code)),
             secrets,
             trace: Mutex::default(),
         });

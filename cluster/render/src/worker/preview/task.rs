@@ -43,8 +43,11 @@ pub(crate) struct PreviewTask {
     pub options: Map,
     /// The options whose values are not known, or which the caller may not read.
     pub withheld_options: BTreeSet<String>,
-    /// Whether the minion may have functions and renderers that are not built in.
+    /// Whether the minion may have the functions and renderers of stock Salt.
     pub has_bridge: bool,
+    /// The digests of the modules that have given the minion's recorded answers, by environment.
+    /// `None` if Python has given no answers for the current pillar.
+    pub python_code: Option<BTreeMap<String, String>>,
     /// Whether the minion has reported its options. If not, `options` holds the defaults.
     pub has_record: bool,
     /// A reason why the branch may affect the minion in a way that no rendering shows.
@@ -65,6 +68,9 @@ pub(crate) struct MinionData {
     /// The real pillar, which only the confidential rendering gets. `None` if `current_pillar` is
     /// real.
     pub real_pillar: Option<Value>,
+    /// The secret texts in the real pillar. They stay in the master.
+    #[serde(skip)]
+    pub hidden: Vec<String>,
     /// The current pillar from the sandbox, or the reason why it does not render there.
     pub current_pillar: Result<Value, String>,
     /// The branch's pillar from the sandbox. `None` if the pillar reads nothing that differs.
@@ -84,6 +90,8 @@ pub(crate) enum PreviewRequest {
     Index { side: Side, environment: String },
     /// Asks for the content of a file.
     Content { side: Side, id: ObjectId, path: String },
+    /// Asks whether the minion's Python has an execution function.
+    Has { function: String, is_confidential: bool },
     /// Asks for the value that the minion would get from an execution function.
     Call { call: Invocation, is_confidential: bool },
 }

@@ -2,9 +2,10 @@
 //! Python.
 
 use super::push;
+use crate::support::python::salt_settings;
 use crate::support::shell::Shell;
 use anyhow::ensure;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use serde_json::json;
 
 const RULES: &str = "reactor: [note: {files: [salt://react.sls], trust_data: false}]";
@@ -96,13 +97,18 @@ async fn an_event_adds_no_step_and_a_runaway_template_fails_alone() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn python_renders_an_orchestration_and_a_guarded_reaction() -> anyhow::Result<()> {
-    let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
-    let installed = std::process::Command::new(setup).output()?;
-    ensure!(installed.status.success(), "{}", describe_output(&installed));
-    let python = String::from_utf8(installed.stdout)?;
-    let master_extra =
-        format!("salt_bridge: true\npillar_host_access: true\nsalt_python: {}\n", python.trim());
+async fn python_renders_an_orchestration_and_a_guarded_reaction_without_salt() -> anyhow::Result<()>
+{
+    check_python_files("").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn python_renders_an_orchestration_and_a_guarded_reaction_with_salt() -> anyhow::Result<()> {
+    check_python_files(&salt_settings()?).await
+}
+
+async fn check_python_files(settings: &str) -> anyhow::Result<()> {
+    let master_extra = format!("pillar_host_access: true\n{settings}");
     let options = RealClusterOptions { masters: 1, minions: 1, master_extra, ..Default::default() };
     let test_cluster = RealCluster::start_with(options).await?;
     let shell = Shell::of(&test_cluster)?;

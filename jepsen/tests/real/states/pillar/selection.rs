@@ -23,7 +23,11 @@ ext_pillar:
   - {http_json: {url: 'http://SERVER/inventory/%s'}, secret: false}
   - {vault: 'path=kv/{minion}', secret: false}
   - {vault: {conf: 'path=kv/{pillar[team]}', nesting_key: team_keys}, secret: false}
+  - {file_tree: {root_dir: FILES}, secret: false}
 ";
+
+/// The directory that `FILES` stands for. It has a marker for minion-1, and one for its node group.
+const FILE_TREE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/real/states/pillar/file_tree");
 
 const TOP: &str = "base:
   minion-2: [web]
@@ -86,7 +90,8 @@ fn start_sources() -> Result<SocketAddr> {
 /// Starts a cluster with the additional master `settings`, pushes pillar trees with recognisable
 /// `loot-…` values meant only for minion-1, and checks that minion-1 receives them.
 async fn start_lab_with_markers(settings: &str) -> Result<PillarLab> {
-    let master_extra = SOURCES.replace("SERVER", &start_sources()?.to_string()) + settings;
+    let sources = SOURCES.replace("SERVER", &start_sources()?.to_string());
+    let master_extra = sources.replace("FILES", FILE_TREE) + settings;
     let lab = PillarLab::up(RealClusterOptions {
         masters: 1,
         minions: 2,
@@ -116,7 +121,8 @@ async fn start_lab_with_markers(settings: &str) -> Result<PillarLab> {
         lab.run(&format!("saltern files push $LAB/{environment} --pillar --env {environment}"))?;
     }
 
-    let others = ["command", "http", "vault", "template", "prod", "stage"];
+    let others =
+        ["command", "http", "vault", "host-file", "group-file", "template", "prod", "stage"];
     let own = lab.retry("salt minion-1 pillar.items unmask=True | grep loot")?;
     for marker in ENTRIES.iter().chain(&others) {
         ensure!(own.contains(&format!("loot-{marker}")), "minion-1 lacks loot-{marker}: {own}");

@@ -30,7 +30,8 @@ use saltern_wire::Map;
 /// The directory that contains the tables and the `prelude` script.
 pub const TABLES_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/faults");
 
-pub const TABLES: [&str; 6] = ["files", "system", "packages", "servers", "lxc", "virt"];
+pub const TABLES: [&str; 9] =
+    ["files", "system", "firewalls", "packages", "servers", "applications", "disks", "lxc", "virt"];
 
 const TAGS: [&str; 9] =
     ["blocks", "inodes", "write", "program", "halfway", "watch", "repeats", "silent", "inert"];

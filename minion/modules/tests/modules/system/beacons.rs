@@ -124,7 +124,7 @@ fn other_modules_and_features_that_only_salt_has_need_the_bridge() {
     let own = own.expect("a valid beacon");
     assert_eq!(own.options, [json!({"x": 1}), json!({"x": 2})]);
     assert!(!own.is_built_in());
-    assert!(own.needs_bridge("a").contains("set `salt_bridge: true` to run the Python module b"));
+    assert!(own.needs_bridge("a").contains("set `salt_bridge: true` if Salt has the module b"));
 
     for (name, config) in [
         ("status", json!([{"netdev": ["all"]}])),
@@ -449,4 +449,11 @@ fn the_inotify_beacon_coalesces_events_and_refuses_to_watch_a_file_twice() {
 
     let mut beacon = Beacon::new("inotify", json!([{"files": {"/etc": {}, "/link": {}}}]));
     beacon.fails(&sandbox.host, "it is the same file as /etc; list it once");
+}
+
+#[test]
+fn the_catalog_lists_the_built_in_beacons() {
+    let listed = saltern_wire::catalog::salt_modules::BUILT_IN_BEACONS;
+
+    assert_eq!(saltern_modules::beacons::available(), listed);
 }

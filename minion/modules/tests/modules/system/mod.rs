@@ -3,6 +3,7 @@
 
 mod accounts;
 mod alternatives;
+mod applications;
 mod beacons;
 mod docker;
 mod downloads;
@@ -10,6 +11,7 @@ mod host_files;
 mod http;
 mod init_scripts;
 mod mounts;
+mod nftables;
 mod ps_and_disk;
 mod refusals;
 mod repositories;

@@ -57,7 +57,7 @@ fn wrong_arguments_are_refused_with_the_usage() {
         (
             "docker_container.absent",
             json!({"name": "../images/a"}),
-            "is not valid as a container or network name",
+            "is not valid as a container, network or volume name",
         ),
         (
             "docker_container.running",

@@ -101,9 +101,9 @@ impl Caller {
                 FileRequest::Read(read) => (Question::Read(read), false),
                 FileRequest::Push(_) => return Box::new(|| Err(needs_cluster("cp.push"))),
             }
-        } else if let Call::Pillar(PillarRequest { environment, saltenv, controls_only, .. }) = call
-        {
-            let question = PillarQuestion { grains: self.grains(), environment, saltenv };
+        } else if let Call::Pillar(request) = call {
+            let PillarRequest { environment, saltenv, controls_only, vault, .. } = request;
+            let question = PillarQuestion { grains: self.grains(), environment, saltenv, vault };
             (Question::Pillar(question), controls_only)
         } else if let Call::Freeze { .. } = call {
             // Only a cluster can freeze a host.

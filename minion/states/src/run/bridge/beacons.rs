@@ -12,12 +12,14 @@ use crate::run::STACK_BYTES;
 use crate::run::engine::{Engine, RunContext, RunLocation, failed};
 use crate::run::lock::is_state_run_in_progress;
 use crate::settings::StateSettings;
-use saltern_bridge::{BeaconAction, Bridge, BridgeError, Peer, PeerCallError, Request};
+use saltern_bridge::{
+    BeaconAction, Bridge, BridgeError, ExactReturn, Peer, PeerCallError, Request,
+};
 use saltern_modules::beacons::{self, BeaconConfig};
 use saltern_modules::dir::RUN_LOCK_FILE;
 use saltern_modules::{Context, FunctionError, Invocation};
 use saltern_sls::data::from_json;
-use saltern_sls::{Minion, Tree};
+use saltern_sls::{Minion, Renderer, Tree};
 use saltern_system::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use saltern_wire::{Decoder, Map, Value};
@@ -147,7 +149,7 @@ impl Engine {
 
     /// Returns the sorted names of the beacons that this minion can run.
     ///
-    /// Fails if the Salt bridge is switched on, but cannot list its beacons.
+    /// Fails if the Python beacons cannot be listed.
     pub fn available_beacons(&self) -> Result<Vec<String>, FunctionError> {
         self.run_context.available_beacons()
     }
@@ -164,7 +166,7 @@ impl RunContext {
         if config.is_built_in() {
             return Ok(());
         }
-        if !self.settings.salt.bridge {
+        if !self.python_may_have(|own| own.may_provide_beacon(&config.module)) {
             return Err(failed(config.needs_bridge(name)));
         }
 
@@ -175,7 +177,7 @@ impl RunContext {
     /// Implements [`Engine::available_beacons`].
     pub(in crate::run) fn available_beacons(&self) -> Result<Vec<String>, FunctionError> {
         let mut names: Vec<String> = beacons::available().into_iter().map(Into::into).collect();
-        if self.settings.salt.bridge {
+        if self.python_may_have(|own| own.has_modules_in("_beacons")) {
             let response = self.request_salt(&Request::ListBeacons)?;
             names.extend(serde_json::from_value::<Vec<String>>(response).map_err(failed)?);
         }
@@ -244,6 +246,12 @@ impl SaltBeacons {
     /// too long. If Python has ended or was killed, the next check starts it again.
     pub fn check(&mut self, check: &SaltBeaconCheck) -> Result<Vec<Value>, SaltBeaconError> {
         self.update_inputs(check);
+        let is_beacon = |(_, path): &(String, String)| path.starts_with("_beacons/");
+        let has_none = |inputs: &Inputs| !inputs.modules.files.iter().any(is_beacon);
+        if !self.settings.salt.bridge && self.inputs.as_ref().is_ok_and(has_none) {
+            return Err(SaltBeaconError::NoModules(check.config.needs_bridge(&check.name)));
+        }
+
         let request = request(BeaconAction::Check, &check.name, &check.config);
         let response = self.send(&check.context, &request)?;
         Ok(serde_json::from_value(response).unwrap_or_default())
@@ -266,6 +274,11 @@ impl SaltBeacons {
             self.inputs.as_ref().map_err(|reason| SaltBeaconError::NoModules(reason.clone()))?;
         let run_context = &*engine.run_context;
 
+        // The built-in functions that a beacon calls see the same copy of the pillar.
+        let renderer =
+            Renderer::new(run_context.files(), run_context.templates.clone(), &inputs.minion);
+        run_context.template_data.renderer.replace(Some(renderer));
+
         // A function that Python calls may add to the engine's own index, so it must not be lent.
         let empty_index = RefCell::default();
         let callbacks = BeaconCallbacks {
@@ -278,7 +291,7 @@ impl SaltBeacons {
         };
 
         let settings = &self.settings.salt.process;
-        let new_bridge = || Bridge::new(settings.clone(), context.clock.clone());
+        let new_bridge = || self.settings.salt.new_bridge(context.clock.clone());
         let bridge = self.bridge.get_or_insert_with(new_bridge);
         let deadline = context.clock.monotonic() + Duration::from_secs(settings.timeout_seconds);
         match bridge.request(&inputs.minion, request, &callbacks) {
@@ -383,8 +396,12 @@ impl Peer for BeaconCallbacks<'_> {
         &self.tree.modules.files
     }
 
-    fn call(&self, call: &Invocation) -> Result<Value, PeerCallError> {
-        self.callbacks.call(call)
+    fn call_exact(&self, call: &Invocation) -> Result<ExactReturn, PeerCallError> {
+        self.callbacks.call_exact(call)
+    }
+
+    fn has_function(&self, function: &str) -> bool {
+        self.callbacks.has_function(function)
     }
 
     fn is_local(&self) -> bool {

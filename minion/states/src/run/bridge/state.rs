@@ -1,13 +1,14 @@
-//! Runs single states in stock Salt.
+//! Runs single states in Python.
 //!
-//! Only the state function runs in Salt. Saltern's engine still handles requisites, conditions,
+//! Only the state function runs there. Saltern's engine still handles requisites, conditions,
 //! slots and retries.
 
 use crate::run::engine::{Engine, failed};
 use crate::run::faults::state_key;
 use saltern_bridge::{Request, parse_state_result, to_lossless_json};
-use saltern_modules::FunctionError;
-use saltern_sls::compile::{Low, State};
+use saltern_modules::validate::parse_umask;
+use saltern_modules::{FunctionError, python};
+use saltern_sls::compile::{Low, State, is_global_argument};
 use saltern_sls::data::{python_str, to_json};
 use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::{Map, StateResult, Value};
@@ -15,19 +16,19 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The state arguments that Saltern's engine handles itself. They are removed before a state goes
-/// to stock Salt, which would otherwise handle them a second time.
+/// to Python, where Salt would otherwise handle them a second time.
 const ENGINE_ARGUMENTS: [&str; 5] = ["onlyif", "unless", "creates", "retry", "parallel"];
 
-/// The progress of a state run, which is shared with stock Salt's state modules.
+/// The progress of a state run, which is shared with Python's state modules.
 #[derive(Default)]
 pub(super) struct Progress {
     /// All states of the run, as Salt's low chunks.
     lowstate: Vec<Value>,
-    /// The states that stock Salt runs, identified by [`state_key`].
+    /// The states that Python runs, identified by [`state_key`].
     bridged: BTreeSet<String>,
     /// The tag and result of each finished state, in run order.
     results: Vec<(String, Value)>,
-    /// The number of `results` that the Salt process has received. `None` if the process has
+    /// The number of `results` that Python has received. `None` if the process has
     /// received nothing yet, not even `lowstate`.
     pub results_sent: Option<usize>,
     /// Whether software has been installed since Salt last loaded its modules.
@@ -35,8 +36,8 @@ pub(super) struct Progress {
 }
 
 impl Engine {
-    /// Marks `states`, a subset of the run `low`, to be run by stock Salt, and checks that the Salt
-    /// process starts.
+    /// Marks `states`, a subset of the run `low`, to be run by Python. With `salt_bridge`, checks
+    /// that Salt starts.
     ///
     /// Fails if Salt cannot be started. Also fails if `state_root` is set, because Salt would
     /// ignore that setting and change the real root directory.
@@ -47,7 +48,7 @@ impl Engine {
     ) -> Result<(), FunctionError> {
         if !states.is_empty() && self.host.root().parent().is_some() {
             return Err(failed(
-                "cannot run this state with stock Salt, which would ignore state_root and change \
+                "cannot run this state with Python, which would ignore state_root and change \
                  the real root directory; unset state_root, or use a built-in state",
             ));
         }
@@ -59,16 +60,18 @@ impl Engine {
             bridged,
             ..Progress::default()
         });
-        self.send_progress()
+
+        // An earlier state of the run may install the `python3` that the custom states need.
+        if self.run_context.settings.salt.bridge { self.send_progress() } else { Ok(()) }
     }
 
-    /// Returns whether `state` is run by stock Salt instead of a built-in function.
+    /// Returns whether `state` is run by Python instead of a built-in function.
     pub(in crate::run) fn is_bridged(&self, state: &State) -> bool {
-        self.run_context.settings.salt.bridge
-            && self.run_context.bridged.progress.borrow().bridged.contains(&state_key(state))
+        let bridged = &self.run_context.bridged.progress.borrow().bridged;
+        !bridged.is_empty() && bridged.contains(&state_key(state))
     }
 
-    /// Returns the failure comment for a bridged `state` whose function stock Salt does not have
+    /// Returns the failure comment for a bridged `state` whose function Python does not have
     /// either, or `None` for any other state. Call this only when `state` is about to run, because
     /// an earlier state may install the missing module.
     pub(in crate::run) fn lack_in_salt(&self, state: &State) -> Option<String> {
@@ -80,6 +83,10 @@ impl Engine {
         let function = format!("{}.{}", state.module, python_str(&state.chunk["fun"]));
         let request = Request::Lacks { function: &function, state: true };
         let answer = self.run_context.request_salt(&request).ok()?;
+        if !self.run_context.settings.salt.bridge {
+            return Some(state.location.error(answer.as_str()?).to_string());
+        }
+
         let error = state.location.error(format!(
             "the state function '{function}' was not found: it is not built in, and the installed \
              Salt lacks it too ({})",
@@ -88,10 +95,10 @@ impl Engine {
         Some(error.to_string())
     }
 
-    /// Records the results of newly finished states, to be sent to stock Salt with the next state.
+    /// Records the results of newly finished states, to be sent to Python with the next state.
     /// `finished` lists all states that have finished so far.
     pub(in crate::run) fn record_results_for_salt(&self, finished: &[FinishedState]) {
-        if !self.run_context.settings.salt.bridge {
+        if !self.run_context.python_may_have(|own| !own.files.is_empty()) {
             return;
         }
 
@@ -122,9 +129,9 @@ impl Engine {
         }
     }
 
-    /// Runs one state function in stock Salt and returns its result.
+    /// Runs one state function in Python and returns its result.
     ///
-    /// Fails if the request fails or if Salt's response is not a state result.
+    /// Fails if the request fails or if the response is not a state result.
     pub(in crate::run) fn call_state_in_salt(
         &self,
         call: StateCall,
@@ -156,9 +163,16 @@ impl Engine {
         let watch =
             changed.map(|changed| changed.iter().map(|other| encode_chunk(other)).collect());
         self.send_progress()?;
-        let response = self
-            .host
-            .change(|| self.run_context.request_salt(&Request::State { low, test, watch }))?;
+        let engine_keys = low.keys().filter(|key| is_global_argument(key)).cloned().collect();
+
+        // `runas` and `umask` also apply to the built-in functions that the state calls.
+        let [runas, umask] = ["runas", "umask"]
+            .map(|key| low.get(key).filter(|value| !value.is_null()).map(python::text));
+        self.host.set_login(runas, umask.as_deref().and_then(parse_umask));
+        let request = Request::State { low, test, watch, engine_keys };
+        let response = self.host.change(|| self.run_context.request_salt(&request));
+        self.host.set_login(None, None);
+        let response = response?;
 
         // Record the inputs that Salt read for this state, so that a plan's hash covers them.
         for input in response["inputs"].as_array().into_iter().flatten() {
@@ -178,7 +192,7 @@ impl Engine {
         Ok(StateResult { still_reacts, ..report })
     }
 
-    /// Sends Salt the state results that it has not yet received. A new Salt process also gets the
+    /// Sends Python the state results that it has not yet received. A new process also gets the
     /// list of all states.
     fn send_progress(&self) -> Result<(), FunctionError> {
         let mut progress = self.run_context.bridged.progress.borrow_mut();
@@ -210,7 +224,7 @@ fn was_already_running(function: &str, report: &StateResult) -> bool {
         && endings.iter().any(|ending| report.comment.ends_with(*ending))
 }
 
-/// Returns the low chunk of `state` (its arguments and metadata), encoded for stock Salt.
+/// Returns the low chunk of `state` (its arguments and metadata), encoded for Python.
 fn encode_chunk(state: &State) -> Value {
     state.chunk.iter().map(|(name, value)| (name.clone(), to_lossless_json(value))).collect()
 }

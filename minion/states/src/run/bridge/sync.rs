@@ -7,6 +7,7 @@
 //! schedules would otherwise select minions by the output of a staged module (ADR 129).
 
 use crate::definitions::obstacles;
+use crate::policy;
 use crate::run::engine::{Engine, RunContext, RunLocation, failed};
 use crate::settings::StateSettings;
 use saltern_bridge::{CustomModules, Request};
@@ -14,7 +15,7 @@ use saltern_modules::dir::MinionDataDir;
 use saltern_modules::grains;
 use saltern_modules::{Args, Context, FunctionError, FunctionResult, Invocation, StopGuard};
 use saltern_sls::data::from_json;
-use saltern_sls::{BASE, Minion, SourceLocation};
+use saltern_sls::{BASE, Minion, Renderer, SourceLocation};
 use saltern_system::disk::SystemDisk;
 use saltern_wire::catalog;
 use saltern_wire::plan::{APPLY_PLAN, AT_KEYWORD, PLAN, STAGED_KEYWORD};
@@ -96,7 +97,11 @@ impl Engine {
         let engine = Self::at(context.clone(), settings.clone(), location.clone());
         engine.run_context.keeps_sync_private.set(tries_out_revisions(call));
         register_stopper(engine.host.stop_guard());
-        if !catalog::syncs_grains(&call.function) {
+
+        // Salt's `salt-ssh` needs no sync, so a custom function expects the custom grains there.
+        let is_python_over_ssh =
+            engine.run_context.is_over_ssh() && policy::may_need_python(&call.function);
+        if !catalog::syncs_grains(&call.function) && !is_python_over_ssh {
             return Ok(engine);
         }
 
@@ -114,6 +119,12 @@ impl Engine {
             engine.run_context.template_data.set_option("saltenv", name.into());
         }
 
+        // If the tree cannot be listed, the call fails for the same reason in its own form, unless
+        // a freeze or another run stops it before that.
+        if let Some(error) = engine.run_context.custom_python().err() {
+            engine.run_context.bridged.listing_error.replace(Some(error.to_string()));
+            return Ok(engine);
+        }
         let Some(grains) = engine.run_context.sync_grains()? else { return Ok(engine) };
 
         // An engine's grains are fixed, so changed grains need a new engine.
@@ -133,9 +144,8 @@ impl RunContext {
     /// A module that the `extmod_whitelist` or `extmod_blacklist` in `args` excludes is neither
     /// reported nor recorded. Jobs still load it, so the call warns.
     ///
-    /// Fails if an environment does not exist, if a module needs the bridge to stock Salt while it
-    /// is disabled (see [`CustomModules::sync_needs_bridge`]), if a module would replace a built-in
-    /// beacon, or if a file cannot be read or written.
+    /// Fails if an environment does not exist, if a module would replace a built-in beacon, or if a
+    /// file cannot be read or written.
     pub(in crate::run) fn sync(&self, kind: &str, args: &Args) -> FunctionResult {
         let requested = self.environment();
         let known = self.files().environments();
@@ -183,18 +193,6 @@ impl RunContext {
                          remove it there"
                     ));
                     continue;
-                }
-
-                if !self.settings.salt.bridge {
-                    if custom_python.sync_needs_bridge(path) {
-                        return Err(failed(
-                            SourceLocation::new(path.clone(), 1).needs_bridge("Python"),
-                        ));
-                    }
-                    self.notes.warn(format!(
-                        "Jobs that use the modules in {dir} will fail; set `salt_bridge: true` to \
-                         run them with stock Salt"
-                    ));
                 }
 
                 // Report the module if its content has changed.
@@ -261,7 +259,7 @@ impl RunContext {
         let context = &self.templates.context;
         let salt = &self.settings.salt;
         let stored = self.data_directory().load_map(grains::CUSTOM_GRAINS_FILE).unwrap_or_default();
-        let first_module = if salt.bridge { self.custom_python()?.grains() } else { None };
+        let first_module = self.custom_python()?.grains();
         if first_module.is_none() && stored.is_empty() {
             return Ok(None);
         }
@@ -294,14 +292,22 @@ impl RunContext {
         Ok(Some(all_grains))
     }
 
-    /// Runs the `_grains` modules in stock Salt and returns the grains that they produce.
+    /// Runs the `_grains` modules and returns the grains that they produce.
     ///
     /// The modules see `known` as the existing grains. `first` is the location of one of the
     /// modules, for error messages.
     fn run_grains(&self, first: &SourceLocation, known: &Map) -> Result<Map, FunctionError> {
         let [grains, pillar, options] = [known, &Map::new(), &*self.template_data.options()]
             .map(|map| from_json(&map.clone().into(), false));
-        let response = self.request_salt_as(&Minion { grains, pillar, options }, &Request::Grains);
+        let minion = Minion { grains, pillar, options };
+
+        // A built-in function that a module calls must not load the pillar, which may depend on
+        // these grains and on options that the call has not applied yet.
+        let renderer = Renderer::new(self.files(), self.templates.clone(), &minion);
+        let outer = self.template_data.renderer.replace(Some(renderer));
+        let response = self.request_salt_as(&minion, &Request::Grains);
+        self.template_data.renderer.replace(outer);
+
         Ok(response
             .map_err(|reason| failed(first.error(reason.to_string())))?
             .as_object()

@@ -14,11 +14,13 @@ use saltern_config_loader::salt::{self, Handling, is_true};
 use saltern_import::{MasterConversion, SecretValue};
 use saltern_repository::remote::{Backend, Remote};
 use saltern_salt_config::Role;
+use saltern_sls::ext_pillar::file_tree;
 use saltern_ssh::call::TreeSettings;
 use saltern_ssh::roster::Host;
-use saltern_wire::ext_pillar::ExtPillar;
+use saltern_wire::ext_pillar::{ExtPillar, ExtPillarSource, PillarSources};
 use saltern_wire::files::TreeKind;
 use saltern_wire::migration::Roots;
+use saltern_wire::vault::salt_option;
 use saltern_wire::{Map, Value, master_options};
 use std::path::{Path, PathBuf};
 
@@ -108,6 +110,17 @@ impl CallOptions {
         let urls = trees.pillar_remotes.iter().map(|remote| remote.url.as_str());
         let paths = urls.map(|url| Path::new(url.strip_prefix("file://").unwrap_or(url)));
         trees.private.extend(paths.filter(|path| path.is_absolute()).map(Path::to_path_buf));
+
+        // So may a `file_tree`, which stays private even if the pillar is refused.
+        for entry in saltern_salt_config::items(settings.get("ext_pillar")) {
+            let Some(given) = entry["file_tree"]["root_dir"].as_str() else { continue };
+
+            // Salt looks for a relative directory in each of the pillar's roots.
+            let in_roots = trees.pillar_roots.values().flatten().map(|root| root.join(given));
+            for root_dir in in_roots.chain([absolute(Path::new(given))]) {
+                trees.private.extend(["hosts", "nodegroups"].map(|dir| root_dir.join(dir)));
+            }
+        }
         Ok(trees)
     }
 }
@@ -174,14 +187,23 @@ fn add_pillar_sources(
     sources.tops = settings.mapping("master_tops")?;
     sources.bridge = settings.is_on("salt_bridge")?;
     sources.python = settings.path("salt_python")?;
-    if sources.bridge {
+    if sources.bridge || trees.pillar_host_access || is_true(settings.get("extension_modules")) {
         sources.salt_options = module_options(settings)?;
     }
+    let options = settings.config.options.clone().into_iter();
+    sources.salt_options.extend(options.filter(|(_, option)| option["driver"].is_string()));
     if !sources.tops.is_empty() && is_true(settings.get("master_tops_first")) {
         trees.pillar_warnings.push(format!(
             "{} is ignored; the states of `master_tops` come after those of the top file",
             settings.origin("master_tops_first")
         ));
+    }
+
+    // A mistake in `vault` fails only what reads Vault.
+    if is_true(settings.get("vault"))
+        && let Err(error) = add_vault(sources, settings)
+    {
+        trees.pillar_warnings.push(error.to_string());
     }
 
     let entries = settings.get("ext_pillar");
@@ -192,11 +214,8 @@ fn add_pillar_sources(
     // Ignore the settings of modules that no entry uses, so that they cannot fail the pillar.
     let entries = entries.as_array().map_or(std::slice::from_ref(entries), Vec::as_slice);
     let has = |module: &str| entries.iter().any(|entry| entry.get(module).is_some());
-    let keep = |key: &str| {
-        key.starts_with("ext_pillar")
-            || (key.starts_with("git_pillar_") && has("git"))
-            || (key == "vault" && has("vault"))
-    };
+    let keep =
+        |key: &str| key.starts_with("ext_pillar") || (key.starts_with("git_pillar_") && has("git"));
     let (conversion, config) = convert(settings, "ext_pillar", keep)?;
 
     let keys = &conversion.config.keys;
@@ -204,32 +223,57 @@ fn add_pillar_sources(
     sources.external = external.filter_map(Value::as_object).cloned().collect();
     sources.external_first = config.pillar.external_first;
     sources.isolates_repositories = config.pillar.isolates_repositories;
-    sources.vault = keys.get("vault").and_then(Value::as_object).cloned();
+
+    if !replaced {
+        trees.pillar_remotes = remotes(&conversion, &config, TreeKind::Pillar);
+    }
+    let nodegroups = trees.options.get("nodegroups").unwrap_or(&Value::Null);
+    let warnings = forgeable_grain_warnings(&config.pillar.external, nodegroups, &selection.hosts);
+    trees.pillar_warnings.extend(warnings);
+    Ok(())
+}
+
+/// Adds the Vault server, its rules and its credential to `sources`. Fails if `settings` has no
+/// usable ones.
+fn add_vault(sources: &mut PillarSources, settings: &SaltSettings) -> Result<(), CliError> {
+    let (conversion, config) =
+        convert(settings, "vault", |key| matches!(key, "vault" | "peer_run"))?;
+
+    sources.vault = conversion.config.keys.get("vault").and_then(Value::as_object).cloned();
     if let Some(vault) = &config.pillar.vault
         && let Some(secret) = conversion.secrets.iter().find(|one| one.name == vault.token_secret)
         && let SecretValue::Text(token) = &secret.value
     {
         sources.vault_token = Some(token.clone());
     }
-
-    if !replaced {
-        trees.pillar_remotes = remotes(&conversion, &config, TreeKind::Pillar);
-    }
-    trees.pillar_warnings.extend(forgeable_url_warnings(&config.pillar.external, &selection.hosts));
     Ok(())
 }
 
-/// Returns a warning for each grain that selects the URL of one of `sources`, unless the roster
-/// sets that grain for all `hosts`.
-fn forgeable_url_warnings(sources: &[ExtPillar], hosts: &[Host]) -> Vec<String> {
+/// Returns a warning for each grain that selects a URL or a directory of one of `sources`, unless
+/// the roster sets that grain for all `hosts`.
+fn forgeable_grain_warnings(
+    sources: &[ExtPillar],
+    nodegroups: &Value,
+    hosts: &[Host],
+) -> Vec<String> {
     let mut warnings = Vec::new();
     for source in sources {
+        let mut uses = Vec::new();
         for grain in source.forgeable_grains() {
+            uses.push((grain.to_owned(), "the URL".to_owned()));
+        }
+        if let ExtPillarSource::FileTree(tree) = &source.source {
+            for (group, grain) in file_tree::forgeable_groups(tree, nodegroups) {
+                uses.push((grain, format!("nodegroups/{group}")));
+            }
+        }
+
+        for (grain, selected) in &uses {
             let key = grain.split(':').next().unwrap_or(grain);
             let can_forge = |host: &&Host| !host.configured_grains().contains_key(key);
             let Some(host) = hosts.iter().find(can_forge) else { continue };
             warnings.push(format!(
-                "ext_pillar ({}): the grain {grain} selects the URL, but {} can forge it to get \
+                "ext_pillar ({}): the grain {grain} selects {selected}, but {} can forge it to get \
                  another host's data; set it under `grains` in the roster",
                 source.name, host.id
             ));
@@ -238,7 +282,7 @@ fn forgeable_url_warnings(sources: &[ExtPillar], hosts: &[Host]) -> Vec<String> 
     warnings
 }
 
-/// Returns the keys that only Salt's Python modules read. Fails if a directory is not text.
+/// Returns the keys that only Python modules read. Fails if a directory is not text.
 fn module_options(settings: &SaltSettings) -> Result<Map, CliError> {
     let mut options = settings.config.options.clone();
     options.retain(|key, _| {
@@ -284,6 +328,9 @@ fn convert(
 ) -> Result<(MasterConversion, Config), CliError> {
     let mut salt = settings.config.clone();
     salt.options.retain(|key, _| keep(key));
+    if let Some(vault) = salt.options.get_mut("vault") {
+        *vault = salt_option(&settings.config.options, &|name| std::env::var(name).ok());
+    }
 
     // Without roots of its own, the conversion would walk through Salt's default directories.
     salt.options.insert("file_roots".into(), Map::new().into());
@@ -291,7 +338,10 @@ fn convert(
     let conversion = saltern_import::convert_master(&salt, &check_master);
     for finding in conversion.config.unsupported() {
         let key = finding.key.split(':').next().unwrap_or_default();
-        if keep(key) && settings.config.options.contains_key(key) && finding.affects_runs() {
+
+        // An entry of `peer_run` that is left out only narrows the rules for Vault.
+        let is_needed = keep(key) && key != "peer_run";
+        if is_needed && settings.config.options.contains_key(key) && finding.affects_runs() {
             return Err(settings.invalid_setting(key, finding.to_string()));
         }
     }

@@ -33,6 +33,7 @@ ext_pillar: [cmd_json: cat TMP/external.json]
 base: {pillar: [python]}
 -- pillar/python.sls
 #!py
+import salt.utils.minions
 def run(): return {'name': 'a'}
 -- salt/top.sls
 base: {'*': [{{ grains.id }}]}
@@ -79,7 +80,7 @@ fn stock_salt_decides_what_the_offline_check_cannot() {
         let assess = "saltern assess --salt-config etc --grains grains.yaml -o json";
 
         for (option, expected) in
-            [("", ["unknown"; 5]), ("--against-salt", ["yes", "bridge", "bridge", "no", "no"])]
+            [("", ["unknown"; 5]), ("--against-salt", ["yes", "yes", "bridge", "no", "no"])]
         {
             let line = format!("{assess} --salt-version {release} {option}");
             let report: Value = sandbox.assert_shell(&line, 1, &[]).parse().unwrap();

@@ -1,7 +1,7 @@
 //! Tests the features that use stock Salt: the bridge (which runs a tree's Python code in Salt),
 //! `assess --against-salt`, and shadow mode (which compares dry runs of Saltern and Salt).
 
-use crate::migration::sandbox::{MinionSandbox, PYTHON_TREE};
+use crate::migration::sandbox::{MinionSandbox, PYTHON_TREE, STANDALONE_TREE};
 use saltern_fleet::FleetPlan;
 use saltern_fleet::bring_up::Cluster;
 use serde_json::{Value, json};
@@ -67,19 +67,25 @@ fn config_get_resolves_an_sdb_url_that_an_author_wrote(python: &str) {
 -- pillar/top.sls
 base: {'*': [a]}
 -- pillar/a.sls
-{db: {driver: env}, in_pillar: 'sdb://db/HOME'}
+{db: {driver: env}, in_pillar: 'sdb://db/WORD'}
 -- salt/a.sls
 TMP/out: {file.managed: [contents: {{ salt['config.get']('k') | json }}]}";
     let settings = settings_for(python)
-        + "salt_options: {osenv: {driver: env}, k: 'sdb://osenv/HOME'}\n\
+        + "salt_options: {osenv: {driver: env}, k: 'sdb://osenv/WORD'}\n\
            grains: {in_grain: 'sdb://osenv/PATH'}\n";
     let sandbox = MinionSandbox::new(&settings, files);
 
     for key in ["k", "in_pillar", "k merge=recurse"] {
-        let line = format!("salt-call config.get {key} --out=txt | grep -Fx \"local: $HOME\"");
+        let line =
+            format!("WORD=short salt-call config.get {key} --out=txt | grep -x 'local: short'");
         sandbox.assert_shell(&line, 0, &[]);
     }
-    sandbox.assert_shell("salt-call state.apply a; grep -Fx \"$HOME\" out", 0, &[]);
+    sandbox.assert_shell(
+        "WORD=open-sesame salt-call state.apply a; grep -x open-sesame out",
+        0,
+        &[],
+    );
+    sandbox.assert_shell("WORD=open-sesame salt-call config.get k", 0, &["(secret)"]);
 
     // A caller can choose a default, and may be able to set a grain.
     sandbox.assert_shell("salt-call config.get x sdb://osenv/HOME", 0, &["sdb://osenv/HOME"]);
@@ -247,6 +253,68 @@ fn a_tree_with_python_makes_the_same_files_as_under_salt(python: &str) {
         &[],
     );
     sandbox.assert_shell("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
+}
+
+#[test]
+fn custom_modules_do_the_same_without_salt_as_under_salt() {
+    let sandbox = MinionSandbox::new("", STANDALONE_TREE);
+
+    // Salt 3008 masks what `pillar.get` returns to a `#!py` file.
+    let stock = format!("$(dirname {})/salt-call -c stock", salt_python_for_version("3006"));
+    let by_salt =
+        sandbox.run_states(&format!("{stock} saltutil.sync_all >&2; {stock} state.apply"), 0);
+
+    let by_saltern = sandbox.run_states("mv out by-salt; salt-call state.apply", 0);
+
+    sandbox.assert_shell("diff -r by-salt out", 0, &[]);
+    for (id, key) in [("comment", "comment"), ("new", "changes"), ("old", "changes")] {
+        let [ours, theirs] = [&by_saltern, &by_salt]
+            .map(|states| &states.iter().find(|state| state["__id__"] == id).expect("ran")[key]);
+        assert_eq!(ours, theirs, "{id}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_without_salt_runs_custom_states_mine_functions_and_beacons() -> anyhow::Result<()>
+{
+    let sandbox = MinionSandbox::new("", STANDALONE_TREE);
+    sandbox.write(
+        "
+-- pillar/rack.sls
+switch: s1
+mine_functions: {shop.sign: [mined], absent: {mine_function: shop.absent} }
+-- salt/_beacons/bell.py
+def beacon(config):
+    __salt__['file.write']('TMP/rung', __salt__['shop.sign']('bell'))
+    return []
+-- salt/_modules/once.py
+def touch():
+    return __salt__['state.single']('file.touch', 'TMP/touched')",
+    );
+    let dir = tempfile::tempdir()?;
+    let plan = FleetPlan { masters: 1, minions: 1, dir: dir.path().into(), ..FleetPlan::default() };
+    let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
+    let prelude = format!(
+        "export SALTERN_SERVER=unix://{}; run() {{ saltern run -t 300 minion-1 \"$@\"; }}",
+        cluster.fleet.masters[0].socket().display()
+    );
+    let check = |line: &str, code, expected: &[&str]| {
+        sandbox.assert_shell(&format!("{prelude}; {line}"), code, expected)
+    };
+    check("saltern files push salt; saltern files push pillar --pillar", 0, &[]);
+
+    check("run state.apply; cat out/till", 0, &["TILL http 7 r7 s1"]);
+
+    check("run mine.update", 1, &["'shop.absent' is not available"]);
+    check("run mine.get '*' shop.sign", 0, &["MINED http"]);
+    assert!(!check("run mine.valid", 0, &["shop.sign"]).contains("absent"));
+
+    check("run beacons.add bel '[{interval: 1}]'", 1, &["_beacons"]);
+    check("run beacons.add bell '[{interval: 1}]'; soon grep -s 'BELL http' rung", 0, &[]);
+
+    check("run once.touch; rm touched; saltern freeze minion-1 --reason stocktaking", 0, &[]);
+    check("run once.touch || test ! -e touched", 0, &["stocktaking"]);
+    Ok(())
 }
 
 fn the_sys_functions_include_what_the_bridge_provides(python: &str) {
@@ -540,9 +608,9 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
     check("run state.apply", 1, &["Pillar failed to render", "ext_pillar 1 (stock)"]);
     check("run grains.delkey cursed force=True; run state.show_top", 0, &["extra"]);
 
-    // A pillar template cannot call a module of the tree, and the advice says where it belongs.
-    sandbox.write("\n-- own/top.sls\nbase: {'*': [a]}\n-- own/a.sls\na: {{ salt['shop.sign']() }}");
-    check("saltern files push own --pillar; run pillar.ls", 1, &["into `extension_modules`"]);
+    // The advice about a function that no module has says where such a module belongs.
+    sandbox.write("\n-- own/top.sls\nbase: {'*': [a]}\n-- own/a.sls\na: {{ salt['shop.none']() }}");
+    check("saltern files push own --pillar; run pillar.ls", 1, &["into `_modules`"]);
     check("saltern files push pillar --pillar", 0, &[]);
 
     check_plan_with_bridged_states(&check);

@@ -39,7 +39,7 @@ web-1: {role: web}
 commit() { git -C $1 add -A; git -C $1 -c user.name=a -c user.email=a@a commit -qm change; }
 for name in states formula one two; do git init -q -b master $name; commit $name; done
 git -C states checkout -qb dev
-printf 'include: [vendor.nginx]\\nextra: lvm.vg_present\\n' > states/salt/extra.sls
+printf 'include: [vendor.nginx]\\nextra: raid.present\\n' > states/salt/extra.sls
 commit states";
 
 const ASSESS: &str = "saltern assess --salt-config etc --grains grains.yaml";
@@ -50,7 +50,7 @@ fn all_environments_remotes_and_options_of_a_master_are_assessed() {
     sandbox.assert_shell(". ./setup", 0, &[]);
 
     let expected =
-        ["1 host and 5 SLS files", "dev:extra.sls:2: the state function 'lvm.vg_present'", BRIDGE];
+        ["1 host and 5 SLS files", "dev:extra.sls:2: the state function 'raid.present'", BRIDGE];
     sandbox.assert_shell(ASSESS, 0, &expected);
     sandbox.assert_shell(&format!("{ASSESS} --saltenv base"), 0, &[YES]);
 
@@ -108,8 +108,8 @@ prod: {'G@role:web': [a]}
     let line = "saltern assess --salt-config etc";
     sandbox.assert_shell(line, 0, &["1 SLS file", YES]);
 
-    sandbox.write("\n-- etc/minion.d/a.conf\nbeacons: {lod: []}");
-    sandbox.assert_shell(line, 1, &["a.conf:1: `beacons:lod`: it was left out"]);
+    sandbox.write("\n-- etc/minion.d/a.conf\nbeacons: {status: [netdev: [all]]}");
+    sandbox.assert_shell(line, 1, &["a.conf:1: `beacons:status`: it was left out"]);
     for source in ["master_tops: {ext_nodes: a}", "ext_pillar: [cmd_yaml: a]"] {
         sandbox.write(&format!("\n-- etc/minion.d/a.conf\n{source}"));
         sandbox.assert_shell(line, 1, &["a.conf:1: ", "a minion without masters reads", NO]);
@@ -258,4 +258,26 @@ fn assess_names_the_package_that_it_lacks() {
     let line = format!("cp $(which saltern) .; PATH=/absent ./{ASSESS}");
 
     sandbox.assert_shell(&line, 66, &["this command needs the package saltern-minion"]);
+}
+
+#[test]
+fn a_file_tree_is_read_and_needs_the_bridge_only_for_templates() {
+    let files = "
+-- etc/master
+file_roots: {base: [TMP/salt]}
+pillar_roots: {}
+ext_pillar: [file_tree: {root_dir: TMP/tree}]
+-- tree/hosts/web-1/word
+hello
+-- salt/top.sls
+base: {'*': [a]}
+-- salt/a.sls
+{{ pillar.word }}: test.nop
+-- grains.yaml
+web-1: {role: web}";
+    let sandbox = MinionSandbox::new("", files);
+    sandbox.assert_shell(ASSESS, 0, &[YES]);
+
+    sandbox.assert_shell("sed -i 's/root_dir/template: true, &/' etc/master", 0, &[]);
+    sandbox.assert_shell(&format!("{ASSESS} || true"), 0, &["the module 'file_tree'"]);
 }

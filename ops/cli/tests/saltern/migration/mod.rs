@@ -2,6 +2,7 @@
 //! trees that need the bridge to Salt's Python, `saltern assess`, `saltern state test`, and the
 //! restrictions of shadow mode.
 
+mod custom_modules;
 mod import;
 mod installation;
 pub mod sandbox;
@@ -11,41 +12,29 @@ use sandbox::{MinionSandbox, PYTHON_TREE};
 use std::io::{BufRead, BufReader, Write};
 use verdict::{BRIDGE, NO, UNKNOWN, YES};
 
-/// Checks that a tree with custom Python fails before its first state unless the Salt bridge, which
-/// hands such code to an installed Salt, is enabled and works.
+/// Checks that a strict run that needs stock Salt fails before its first state, unless
+/// `salt_bridge` is on and Salt starts.
 ///
 /// `assert_shell` takes a shell line, its expected exit code and parts of its expected output. Exit
 /// code 78 is a configuration error.
 #[test]
-fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
+fn uses_of_salt_are_reported_before_anything_runs_if_the_bridge_is_off() {
     let sandbox = MinionSandbox::new("", PYTHON_TREE);
 
-    // With the bridge to stock Salt's Python off, every use of Python is reported with its file and
-    // line, and the command exits with 1.
+    // Without `salt_bridge`, every use of stock Salt is reported with its file and line.
     let renderers = [
-        "python.sls:1: the renderer 'py' is not built in; set `salt_bridge: true`",
-        "objects.sls:1",
+        "objects.sls:1: the renderer 'pyobjects' is not built in; set `salt_bridge: true`",
         "conf.sls:1",
     ];
     sandbox.assert_shell("salt-call state.apply", 1, &renderers);
 
-    let expected = [
-        "shop/map.jinja:1: the execution function 'shop.sign'",
-        "shop/sign:2: the filter 'dns_check'",
-        "shop/init.sls:5: the state function 'till.present' of _states/till.py:1",
-        "shop/init.sls:12: the template engine 'py'",
-        "shop/init.sls:14: the execution function 'shop.is_open'",
-        "shop/init.sls:16: the execution function 'shop.sign'",
-        "_grains/rack.py:1: a custom grains module",
-    ];
+    let expected =
+        ["shop/sign:2: the filter 'dns_check'", "shop/init.sls:12: the template engine 'py'"];
+    sandbox.assert_shell("salt-call state.apply shop strict=True", 1, &expected);
 
-    sandbox.assert_shell("salt-call state.apply shop", 1, &expected);
-    sandbox.assert_shell("salt-call shop.is_open", 255, &["'shop.is_open' is not available"]);
-    sandbox.assert_shell(
-        "salt-call saltutil.sync_all",
-        1,
-        &["_grains/rack.py:1: Python is not built in"],
-    );
+    // The tree's own modules need no Salt.
+    sandbox.assert_shell("salt-call shop.is_open", 0, &["True"]);
+    sandbox.assert_shell("salt-call saltutil.sync_all", 0, &["modules.shop"]);
     sandbox.assert_shell(
         "salt-call saltutil.sync_sdb saltenv=base,dve",
         1,
@@ -86,7 +75,7 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
 }
 
 #[test]
-fn a_branch_for_another_system_needs_no_bridge_but_an_overridden_function_does() {
+fn a_branch_for_another_system_needs_no_python_but_an_overridden_function_does() {
     let files = "
 -- salt/a.sls
 TMP/a: {file.managed: [source: salt://a, template: jinja]}
@@ -106,22 +95,22 @@ def ping(): pass";
     sandbox.assert_shell(
         "salt-call state.apply b",
         1,
-        &["_modules/mine_own.py:2: the state tree's custom version"],
+        &["cannot run the tree's Python with /absent"],
     );
 }
 
-/// Checks that indirect uses of Python are found while the Salt bridge (which hands Python code to
-/// an installed Salt) is off: in templates, `unless` conditions, `module.run` and source URLs.
+/// Checks that indirect uses of stock Salt are found while `salt_bridge` is off: in templates,
+/// `unless` conditions, `module.run` and source URLs.
 #[test]
 fn bridge_is_required_for_templates_conditions_and_sources_too() {
     // Each `-- PATH` line begins a file. The custom `_modules/test.py` overrides the built-in
-    // `test.ping`, so that function needs Python too.
+    // `test.ping`, and only Salt's `module.run` would call that version.
     let files = "
 -- salt/a.sls
 TMP/first: file.directory
 TMP/a: {file.append: [sources: [salt://plain, salt://joined]]}
 TMP/b: {file.managed: [source: salt://own, template: jinja]}
-TMP/c: {file.managed: [unless: [fun: test.ping]]}
+TMP/c: {file.managed: [unless: [fun: raid.list]]}
 ping: {module.run: [test.ping: []]}
 TMP/d: {file.managed: [source: ['s3://bucket/d']]}
 tool: {pkg.installed: [sources: [tool: 'swift://box/tool.deb']]}
@@ -130,16 +119,16 @@ plain
 -- salt/joined
 {{ salt['shop.sign']() }}
 -- salt/own
-{{ salt['test.ping']() }}
+{{ salt['raid.list']() }}
 -- salt/_modules/test.py
 def ping(): pass";
     let sandbox = MinionSandbox::new("", files);
 
     let expected = [
         "joined:1: the execution function 'shop.sign'",
-        "own:1: the execution function 'test.ping'",
-        "a.sls:4: the execution function 'test.ping'",
-        "a.sls:5: the execution function 'test.ping'",
+        "own:1: the execution function 'raid.list'",
+        "a.sls:4: the execution function 'raid.list'",
+        "a.sls:5: module.run with the tree's own version of test.ping",
         "a.sls:6: a source in s3://",
         "a.sls:7: a source in swift://",
     ];
@@ -165,16 +154,18 @@ def ping(): pass";
 #[test]
 fn assess_lists_every_finding_and_ends_with_a_verdict() {
     let sandbox = MinionSandbox::new("", PYTHON_TREE);
+    sandbox.write("\n-- pillar/rack.sls\n#!mako");
 
     // A tree with Python renderers cannot be fully assessed. Without these files it only needs the
     // bridge.
     let expected = [
         "(use labels instead)\n  pillar:top.sls:3: 'G@rack:r7' decides who gets rack",
-        "bridge   pillar:rack.sls:1: the renderer 'py'",
+        "bridge   pillar:rack.sls:1: the renderer 'mako'",
         "bridge   shop/init.sls:19: the state function 'reg.present'",
-        "Needs the Python bridge\n  on web-1\n    _grains/rack.py:1",
+        "Needs the Python bridge\n  on web-1\n    conf.sls:1",
         "shop/init.sls:12: the template engine 'py'",
-        "python.sls:1: only stock Salt can render the rest of this file; pass --against-salt",
+        "python.sls:1: the renderer 'py' is not run during an offline check",
+        "objects.sls:1: only stock Salt can render the rest of this file; pass --against-salt",
     ];
 
     sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);

@@ -11,6 +11,9 @@ use std::process::Command;
 /// `-- PATH` begins each file, as [`MinionSandbox::write`] expects.
 pub const PYTHON_TREE: &str = include_str!("../../trees/python.txt");
 
+/// A state tree in the same form, whose Python needs nothing of Salt.
+pub const STANDALONE_TREE: &str = include_str!("../../trees/standalone.txt");
+
 /// The minion settings that Saltern and stock Salt share: the id, and local file and pillar roots.
 const COMMON_SETTINGS: &str = "id: web-1\n\
                      file_client: local\n\

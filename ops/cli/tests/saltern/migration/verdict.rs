@@ -33,7 +33,7 @@ fn with_template(text: &str) -> String {
 #[test]
 fn each_host_gets_its_own_verdict_and_the_report_stays_short() {
     let sls = "{{ grains.id }}: {file.managed: [name: /x, source: 'salt://{{ grains.id }}']}
-{% if grains.id == 'db' %}disks: lvm.vg_present{% endif %}
+{% if grains.id == 'db' %}disks: raid.present{% endif %}
 {% if grains.id == 'ci' %}{{ salt['cmd.run']('id') }}{% endif %}
 {% if grains.id == 'h' %}{{ pillar.absent }}{% endif %}";
     let web = Vec::from_iter((0..200).map(|number| format!("web-{number:03}: {{}}"))).join("\n");
@@ -103,7 +103,7 @@ fn a_state_that_fails_only_in_saltern_or_a_highstate_that_does_not_compile_is_a_
     assess("a: {cmd.run: [unles: 'true']}", "{}", NO, &["unles"]);
     assess("include: [absent]", "{}", NO, &["No matching sls"]);
     assess("{{ salt['no.such']() }}", "{}", NO, &["exists in no supported release of Salt"]);
-    assess("{{ salt['vault.read_secret']('a') }}", "{}", NO, &["needs Salt's own daemons"]);
+    assess("{{ salt['vault.write_raw']('a') }}", "{}", NO, &["needs Salt's own daemons"]);
 }
 
 #[test]
@@ -113,11 +113,13 @@ fn a_state_that_fails_only_in_salt_is_a_no() {
 }
 
 #[test]
-fn a_mine_function_that_is_not_built_in_is_a_no() {
+fn a_mine_function_may_need_the_bridge_or_be_refused() {
     let files =
         |name: &str| format!("a: test.nop\n-- pillar/a.sls\nmine_functions: {{{name}: []}}");
 
-    assess(&files("lvm.vgdisplay"), "{}", NO, &["built-in functions, and not lvm.vgdisplay"]);
+    assess(&files("raid.list"), "{}", BRIDGE, &["the mine function 'raid.list'"]);
+    assess(&files("mine.flush"), "{}", NO, &["mine.flush cannot be a mine function"]);
+    assess(&(files("own.get") + "\n-- salt/_modules/own.py\ndef get(): pass"), "{}", YES, &[]);
     assess(&files("network.ip_addrs"), "{}", YES, &[]);
 }
 
@@ -171,7 +173,7 @@ fn a_function_that_lacks_the_system_or_an_argument_needs_the_bridge() {
 
     let archive = "/x: {archive.extracted: [source: 'salt://a.rar']}\n-- salt/a.rar";
     assess(archive, "{}", BRIDGE, &["rar"]);
-    assess("a: npm.installed", "{}", BRIDGE, &["'npm.installed' (only in Salt 3006 and 3007)"]);
+    assess("a: bower.installed", "{}", BRIDGE, &["'bower.installed' (only in Salt 3006 and 3007)"]);
 }
 
 #[test]
@@ -233,7 +235,7 @@ fn what_no_host_uses_is_listed_but_does_not_count() {
 {% endif %}
 -- salt/pillar/b.sls
 b: test.nop
-c: lvm.vg_present
+c: raid.present
 -- salt/test/pillar/data.sls
 web: {ports: [http]}
 -- salt/b.sls
@@ -245,10 +247,10 @@ extend: {/x: {file.managed: [template: mako]}}
     let expected = [
         "a.sls:2: the filter 'dns_check'",
         "stray.sls:1: ",
-        "pillar/b.sls:2: the state function 'lvm.vg_present'",
+        "pillar/b.sls:2: the state function 'raid.present'",
         "the template engine 'mako'",
         "custom modules in _engines are not loaded; states do not need them",
-        "custom modules in _returners run only on the masters, which need salt_bridge",
+        "custom modules in _returners run only on the masters, which need pillar_host_access",
     ];
 
     let sandbox = assess(files, "{}", YES, &expected);
@@ -274,11 +276,16 @@ fn the_pillar_has_the_limits_of_a_master() {
         ("a: {{ grains.role }}", "grain"),
         ("a: {{ salt['cmd.run']('id', runas='x') }}", "the argument runas is not supported"),
         ("a: {{ salt.saltutil.runner('jobs.active') }}", "not built in for pillar templates"),
-        ("a: {{ salt.shop.sign() }}\n-- salt/_modules/shop.py", "extension_modules"),
     ] {
         let files = format!("a: test.nop\n-- pillar/a.sls\n{pillar}");
         assess(&files, "{role: \"x\\nadmin: true\"}", NO, &["pillar:a.sls:1: ", reason]);
     }
+}
+
+#[test]
+fn a_custom_function_in_the_pillar_is_not_run_offline() {
+    let files = "a: test.nop\n-- pillar/a.sls\na: {{ salt.shop.sign() }}\n-- salt/_modules/shop.py";
+    assess(files, "{}", UNKNOWN, &["pillar:a.sls:1: ", "during an offline check"]);
 }
 
 #[test]

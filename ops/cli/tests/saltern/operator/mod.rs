@@ -135,7 +135,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     // The state tree has `a.sls`, and an empty `b.sls` with a test. Each `-- PATH` begins a file.
     let sandbox = crate::migration::sandbox::MinionSandbox::new(
         "",
-        "\n-- salt/a.sls\na: lvm.vg_present\n-- salt/b.sls\n-- salt/b.test.yaml\nrender: {}",
+        "\n-- salt/a.sls\na: raid.present\n-- salt/b.sls\n-- salt/b.test.yaml\nrender: {}",
     );
 
     let states = sandbox.path().join("salt").display().to_string();

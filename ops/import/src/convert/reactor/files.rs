@@ -163,7 +163,8 @@ impl MasterConverter<'_> {
     /// under which the rule lists it, and `source` is its text.
     fn try_file(&mut self, file: &str, path: &Path, source: &str, rule: &Rule<'_>) -> Outcome {
         if source.lines().next().is_some_and(|line| line.trim_end() == "#!py") {
-            self.enable_python(&format!("{file} is written in Python"));
+            let reason = format!("{file} is written in Python");
+            self.converter.add("pillar_host_access", true.into(), &reason);
             let note = match PYTHON_CLIENTS.iter().find_map(|name| source.find(name)) {
                 Some(offset) => {
                     let text =
@@ -288,10 +289,11 @@ impl MasterConverter<'_> {
         })
     }
 
-    /// Enables the bridge if only Python has the runner. Fails if the masters would refuse `call`.
+    /// Enables Python if the runner is not built in. Fails if the masters would refuse `call`.
     fn allow_runner(&mut self, caller: &str, call: &RunnerCall) -> Result<(), CallError> {
         if matches!(catalog::classify(call)?, Callee::Python) {
-            self.enable_python(&format!("{caller} calls the Python runner {}", call.function));
+            let reason = format!("{caller} calls the Python runner {}", call.function);
+            self.enable_module("runners", &call.function, &reason);
         }
         Ok(())
     }

@@ -224,11 +224,34 @@ impl MasterConverter<'_> {
         if is_usual { file } else { name }
     }
 
-    /// Sets the keys without which a master runs no Python.
+    /// Sets the keys that a master needs for `name`, a function or module of this `kind`, such as
+    /// `runners`. One of the installation's own needs no Salt.
+    pub(super) fn enable_module(&mut self, kind: &str, name: &str, reason: &str) {
+        let module = name.split('.').next().unwrap_or_default();
+        let is_in_root = |root: &PathBuf| has_module(&root.join(format!("_{kind}")), module);
+        if self.file_roots(None).iter().any(is_in_root) || self.is_extension(kind, module) {
+            self.converter.add("pillar_host_access", true.into(), reason);
+        } else {
+            self.enable_python(reason);
+        }
+    }
+
+    /// Returns whether `extension_modules` has `module` in its subdirectory `kind`.
+    pub(super) fn is_extension(&self, kind: &str, module: &str) -> bool {
+        let mut dirs = self.converter.values_of("extension_modules").filter_map(Value::as_str);
+        dirs.any(|dir| has_module(&Path::new(dir).join(kind), module))
+    }
+
+    /// Sets the keys with which a master runs the modules of stock Salt.
     pub(super) fn enable_python(&mut self, reason: &str) {
         self.converter.add("salt_bridge", true.into(), reason);
         self.converter.add("pillar_host_access", true.into(), reason);
     }
+}
+
+/// Returns whether `dir` has the Python module or package `name`.
+fn has_module(dir: &Path, name: &str) -> bool {
+    dir.join(format!("{name}.py")).is_file() || dir.join(name).join("__init__.py").is_file()
 }
 
 impl Needs {

@@ -65,8 +65,8 @@ const RENDERING_FILES: [(&str, &[Kind]); 15] = [
 
 /// The modules that can ask the masters, but return nothing that another host has written.
 const MODULES_WITHOUT_FOREIGN_RESULTS: &str = "agent beacons config cp defaults event grains \
-    hashutil jinja key log machine match network pillar random saltutil schedule slsutil state \
-    statistics status";
+    hashutil jinja key log machine match network pillar random saltutil schedule sdb slsutil state \
+    statistics status vault";
 
 /// Returns the source that follows `source`, so that a new one cannot be left out.
 fn next(source: SourceKind) -> Option<SourceKind> {

@@ -16,29 +16,38 @@ mod account;
 mod agent;
 mod aliases;
 mod alternatives;
+mod apache;
 mod archive;
 mod beacons;
+mod chroot;
 mod cmd;
 mod cp;
 mod cron;
 mod data;
 mod disk;
 mod dnsutil;
+mod dockercompose;
 mod engine;
 mod environ;
 mod file;
+mod firewalld;
 mod git;
+mod gpg;
 mod grains;
 mod hosts;
 mod http;
 mod ini;
+mod lvm;
 mod lxc;
 mod machine;
 mod mine;
 mod mount;
 mod network;
+mod nftables;
+mod npm;
 mod pip;
 mod pkg;
+mod postgres;
 mod ps;
 mod publish;
 mod renderer;
@@ -55,6 +64,7 @@ mod system;
 mod temp;
 mod test;
 mod timezone;
+mod vault;
 mod virt;
 
 use super::Entry;
@@ -65,29 +75,38 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     agent::ROWS,
     aliases::ROWS,
     alternatives::ROWS,
+    apache::ROWS,
     archive::ROWS,
     beacons::ROWS,
+    chroot::ROWS,
     cmd::ROWS,
     cp::ROWS,
     cron::ROWS,
     data::ROWS,
     disk::ROWS,
     dnsutil::ROWS,
+    dockercompose::ROWS,
     engine::ROWS,
     environ::ROWS,
     file::ROWS,
+    firewalld::ROWS,
     git::ROWS,
+    gpg::ROWS,
     grains::ROWS,
     hosts::ROWS,
     http::ROWS,
     ini::ROWS,
+    lvm::ROWS,
     lxc::ROWS,
     machine::ROWS,
     mine::ROWS,
     mount::ROWS,
     network::ROWS,
+    nftables::ROWS,
+    npm::ROWS,
     pip::ROWS,
     pkg::ROWS,
+    postgres::ROWS,
     ps::ROWS,
     publish::ROWS,
     renderer::ROWS,
@@ -104,5 +123,6 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     temp::ROWS,
     test::ROWS,
     timezone::ROWS,
+    vault::ROWS,
     virt::ROWS,
 ];

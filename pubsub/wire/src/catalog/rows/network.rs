@@ -29,6 +29,12 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::Pure],
     },
     Entry {
+        name: "network.ifacestartswith",
+        parameters: parameters!("cidr @word"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
         name: "network.in_subnet",
         parameters: parameters!("cidr @path"),
         runner: Runner::Module,

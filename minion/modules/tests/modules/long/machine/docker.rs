@@ -1,7 +1,7 @@
 //! Tests of the Docker states against Debian's Docker daemon and a registry, on the throwaway
 //! machine.
 
-use super::{test_provider, trigger_watch};
+use super::{on_machine, test_provider, trigger_watch};
 use crate::files::sandbox::{Sandbox, with};
 use serde_json::json;
 
@@ -141,4 +141,50 @@ fn networks(machine: &Sandbox) {
         json!({"name": "bridge"}),
         "it is built into Docker",
     );
+}
+
+#[test]
+fn docker_gets_volumes_single_runs_and_compose_projects() {
+    on_machine("docker", "Debian", |machine| {
+        let volume = json!({"name": "data"});
+        machine.assert_converges("docker_volume.present", volume.clone());
+        machine.assert_fails(
+            "docker_volume.present",
+            with(&volume, json!({"driver": "a"})),
+            "force",
+        );
+
+        // Each run adds a line to a file in the volume, and prints the file.
+        let job = json!({
+            "name": "job",
+            "image": "base",
+            "binds": "data:/data",
+            "command": "sh -c 'sleep 1; echo ran >> /data/log; cat /data/log >&2; exit 3'",
+        });
+        assert_eq!(machine.run("docker_container.run", &job, true).result, None);
+        machine.assert_fails("docker_container.run", job.clone(), "return code of 3");
+        machine.assert_fails("docker_container.run", job.clone(), "`replace: True`");
+        machine.assert_fails("docker_volume.absent", volume.clone(), "in use");
+
+        let again = with(&job, json!({"replace": true, "failhard": false, "rm": true}));
+        let report = machine.run("docker_container.run", &again, false);
+        assert_eq!((report.result, &report.changes["Logs"]), (Some(true), &json!("ran\nran")));
+        machine.assert_converges("docker_volume.absent", volume);
+
+        let server = json!({"name": "job", "image": "base", "bg": true, "replace": true});
+        assert_eq!(machine.run("docker_container.run", &server, false).result, Some(true));
+        machine.assert_fails("docker_container.run", server, "`force: True`");
+
+        // The project's image is only in the registry.
+        machine.sh("apt-get -qq install --no-install-recommends docker-compose
+             image=localhost:5000/shop; docker tag base $image; docker push $image
+             docker rmi $image
+             mkdir /srv/shop; cd /srv/shop
+             echo \"services: {web: {image: '$image'}, db: {image: x}}\" > docker-compose.yml");
+        machine.call("dockercompose.pull /srv/shop web");
+        machine.sh("docker inspect localhost:5000/shop");
+        machine.call("dockercompose.up /srv/shop/docker-compose.yml web");
+        machine.sh("docker ps | grep shop.web");
+        machine.assert_call_fails("dockercompose.up /srv/shop mail", "mail");
+    });
 }

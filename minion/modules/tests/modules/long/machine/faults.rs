@@ -23,3 +23,19 @@ fn package_states_recover_from_a_full_disk_or_a_kill() {
 fn server_states_recover_from_a_full_disk_or_a_kill() {
     check("servers");
 }
+
+#[test]
+fn firewall_states_recover_from_a_full_disk_or_a_kill() {
+    check("firewalls");
+}
+
+#[test]
+fn application_states_recover_from_a_full_disk_or_a_kill() {
+    check("applications");
+}
+
+#[test]
+fn disk_states_recover_from_a_full_disk_or_a_kill() {
+    faults::run_if_victim();
+    super::disks::with_disks(|_| faults::run_fault_table("disks", FaultRoot::Machine));
+}

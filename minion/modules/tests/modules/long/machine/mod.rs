@@ -1,9 +1,12 @@
 //! Tests against real system programs, on the throwaway Debian machine of `jepsen/salt/machine`.
 //! Each test boots a machine and reruns itself inside.
 
+mod applications;
 mod databases;
+mod disks;
 mod docker;
 mod faults;
+mod firewalld;
 mod lxc;
 mod programs;
 mod virt;
@@ -20,8 +23,11 @@ use std::process::Command;
 /// together, because a download has to wait until no test machine is running.
 const PACKAGES: &str = "dnf dnf-plugins-core rpm createrepo-c zypper \
                         pacman-package-manager makepkg libarchive-tools \
+                        apache2 npm certbot pebble sudo \
+                        user-mode-linux kmod lvm2 xfsprogs dosfstools fdisk \
                         openrc python3-venv virtualenv openssh-server gnupg iptables supervisor \
                         apache2-utils ruby debconf-utils postgresql mariadb-server docker.io \
+                        firewalld nftables netbase docker-compose \
                         docker-registry busybox-static curl";
 
 /// The marker before and after a transcript of commands in a machine's output.

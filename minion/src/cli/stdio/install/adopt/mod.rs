@@ -140,10 +140,10 @@ fn import(input: &AdoptInput) -> Result<Conversion, InstallError> {
     }
 
     keys.insert("salt_config_dir".into(), json!(input.salt_dir));
-    if let Some(python) = &input.salt_python {
-        keys.insert("salt_python".into(), json!(python));
-    }
+
+    // Without `salt_bridge`, custom modules must not depend on the Python of Salt's packages.
     if input.uses_bridge {
+        keys.extend(input.salt_python.iter().map(|python| ("salt_python".into(), json!(python))));
         keys.insert("salt_bridge".into(), json!(true));
     }
     Ok(conversion)

@@ -63,7 +63,7 @@ pub struct AdoptArgs {
     /// dry run that fails as a whole. Can be repeated
     #[arg(long, value_name = "NAME", value_parser = compare::parse_difference)]
     accept_difference: Vec<String>,
-    /// Let the new minions pass functions that are not built in to the host's Salt
+    /// Let the new minions use the host's Salt for those of its modules that are not built in
     #[arg(long)]
     bridge: bool,
     /// The addresses at which the new minions reach the masters, separated by commas [default: the

@@ -1,0 +1,1 @@
+../../../../../ops/python/saltern_client/client.py

@@ -1,0 +1,1 @@
+"""The built-in grains, for custom grains that depend on them."""

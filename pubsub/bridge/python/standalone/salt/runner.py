@@ -1,0 +1,3 @@
+"""The client for runners."""
+
+from saltern_bridge.clients import RunnerClient  # noqa: F401

@@ -1,0 +1,1 @@
+"""Checks of the values that a user passes to a function."""
