@@ -49,7 +49,7 @@ pub(crate) struct BridgeUser {
 /// A Python process of the pool.
 struct PooledBridge {
     bridge: Bridge,
-    /// The modules that the process has copied when it started.
+    /// The state tree's custom modules with which this Python process was started.
     modules: Arc<MasterModules>,
     /// The token of the rendering whose data the modules may still hold.
     last_user: Arc<()>,

@@ -27,7 +27,7 @@ pub enum PeerCallError {
 pub struct ExactReturn {
     /// The return value, which may use the encoding of [`crate::to_lossless_json`].
     pub value: Value,
-    /// The return code that the function would give to a job.
+    /// The function's return code, such as a command's exit code. It is 0 for success.
     pub retcode: i32,
 }
 

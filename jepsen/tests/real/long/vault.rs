@@ -155,7 +155,7 @@ async fn start_cluster(master_extra: String, minion_extra: &str) -> Result<Pilla
     .await
 }
 
-/// Checks that the shell `line` succeeds, and prints each of `parts` and no secret.
+/// Checks that the shell `line` succeeds, and that its output has all `parts` and no secret.
 fn check(lab: &PillarLab, line: &str, parts: &[&str]) -> Result<()> {
     let output = lab.check_output(&format!("cd $LAB; {{ {line}; }} 2>&1"), 0, parts)?;
     ensure!(!output.to_lowercase().contains("hush-"), "{line}: {output}");

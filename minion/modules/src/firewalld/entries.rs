@@ -156,7 +156,7 @@ fn single_ports(entry: &str) -> Option<BTreeSet<String>> {
     Some((first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
 
-/// Returns the words of a rich rule in sorted order, each with the element that it belongs to.
+/// Returns a text for comparing firewalld rich rules that ignores the order of their parts.
 /// Returns `None` if a quote is not closed.
 fn sorted_rule(rule: &str) -> Option<String> {
     let mut parts = Vec::new();

@@ -152,7 +152,7 @@ fn of_zone(host: &Host, args: &Args) -> Result<Program, ArgumentError> {
     Ok(program.args(args.flag("permanent", true)?.then_some("--permanent")))
 }
 
-/// Returns the base command for the definition of the service in the argument `service`.
+/// Returns `firewall-cmd --permanent --service=NAME`, where NAME is the argument `service`.
 fn of_service(host: &Host, args: &Args) -> Result<Program, ArgumentError> {
     let name = args.word("service", NAME_PUNCTUATION)?;
     Ok(host.tool("firewall-cmd --permanent").arg(format!("--service={name}")))

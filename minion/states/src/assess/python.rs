@@ -35,7 +35,7 @@ pub(super) struct PythonPass<'a> {
     checked: BTreeSet<String>,
 }
 
-/// The places in which Python runs. Each has other functions in `__salt__`.
+/// The place in which a custom module runs, which decides what its `__salt__` contains.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
     Minion,
@@ -159,7 +159,7 @@ impl<'a> PythonPass<'a> {
         }
     }
 
-    /// Checks the module of the execution function `function`, if that is a custom one.
+    /// Reports what the file in `_modules` that defines `function` needs, if there is such a file.
     fn check_function(&mut self, function: &str) {
         if self.custom.functions.contains_key(function)
             || !self.subject.engine.is_built_in(function)
