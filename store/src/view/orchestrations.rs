@@ -68,6 +68,13 @@ impl Tables {
         workflow::grant_of(&live.index, live.index.time, &starter)
     }
 
+    /// Returns whether the runner call `started` is a step of a paused orchestration.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn is_runner_paused(&self, started: &StartedRunner) -> Result<bool, StoreError> {
+        self.read_checked(|live| runner_jobs::is_paused(&live.kv, started))
+    }
+
     /// Returns the open jobs that the automation `id` has opened, oldest first.
     pub fn open_jobs_of(&self, id: &AutomationId) -> Vec<JobId> {
         let live = self.live();

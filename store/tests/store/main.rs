@@ -49,6 +49,7 @@ mod retention;
 mod rollouts;
 mod rot;
 mod rot_cases;
+mod runner_jobs;
 mod saved_commands;
 mod scheduled_runs;
 mod scripts;

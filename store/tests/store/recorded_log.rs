@@ -39,7 +39,8 @@ const WEB: [u32; 2] = [1, 2];
 
 /// The permissions of the token, the user and the rule. Each pattern names its parameter, so a
 /// positional argument matches only with the names from the catalog.
-const PERMISSIONS: &str = "targets: ['web*'], runners: [state.orchestrate, fileserver.update], \
+const PERMISSIONS: &str = "targets: ['web*'], \
+    runners: [state.orchestrate, fileserver.update, shop.run], \
     functions: [mine.send, state.apply_plan, state.deploy], calls: [\
     {function: test.echo, kwargs: {text: x}}, {function: later.echo, kwargs: {text: x}}, \
     {function: state.apply, kwargs: {mods: app, test: '(true)?'}}, \
@@ -157,6 +158,7 @@ fn record() -> Vec<Vec<u8>> {
     record_changed_access_rules(&mut recorder);
     record_peers_and_rules(&mut recorder);
     record_orchestration(&mut recorder, &ci);
+    record_runner_jobs(&mut recorder, &ci);
     record_rollout_and_freeze(&mut recorder, &ci);
 
     // The second report names a version that is no longer stored.
@@ -278,6 +280,23 @@ fn record_orchestration(recorder: &mut Recorder, ci: &Actor) {
         let result = recorder.replica.tables.runner_result(&jid).unwrap();
         assert!(matches!(result, Some(ActionOutcome::Returned { .. })), "{result:?}");
     }
+}
+
+/// Lets a runner call open one job that its caller may run, and try one that it may not.
+fn record_runner_jobs(recorder: &mut Recorder, ci: &Actor) {
+    let jid = recorder.new_jid();
+    recorder.automate(Some(ci), AutomationCommand::Run(crate::runner_jobs::call(jid))).unwrap();
+
+    let runner = AutomationId::of_runner(jid);
+    for (line, is_allowed) in [("test.echo x", true), ("later.echo x", false)] {
+        let job = recorder.job(line);
+        let open = Action::OpenJob { job: sign(&job), batch: None };
+        recorder.step(&runner, Cause::of(runner.clone()), vec![open]);
+        assert_eq!(recorder.is_waiting(job.jid), is_allowed, "{line}");
+    }
+
+    let finish = Action::FinishRunner(Ok(json!(true).into()));
+    recorder.step(&runner, Cause::of(runner.clone()), vec![finish]);
 }
 
 fn record_rollout_and_freeze(recorder: &mut Recorder, ci: &Actor) {

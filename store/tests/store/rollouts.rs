@@ -54,6 +54,28 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
     Command::Automation(AutomationCommand::StartRollout { spec: Box::new(spec), waves })
 }
 
+/// Builds the command that starts the rollout `id` with one wave for each of `minions`. Each wave
+/// after the first needs an approval.
+pub fn start_with_approvals(id: JobId, minions: &[u32]) -> Command {
+    let mut command = start(id, minions);
+    if let Command::Automation(AutomationCommand::StartRollout { spec, waves }) = &mut command {
+        spec.request.approve = true;
+        spec.request.soak_ms = 0;
+        let wave_of = |minion: &u32| Wave { minions: [*minion].into(), ..Wave::default() };
+        *waves = minions.iter().map(wave_of).collect();
+    }
+    command
+}
+
+/// Builds the next step of the rollout `id`, which opens `job` for a wave. Without a job, the step
+/// passes over the one that is due.
+pub fn advance(replica: &TestReplica, id: JobId, job: Option<Job>) -> Command {
+    let cause = Some(replica.tables.workflow(id).unwrap().cause("wave"));
+    let job = job.map(|job| Job { function: APPLY_PLAN.into(), batched: true, cause, ..job });
+    let row = replica.tables.automation(&WorkflowKind::Rollout.id(id)).unwrap();
+    step(id, row.version, RolloutAction::OpenJob(job.as_ref().map(sign)))
+}
+
 pub fn step(id: JobId, version: u64, action: RolloutAction) -> Command {
     Command::Automation(AutomationCommand::Step(Step {
         id: WorkflowKind::Rollout.id(id),

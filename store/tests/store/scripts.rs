@@ -3,16 +3,19 @@
 //!
 //! [`ScriptRunner::run_line`] interprets a script's lines. Every command accepts `request=N` to set
 //! a request id, and `as=NAME` to run as that admin, or with `operator=true` as that operator.
+//! With `bearer=true`, it runs with the token that `api_token` has created.
 //! `pass SECONDS` advances the clock, and `lead SECONDS` does so with one tick per second, as a
 //! leader would. Scripts refer to jobs and tokens by name.
 
+use crate::access::{bearer, create_token};
 use crate::world::{
     TestReplica, TestStorage, bootstrap, ca, digest, fingerprint, identity, job, master_list,
     minion_id, outcome, public_key, report_grains, report_mine, return_parts, set_setting, sign,
     test_data_path,
 };
+use crate::{rollouts, runner_jobs};
 use goldenscript::{ArgumentConsumer, Context};
-use saltern_model::access::{Actor, Role};
+use saltern_model::access::{Actor, Grant, ReadScope, Role};
 use saltern_model::automation::orchestration::{ALL_STATES, ControlRequest};
 use saltern_model::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_model::automation::runner::{NewKey, RunnerAction, RunnerWork};
@@ -108,6 +111,8 @@ impl ScriptRunner {
             Reply::Runner(ActionOutcome::Returned { jid, value, .. }) => {
                 format!("{} returned {}", self.job_name(*jid), value.decode_opaque_or_note())
             }
+            Reply::Runner(ActionOutcome::Opened(jid)) => format!("opened {}", self.job_name(*jid)),
+            Reply::Runner(ActionOutcome::Failed(reason)) => format!("failed: {reason}"),
             Reply::Runner(outcome) => format!("{outcome:?}"),
             Reply::Joined { master } => format!("master {master}"),
             Reply::Revoked(record) => format!("revoked {}", record.name),
@@ -431,6 +436,29 @@ impl ScriptRunner {
                 let value = next_arg(args)?;
                 set_setting(name, serde_json::from_str(value).unwrap_or_else(|_| value.into()))
             }
+
+            // `api_token NAME TARGET` may call the runners `shop.*`, and ping the target.
+            "api_token" => {
+                let name = next_arg(args)?;
+                let grant = Grant {
+                    runners: vec!["shop.*".into()],
+                    functions: vec!["test.ping".into()],
+                    targets: vec![next_arg(args)?.into()],
+                    ..Grant::from_role(Role::Operator)
+                };
+                create_token(1, name, grant, 60_000)
+            }
+            // `rollout NAME MINION…` has one wave for each minion, and needs approvals.
+            "rollout" => {
+                let id = self.named_jid(next_arg(args)?);
+                rollouts::start_with_approvals(id, &self.parse_ordinals(args)?)
+            }
+            // `wave ROLLOUT JOB MINION…` opens a wave's job, and `pass_check ROLLOUT` follows it.
+            "wave" | "pass_check" => {
+                let id = self.jid(next_arg(args)?);
+                let job = if verb == "wave" { Some(self.parse_job(args)?) } else { None };
+                rollouts::advance(&self.replicas[0], id, job)
+            }
             _ => return Ok(self.parse_automation(verb, args)?.map(Command::Automation)),
         };
 
@@ -478,6 +506,25 @@ impl ScriptRunner {
                 let jid = self.named_jid(next_arg(args)?);
                 let call = RunnerCall { function: next_arg(args)?.into(), ..RunnerCall::default() };
                 AutomationCommand::Run(RunnerAction { jid, call, work: RunnerWork::Start })
+            }
+            // `runner_job CALL JOB MINION…` takes an outdated `version`. With `of=ROLLOUT`, the job
+            // claims to be a wave of that rollout.
+            "runner_job" => {
+                let version = args.take_key("version").map(str::parse::<u64>).transpose()?;
+                let owner = args.take_key("of").map(|name| self.jid(name));
+                let owner = owner.and_then(|id| self.replicas[0].tables.workflow(id));
+                let cause = owner.map(|owner| owner.cause("wave"));
+
+                let call = self.jid(next_arg(args)?);
+                let job = Job { cause, ..self.parse_job(args)? };
+                let step = runner_jobs::job_step(&self.replicas[0], call, &job);
+                AutomationCommand::Step(Step { version: version.unwrap_or(step.version), ..step })
+            }
+            // `finish CALL` ends a runner call.
+            "finish" => {
+                let id = AutomationId::of_runner(self.jid(next_arg(args)?));
+                let finish = Action::FinishRunner(Ok(json!(true).into()));
+                AutomationCommand::Step(runner_jobs::step(&self.replicas[0], id, finish))
             }
             // `clear_mine NAME MINION…` takes `function`. Without a minion, it has no target.
             "clear_mine" => {
@@ -551,12 +598,7 @@ impl ScriptRunner {
             payer: None,
         };
 
-        let jid = self.named_jid(next_arg(args)?);
-        let names = remaining_args(args);
-        let ordinals: Vec<u32> =
-            names.iter().map(|name| self.ordinal(name)).collect::<Fallible<_>>()?;
-        let plain = job(self.replicas[0].now, 1, &ordinals, 60_000);
-        let job = sign(&Job { jid, cause: Some(cause.clone()), ..plain });
+        let job = sign(&Job { cause: Some(cause.clone()), ..self.parse_job(args)? });
 
         let source = ActionSource {
             file: "a.sls".into(),
@@ -565,6 +607,17 @@ impl ScriptRunner {
         };
         let actions = vec![(source, Action::OpenJob { job, batch: None })];
         Ok(Decision { cause, skipped: None, actions, occurrences: None })
+    }
+
+    /// Parses `JOB MINION…` into a job without a cause.
+    fn parse_job(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Job> {
+        let jid = self.named_jid(next_arg(args)?);
+        Ok(Job { jid, ..job(self.replicas[0].now, 1, &self.parse_ordinals(args)?, 60_000) })
+    }
+
+    /// Parses `MINION…` into ordinals.
+    fn parse_ordinals(&self, args: &mut ArgumentConsumer<'_>) -> Fallible<Vec<u32>> {
+        remaining_args(args).iter().map(|name| self.ordinal(name)).collect()
     }
 
     /// Returns the jid that the script calls `name`. A name that is used again keeps its first jid.
@@ -761,6 +814,11 @@ impl ScriptRunner {
                 )
             })),
 
+            "rollout_status" => {
+                let view = tables.rollout(self.jid(next_arg(args)?), &ReadScope::default())?;
+                lines.push(view.ok_or("there is no such rollout")?.summary.status.to_string());
+            }
+
             // The stale sources of all environments.
             "staleness" => {
                 for record in tables.environments() {
@@ -816,7 +874,8 @@ impl ScriptRunner {
 
         let request = args.take_key("request").map(str::parse).transpose()?;
         let role = if args.take_key("operator").is_some() { Role::Operator } else { Role::Admin };
-        let actor = args.take_key("as").map(|name| Actor { name: name.into(), role, token: None });
+        let token = args.take_key("bearer").and(bearer(1, "").token);
+        let actor = args.take_key("as").map(|name| Actor { name: name.into(), role, token });
         let result = match self.parse_command(verb, args)? {
             Some(command) => self.apply(actor.as_ref(), request, &command),
             None => self.run_query(verb, args)?,

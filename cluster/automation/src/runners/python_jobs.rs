@@ -86,7 +86,7 @@ impl RunnerJobs {
         }
     }
 
-    /// Opens the job `request`, and waits for a free slot or a leader if necessary.
+    /// Opens the job `request`, and waits for a free slot, a leader or the end of a pause.
     async fn open(&mut self, mut request: SubmitJobRequest) -> Result<Value, ApiError> {
         if self.opened.len() >= JOBS_MAX {
             return Err(invalid(format!(
@@ -98,8 +98,14 @@ impl RunnerJobs {
 
         let io = self.runners.0.io.clone();
         let spec = JobSpec::from_request(request, RequestId::from_bytes(draw(&*io.entropy)))?;
-        let deadline = io.clock.monotonic() + RETRY_TIME;
+        let mut deadline = io.clock.monotonic() + RETRY_TIME;
         loop {
+            // Only the time limit of the whole call bounds this wait.
+            while self.is_paused()? {
+                tokio::time::sleep(RETRY_PAUSE).await;
+                deadline = io.clock.monotonic() + RETRY_TIME;
+            }
+
             match self.try_to_open(spec.clone(), deadline).await {
                 // Nothing was written after these errors.
                 Err(error)
@@ -111,6 +117,14 @@ impl RunnerJobs {
                 result => return result,
             }
         }
+    }
+
+    /// Returns whether the call is in progress as a step of a paused orchestration.
+    fn is_paused(&self) -> Result<bool, ApiError> {
+        let tables = self.runners.0.replica.tables();
+        let Some(row) = tables.automation(&self.id) else { return Ok(false) };
+        let DefinitionKind::Runner(started) = &row.definition.kind else { return Ok(false) };
+        tables.is_runner_paused(started).map_err(invalid)
     }
 
     /// Builds the job `spec`, and opens it with a step of the runner call. `deadline` is a time on

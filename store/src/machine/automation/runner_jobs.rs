@@ -3,11 +3,15 @@
 //! Each job is a fenced step of the runner call, so it opens at most once, and only while the call
 //! is in progress. The job belongs to the operator, rule, schedule or orchestration that has called
 //! the runner. It needs the permissions that this caller has now, and counts against its share.
+//! No job opens while the calling orchestration is paused.
 
 use super::{history, step, workflow};
 use crate::command::CommandError;
+use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, audit, job};
+use crate::table::orchestration;
+use crate::table::overlay::Read;
 use saltern_model::audit::{AuditOutcome, AuditTarget};
 use saltern_model::automation::reaction::ActionOutcome;
 use saltern_model::automation::runner::StartedRunner;
@@ -45,6 +49,13 @@ pub(super) fn open(
     let owner = started.cause.as_ref().map(|cause| &cause.rule);
     if job.cause.as_ref().map(|cause| &cause.rule) != owner {
         return Err(malformed(&step.id).into());
+    }
+
+    // The master waits for the end of a pause, but one may have begun since it built this step.
+    if is_paused(&tx.overlay, started)? {
+        let automation = step.id.clone();
+        let outdated = AutomationRefusal::StepOutdated { automation, version: step.version };
+        return Err(CommandError::Postponed(Box::new(outdated.into())).into());
     }
 
     let starter = starter_of(tx.index, started)?;
@@ -93,6 +104,16 @@ pub(crate) fn starter_of(index: &Index, started: &StartedRunner) -> Result<Start
 
     let starter = workflow::find(index, jid).map(|open| open.starter.clone());
     starter.ok_or(CommandError::Automation(AutomationRefusal::OrchestrationNotOpen { jid }))
+}
+
+/// Returns whether the call `started` is a step of a paused orchestration.
+///
+/// Fails if the record of that orchestration cannot be read.
+pub(crate) fn is_paused(read: &impl Read, started: &StartedRunner) -> Result<bool, StoreError> {
+    let Some((_, jid)) = started.cause.as_ref().and_then(|cause| cause.workflow()) else {
+        return Ok(false);
+    };
+    Ok(orchestration::record(read, jid)?.is_some_and(|record| record.summary.paused_by.is_some()))
 }
 
 /// Checks that the current permissions of `starter` allow `job`.
