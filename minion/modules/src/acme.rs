@@ -19,7 +19,7 @@ pub(crate) const STATES: &[StateFunction] = &[StateFunction::new(
          server=None, owner='root', group='root', mode='0640', certname=None, \
          preferred_challenges=None, !tls_sni_01_port=None, !tls_sni_01_address=None, \
          http_01_port=None, http_01_address=None, !dns_plugin=None, !dns_plugin_credentials=None, \
-         !dns_plugin_propagate_seconds=10"
+         !dns_plugin_propagate_seconds=10, !manual_auth_hook=None, !manual_cleanup_hook=None"
     ),
     cert,
 )];
