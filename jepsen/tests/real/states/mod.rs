@@ -8,6 +8,7 @@ pub mod orchestration;
 pub mod pillar;
 mod plan;
 mod preview;
+mod python_in_rollouts;
 mod python_on_masters;
 mod rollback;
 mod rollout;

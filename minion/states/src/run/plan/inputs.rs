@@ -1,5 +1,5 @@
 //! Tracks the inputs of a state: its arguments, and everything that its function reads from the
-//! file tree and the pillar.
+//! file tree, the pillar and Vault.
 //!
 //! Plans compare inputs to detect whether a state still describes the same desired result.
 
@@ -9,8 +9,10 @@ use saltern_modules::limit::{Layer, Unsupported};
 use saltern_modules::{FunctionError, FunctionResult, Invocation, Template, Tree, TreeEntry};
 use saltern_sls::compile::{State, affects_result};
 use saltern_sls::data::to_json;
+use saltern_sls::databases;
 use saltern_wire::{Map, Value};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -150,10 +152,14 @@ impl Tree for RecordingTree {
 
     fn call(&self, call: &Invocation) -> Option<FunctionResult> {
         let result = self.tree.call(call)?;
-        if let (Ok(returned), "pillar.get") = (&result, call.function.as_str()) {
-            self.record_read(format!("pillar {}", Value::from(call.arguments.clone())), || {
-                returned.value.to_string()
-            });
+        let Invocation { function, arguments, keywords } = call;
+        let read = match function.as_str() {
+            "pillar.get" => format!("pillar {}", json!(arguments)),
+            name if databases::is_function(name) => json!([name, arguments, keywords]).to_string(),
+            _ => return Some(result),
+        };
+        if let Ok(returned) = &result {
+            self.record_read(read, || returned.value.to_string());
         }
         Some(result)
     }
