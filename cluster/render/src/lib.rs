@@ -15,7 +15,7 @@
 //! | its limits | `pillar_permit`, `large_pillars` |
 //! | data from outside the tree | `ext_pillar`, `databases`, `decrypt`, `bridge`, `programs` |
 //! | automations | [`reactions`], [`orchestrations`] |
-//! | previews | [`preview`], `pillar_sandbox`, `placeholder` |
+//! | previews | [`preview`], `pillar_sandbox`, `placeholder`, `source_answers` |
 //! | all renderings | `handle`, `master`, `worker`, `snapshot`, `runners`, `error` |
 //!
 //! A pillar is cached together with a record of what was read to render it. Secrets are masked in
@@ -59,6 +59,7 @@ mod questions;
 pub mod reactions;
 mod runners;
 mod snapshot;
+mod source_answers;
 mod vault_reads;
 mod worker;
 

@@ -9,7 +9,7 @@ use lru::LruCache;
 use saltern_system::lock::Mutex;
 use saltern_wire::MinionId;
 use saltern_wire::files::ObjectId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
@@ -46,6 +46,8 @@ pub(crate) struct Reads {
     pub volatile: bool,
     /// Whether the rendering decrypted a value or a file, or read from Vault or `sdb`.
     pub has_decrypted: bool,
+    /// The answers of Vault and Python as external sources, as JSON, by the digest of their inputs.
+    pub answers: HashMap<blake3::Hash, Zeroizing<Vec<u8>>>,
 }
 
 /// Returns a digest of a list of file paths.
@@ -135,7 +137,8 @@ impl CacheEntry {
         let read_bytes: usize = paths
             .map(|(environment, path)| environment.len() + path.len() + READ_OVERHEAD_BYTES)
             .sum();
-        result_bytes + read_bytes
+        let answer_bytes: usize = self.reads.answers.values().map(|answer| answer.len()).sum();
+        result_bytes + read_bytes + answer_bytes
     }
 }
 

@@ -52,8 +52,7 @@ use tokio::sync::OwnedSemaphorePermit;
 const MINE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
 
 /// The reason why a preview does not know a pillar whose templates need Python.
-pub(crate) const NO_PYTHON_IN_PREVIEWS: &str =
-    "a pillar template needs Python, which a preview does not run";
+const NO_PYTHON_IN_PREVIEWS: &str = "a pillar template needs Python, which a preview does not run";
 
 /// The inputs of one pillar rendering. Their digest is part of the cache key.
 #[derive(Serialize)]
@@ -126,10 +125,10 @@ pub(crate) struct PythonUse {
     pub template_data: PrivateMutex<Option<Minion>>,
     /// The permissions with which Python calls runners, if it does not work for a pillar.
     pub grant: OnceLock<Grant>,
-    /// Whether the rendering is for a preview, whose templates must not run Python.
+    /// Whether the rendering is for a preview, which must not run Python.
     pub is_preview: AtomicBool,
-    /// Whether a template has needed Python in spite of that.
-    pub has_refused: AtomicBool,
+    /// The reason why a preview cannot render this pillar. It is unset if nothing was refused.
+    pub refusal: OnceLock<&'static str>,
 }
 
 /// The master as Python code sees it. Unlike a template, it gets only built-in functions.
@@ -227,6 +226,11 @@ impl RenderHost {
         minion: &Minion,
         request: &Request<'_>,
     ) -> Result<Value, String> {
+        if self.python.is_preview.load(Ordering::Relaxed) {
+            self.python.refusal.get_or_init(|| NO_PYTHON_IN_PREVIEWS);
+            return Err(NO_PYTHON_IN_PREVIEWS.into());
+        }
+
         self.mark_volatile();
         let bridges = &self.master.bridges;
         let modules = if self.master.config.host_access {
@@ -283,10 +287,6 @@ impl RenderHost {
             let refusal = "templates are not allowed to run Python code on the master; to allow \
                            it, set `pillar_host_access: true` on all masters";
             return Err(refusal.into());
-        }
-        if self.python.is_preview.load(Ordering::Relaxed) {
-            self.python.has_refused.store(true, Ordering::Relaxed);
-            return Err(NO_PYTHON_IN_PREVIEWS.into());
         }
         self.call_salt(minion, request)
     }

@@ -173,9 +173,10 @@ impl Pillars {
         errors.extend(warnings);
         if skipped > 0 {
             errors.push(format!(
-                "the pillar was test-rendered for only {rendered} of {} minions; run `saltern \
-                 doctor` to check more",
-                rendered + skipped
+                "the pillar was test-rendered for only {rendered} of {} minions within {} \
+                 seconds; run `saltern doctor` to check more",
+                rendered + skipped,
+                CHECK_TIMEOUT.as_secs()
             ));
         }
 

@@ -13,11 +13,15 @@ use crate::vault_reads::VaultReads;
 use crate::worker::{TaskOutput, WorkerTask};
 use saltern_api_types::pillar::PillarOrigin;
 use saltern_repository::passes::Pass;
-use saltern_sls::data::{Value, from_json, lookup_path, map_of, pack, to_json, unpack};
+use saltern_sls::data::{
+    Value, from_json, lookup_path, map_of, pack, to_json, unpack, without_marks,
+};
+use saltern_sls::ext_pillar::file_tree::{Content, FileTemplates};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::top::UNLISTED_PILLARENV_IS_EMPTY;
 use saltern_sls::{ext_pillar, pillar};
 use saltern_system::lock::PrivateMutex;
+use saltern_wire::ext_pillar::ExtPillarSource;
 use saltern_wire::files::{Environment, TopFileRule};
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarOrigins, set_labels};
@@ -496,8 +500,12 @@ impl Rendering {
 
         let minion = host.minion(&unpack(packed));
         let modules = &host.master.config.bridge.tops;
-        saltern_bridge::tops(modules, |request| host.call_salt(&minion, request)).map_err(|cause| {
-            RenderError::of_source("master_tops", &format!("master_tops {cause}"), &host.secrets)
+        host.ask_or_replay("master_tops", packed, || {
+            let tops = saltern_bridge::tops(modules, |request| host.call_salt(&minion, request));
+            tops.map_err(|cause| {
+                let cause = format!("master_tops {cause}");
+                RenderError::of_source("master_tops", &cause, &host.secrets)
+            })
         })
     }
 }
@@ -680,6 +688,27 @@ impl<'a> PillarBuilder<'a> {
         Ok(())
     }
 
+    /// Renders the `files` of a `file_tree` in a worker process, and returns their data.
+    fn render_file_tree(&mut self, files: FileTemplates) -> Result<Value, RenderError> {
+        let host = &self.rendering.host;
+        let subject = host.subject(&map_of::<&str>([]));
+
+        // The worker's result may need the permit that the pillar so far holds.
+        let was_large = host.large_permit.lock().take().is_some();
+        let output = self.rendering.perform(WorkerTask::FileTree { subject, files })?;
+        if output.weight > LIGHT_BYTES_MAX {
+            host.render_permit.hold();
+        }
+        if was_large || output.weight > SMALL_WEIGHT_BYTES {
+            let acquire = || host.master.workers.large.admit(PILLAR_BYTES_MAX);
+            *host.large_permit.lock() = output.large_permit.or_else(acquire);
+        }
+
+        self.warnings.extend(output.warnings);
+        self.warnings.truncate(WARNINGS_MAX);
+        Ok(unpack(&output.data))
+    }
+
     /// Reads each `ext_pillar` source in order and merges its data over the pillar so far.
     ///
     /// If a `pillarenv` restricts the pillar to one environment, `self.unnarrowed` holds the pillar
@@ -701,14 +730,24 @@ impl<'a> PillarBuilder<'a> {
             let location = format!("ext_pillar {number} ({})", source.name);
             let current = unpack(&self.data);
             let unnarrowed = self.unnarrowed.as_ref().map(unpack);
-            let data = ext_pillar::read(
-                &**host,
-                source,
-                &host.with_job_pillar(unnarrowed.as_ref().unwrap_or(&current)),
-            )
-            .map_err(|reason| {
-                RenderError::of_source(&location, &format!("{location}: {reason}"), &host.secrets)
-            })?;
+            let given = host.with_job_pillar(unnarrowed.as_ref().unwrap_or(&current));
+            let mut read = || match ext_pillar::read(&**host, source, &given) {
+                Ok(Content::Data(data)) => Ok(data),
+                Ok(Content::Templates(files)) => self.render_file_tree(files),
+                Err(reason) => {
+                    let cause = format!("{location}: {reason}");
+                    Err(RenderError::of_source(&location, &cause, &host.secrets))
+                }
+            };
+            let data = match source.source {
+                ExtPillarSource::Vault(_) | ExtPillarSource::Module(_) => {
+                    let read_packed = || read().map(|data| pack(&data));
+                    unpack(&host.ask_or_replay(&location, &pack(&given), read_packed)?)
+                }
+                ExtPillarSource::Command(_)
+                | ExtPillarSource::Http(_)
+                | ExtPillarSource::FileTree(_) => read()?,
+            };
 
             if source.is_secret {
                 self.hide_values(&location, &data, &current)?;
@@ -731,7 +770,7 @@ impl<'a> PillarBuilder<'a> {
             }
 
             self.data = self.merged(&current, &data)?;
-            self.external.push(data);
+            self.external.push(without_marks(&data));
         }
 
         Ok(())

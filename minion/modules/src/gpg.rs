@@ -5,12 +5,15 @@
 
 use crate::host::{Permissions, cannot};
 use crate::{
-    Access, Args, ArgumentError, Function, FunctionError, FunctionResult, HostMut, Program, python,
+    Access, Args, ArgumentError, Function, FunctionError, FunctionResult, HostMut, Program,
 };
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use std::path::Path;
+
+/// The keyring of Salt itself, with which a minion decrypts its pillar by default.
+pub const SALT_KEYDIR: &str = "/etc/salt/gpgkeys";
 
 pub(crate) const FUNCTIONS: &[Function] = &[Function::writes("gpg.import_key", import_key)];
 
@@ -57,9 +60,7 @@ fn gpg_command(host: &HostMut, args: &Args) -> Result<Program, FunctionError> {
 
     // This name stands for the keyring of Salt itself, and need not be an account.
     if user.as_deref() == Some("salt") {
-        let config_dir = host.tree().option("config_dir")?;
-        let config_dir = config_dir.as_ref().map_or_else(|| "/etc/salt".into(), python::text);
-        home.get_or_insert(format!("{config_dir}/gpgkeys"));
+        home.get_or_insert(SALT_KEYDIR.into());
         user = user.filter(|name| host.uid(name).is_some());
     }
 

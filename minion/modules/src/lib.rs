@@ -43,7 +43,7 @@ mod file;
 mod firewalld;
 mod gem;
 mod git;
-mod gpg;
+pub mod gpg;
 pub mod grains;
 mod hosts;
 pub mod http;

@@ -434,10 +434,10 @@ fn a_key_counts_as_converted_only_if_some_code_reads_it() {
 
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for (handling, dirs) in [
-        (Handling::SaltOption, ["minion/modules/src", "minion/states/src"]),
-        (Handling::Rewritten, ["minion/salt-config/src", "ops/import/src"]),
+        (Handling::SaltOption, "minion/modules/src minion/states/src pubsub/sls/src/jinja"),
+        (Handling::Rewritten, "minion/salt-config/src ops/import/src"),
     ] {
-        let code = dirs.map(|dir| code_below(&root.join(dir))).concat();
+        let code: String = dirs.split(' ').map(|dir| code_below(&root.join(dir))).collect();
         for key in ROWS.iter().filter(|row| row.handling == handling).flat_map(|row| row.names()) {
             let name = key.trim_start_matches("auth.ldap.");
             assert!(code.contains(&format!("\"{name}\"")), "nothing reads {key}");

@@ -37,7 +37,7 @@ pub use protocol::{
     BeaconAction, IGNORE_RETCODE_KEYWORD, Need, NeedKind, Request, to_lossless_json,
 };
 pub use saltern_wire::catalog::salt_modules::needs_daemons;
-pub use tree::{CustomModules, ExactReturn, NoFiles, Peer, PeerCallError};
+pub use tree::{CustomModules, ExactReturn, NO_FILES, Peer, PeerCallError};
 
 use process::PythonProcess;
 use saltern_sls::Minion;

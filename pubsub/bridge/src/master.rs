@@ -2,7 +2,7 @@
 //! `salt-ssh`.
 
 use crate::protocol::{Request, to_lossless_json};
-use crate::tree::{CustomModules, ExactReturn, NoFiles, Peer, PeerCallError};
+use crate::tree::{CustomModules, ExactReturn, NO_FILES, Peer, PeerCallError};
 use saltern_sls::pillar::HOST_FUNCTIONS;
 use saltern_sls::{BASE, Host, Minion, Renderer, Tree, data};
 use saltern_wire::function::Invocation;
@@ -146,12 +146,12 @@ impl Tree for MasterModules {
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
         match self.files.get(path).filter(|_| environment == BASE) {
             Some(content) => Ok(Some(content.clone())),
-            None => NoFiles.read(environment, path),
+            None => NO_FILES.read(environment, path),
         }
     }
 
     fn list(&self, environment: &str) -> io::Result<Vec<String>> {
-        NoFiles.list(environment)
+        NO_FILES.list(environment)
     }
 }
 
@@ -176,7 +176,7 @@ impl HostFunctions {
             )));
         }
 
-        let create = || Renderer::new(Arc::new(NoFiles), Arc::clone(&self.host), &self.minion);
+        let create = || Renderer::new(Arc::new(NO_FILES), Arc::clone(&self.host), &self.minion);
         let result = self.renderer.get_or_init(create).call_like_template(call);
         result.map_err(|error| PeerCallError::Failed(error.message))
     }

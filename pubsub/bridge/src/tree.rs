@@ -255,8 +255,7 @@ impl CustomModules {
     /// not count, because the caller runs that itself.
     pub fn can_render(&self, pipe: &str) -> bool {
         let pipe = pipe.trim_start_matches("#!").lines().next().unwrap_or_default();
-        let mut steps =
-            pipe.split('|').filter_map(|step| step.split_whitespace().next()).peekable();
+        let mut steps = saltern_sls::renderer_names(pipe).peekable();
         steps.next_if_eq(&"jinja");
 
         let (own, others): (Vec<&str>, Vec<&str>) =
@@ -309,23 +308,9 @@ fn virtual_names(source: &str) -> Vec<&str> {
 
 /// A file tree that refuses all reads. A master's Python process outlives revisions of the pillar
 /// tree, so it gets no access to their files.
-pub struct NoFiles;
-
-impl Tree for NoFiles {
-    fn environments(&self) -> Vec<String> {
-        vec![saltern_sls::BASE.into()]
-    }
-
-    fn read(&self, environment: &str, _: &str) -> io::Result<Option<Vec<u8>>> {
-        self.list(environment).map(|_| None)
-    }
-
-    fn list(&self, _: &str) -> io::Result<Vec<String>> {
-        Err(io::Error::other(
-            "Python code on a master cannot read salt:// files; import the file with Jinja instead",
-        ))
-    }
-}
+pub const NO_FILES: saltern_sls::NoFiles = saltern_sls::NoFiles(
+    "Python code on a master cannot read salt:// files; import the file with Jinja instead",
+);
 
 #[cfg(test)]
 mod tests {

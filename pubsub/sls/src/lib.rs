@@ -45,9 +45,9 @@ pub use error::{Error, ErrorKind, Feature, SourceLocation, USE_BRIDGE};
 pub use guard::{SourceKind, unguarded_call};
 pub use jinja::{
     DataReads, Decrypt, DecryptError, Document, FOREIGN_FILTERS, Host, Minion, Renderer,
-    RendererFailure, SlsSource, TemplateCache, check_sops_keys, check_syntax,
-    warn as warn_in_template,
+    RendererFailure, SlsSource, TemplateCache, check_sops_keys, check_syntax, own_pipe,
+    renderer_names, warn as warn_in_template,
 };
-pub use tree::{BASE, Tree};
+pub use tree::{BASE, NoFiles, Tree};
 pub use warnings::Warnings;
 pub use words::SALT_WORDS;

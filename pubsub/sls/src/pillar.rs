@@ -184,15 +184,22 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, E
         }
     }
 
+    renderer.decrypt_listed_keys(&pillar.data)?;
+    Ok(MergedPillar { data: export(renderer, &pillar.data)?, ..pillar })
+}
+
+/// Returns the pillar `data` that `renderer` has produced, with the marks of its foreign values.
+///
+/// Fails if a foreign value would decide what a schedule or a mine function runs.
+pub(crate) fn export(renderer: &Renderer, data: &Value) -> Result<Value, Error> {
     // The minion's own templates will print this data, and it runs the schedules in it.
     // The masters' pillar has the grains of a minion, and serves orchestrations for all others.
     let guard = renderer.guard();
-    let data = if renderer.option("id").as_str() == Some(MASTER_ID) {
-        guard.export(&pillar.data)
+    if renderer.option("id").as_str() == Some(MASTER_ID) {
+        Ok(guard.export(data))
     } else {
-        guard.prepare_pillar(&pillar.data)?
-    };
-    Ok(MergedPillar { data, ..pillar })
+        Ok(guard.prepare_pillar(data)?)
+    }
 }
 
 /// Returns the pillar merging strategy that `options` configures. Fails if the strategy is

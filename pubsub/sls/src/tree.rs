@@ -116,3 +116,20 @@ pub(crate) fn resolve_include(path: &str, name: &str) -> Option<String> {
     parts.push(rest);
     Some(parts.join("."))
 }
+
+/// A tree that refuses all reads, with the message that it holds.
+pub struct NoFiles(pub &'static str);
+
+impl Tree for NoFiles {
+    fn environments(&self) -> Vec<String> {
+        vec![BASE.into()]
+    }
+
+    fn read(&self, _: &str, _: &str) -> io::Result<Option<Vec<u8>>> {
+        Err(io::Error::other(self.0))
+    }
+
+    fn list(&self, _: &str) -> io::Result<Vec<String>> {
+        Err(io::Error::other(self.0))
+    }
+}

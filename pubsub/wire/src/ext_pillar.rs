@@ -115,6 +115,11 @@ pub struct FileTree {
     /// The files whose final newline is a part of their value.
     #[serde(default)]
     pub keep_newline: KeepNewline,
+    /// Whether each file is rendered.
+    #[serde(default)]
+    pub template: bool,
+    /// The renderers for a file whose first line names none, such as `jinja|yaml`.
+    pub render_default: Option<String>,
 }
 
 /// The files of a [`FileTree`] whose final newline is a part of their value.
@@ -145,15 +150,17 @@ impl Default for KeepNewline {
 }
 
 impl FileTree {
-    /// The arguments that affect only Salt's log, or only files that are rendered.
-    const UNUSED: [&'static str; 5] =
-        ["debug", "render_default", "renderer_blacklist", "renderer_whitelist", "template"];
+    /// The arguments that have no effect on the data of a source that is built in.
+    const UNUSED: [&'static str; 3] = ["debug", "renderer_blacklist", "renderer_whitelist"];
 
-    /// Returns whether a source with these `arguments` is built in. Only stock Salt renders the
-    /// files as templates, and resolves a relative `root_dir`.
+    /// Returns whether a source with these `arguments` is built in. Only stock Salt restricts the
+    /// renderers of the files, and resolves a relative `root_dir`.
     pub fn is_built_in(arguments: &Value) -> bool {
+        let has = |name: &str| !arguments[name].is_null();
+        let restricts_renderers = arguments["template"] == true
+            && (has("renderer_blacklist") || has("renderer_whitelist"));
         let root_dir = arguments["root_dir"].as_str();
-        root_dir.is_some_and(|dir| dir.starts_with('/')) && arguments["template"] != true
+        root_dir.is_some_and(|dir| dir.starts_with('/')) && !restricts_renderers
     }
 }
 

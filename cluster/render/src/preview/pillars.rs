@@ -1,12 +1,11 @@
 //! Renders the pillars of one minion for a preview, with the code that renders all pillars.
 //!
 //! Both sides are rendered in a [`Sandbox`]. The current pillar is also rendered for real, unless
-//! the sandbox has replaced nothing. None of these renderings uses the cache.
+//! the sandbox has replaced nothing. None of these renderings is cached.
 
 use super::session::{Session, Stop, temporary};
 use crate::databases::NOT_IN_PREVIEWS;
 use crate::error::RenderError;
-use crate::pillar_host::NO_PYTHON_IN_PREVIEWS;
 use crate::pillar_rendering::{RenderRequest, Rendering};
 use crate::pillar_sandbox::{Sandbox, SandboxRecord};
 use crate::placeholder;
@@ -101,8 +100,8 @@ impl Session {
             Ok(RenderedPillar { tops: rendering.tops(&pillar.data)?, hidden, ..pillar })
         });
         check_size(&rendering)?;
-        if rendering.host.python.has_refused.load(Ordering::Relaxed) {
-            return Err(Stop::unknown(NO_PYTHON_IN_PREVIEWS));
+        if let Some(reason) = rendering.host.python.refusal.get() {
+            return Err(Stop::unknown(*reason));
         }
         if rendering.host.vault_reads.has_refused() {
             return Err(Stop::unknown(NOT_IN_PREVIEWS));

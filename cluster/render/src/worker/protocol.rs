@@ -9,6 +9,7 @@ use crate::large_pillars::LargePillarLimit;
 use crate::snapshot::Revisions;
 use saltern_api_types::pillar::PillarOrigin;
 use saltern_repository::passes::Pass;
+use saltern_sls::ext_pillar::file_tree::FileTemplates;
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
@@ -36,6 +37,8 @@ pub(crate) enum WorkerTask {
     Exposed(TaskInputs),
     /// Renders and merges the pillar's top files, with `environment` as `pillarenv`.
     Top { subject: TaskInputs, environment: Option<String> },
+    /// Renders the files of a `file_tree`.
+    FileTree { subject: TaskInputs, files: FileTemplates },
     /// Renders reaction files for events.
     React(ReactionTask),
     /// Evaluates the conditions of a rule with phases.

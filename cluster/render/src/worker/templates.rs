@@ -11,6 +11,7 @@ use lru::LruCache;
 use saltern_api_types::pillar::PillarOrigin;
 use saltern_repository::passes::Pass;
 use saltern_sls::data::{from_json, pack, to_json, unpack};
+use saltern_sls::ext_pillar::file_tree::FileTemplates;
 use saltern_sls::pillar::{self, MergedPillar, PillarSourceFile};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Minion, Renderer, TemplateCache, check_syntax};
@@ -84,6 +85,7 @@ impl Templates {
                 weigh(std::iter::once(&data)).map_err(RenderError::public_error)?;
                 Ok(TaskOutput { data, ..TaskOutput::default() })
             }
+            WorkerTask::FileTree { subject, files } => self.render_file_tree(subject, &files),
             WorkerTask::React(task) => {
                 Ok(TaskOutput { reactions: self.reactions.render(&task), ..TaskOutput::default() })
             }
@@ -143,6 +145,24 @@ impl Templates {
             files: proxy.take_paths().map_err(RenderError::public_error)?,
             ..TaskOutput::default()
         })
+    }
+
+    /// Renders one minion's `files` of a `file_tree`.
+    fn render_file_tree(
+        &mut self,
+        inputs: TaskInputs,
+        files: &FileTemplates,
+    ) -> Result<TaskOutput, RenderError> {
+        let (of_tree, proxy) = self.renderer(inputs);
+        let renderer = files.renderer(proxy.clone(), of_tree.minion());
+        let convert = |error| RenderError::of_template(&error, &proxy.secrets);
+        let data = pack(&files.render(&renderer).map_err(convert)?);
+        let warnings = take_warnings(&renderer).map_err(convert)?;
+
+        let weight = weigh(std::iter::once(&data)).map_err(RenderError::public_error)?;
+        proxy.report_derived_secrets().map_err(RenderError::public_error)?;
+        let warnings = warnings.into_iter().map(convert).collect();
+        Ok(TaskOutput { data, weight, warnings, ..TaskOutput::default() })
     }
 
     /// Creates a renderer for the minion that `inputs` describes. Also returns the proxy through

@@ -234,3 +234,15 @@ fn a_host_gets_only_its_own_files_of_a_file_tree_inside_file_roots() -> anyhow::
     assert!(listed.contains("key.sls") && !listed.contains("password"), "{listed}");
     Ok(())
 }
+
+#[test]
+fn the_templates_of_a_file_tree_run_no_command_without_host_access() -> anyhow::Result<()> {
+    let (_host, caller) = start()?;
+    configure(&caller, "ext_pillar: [{file_tree: {root_dir: $DIR/tree, template: true}}]")?;
+
+    caller.write("tree/hosts/web1/app", "#!jinja|yaml\nkernel: {{ grains.kernel }}")?;
+    caller.check_output("salt-ssh web1 pillar.get app:kernel", 0, &["Linux"])?;
+
+    caller.write("tree/hosts/web1/app", "#!jinja\n{{ salt['cmd.run']('id') }}")?;
+    caller.check_output("! salt-ssh web1 pillar.ls", 0, &["pillar_host_access"]).map(drop)
+}

@@ -169,6 +169,35 @@ async fn without_host_access_only_extension_modules_run() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_preview_replays_the_modules_of_external_sources() -> anyhow::Result<()> {
+    let (extensions, master_extra) = extensions()?;
+    let calls = extensions.path().join("calls").display().to_string();
+    let module = |function: &str, answer: &str| {
+        format!("def {function}(*_, **__):\n    open('{calls}', 'a')\n    return {answer}\n")
+    };
+    let pillar = module("ext_pillar", "{'stock': 3}");
+    let top = module("top", "{'base': ['extra']}");
+    write_files(extensions.path(), &[("pillar/stock.py", &pillar), ("tops/roles.py", &top)])?;
+    let options = RealClusterOptions { minions: 1, master_extra, ..Default::default() };
+    let (mut test_cluster, shell) =
+        start(options, &[("tree/extra.sls", "old: test.nop\n")]).await?;
+    shell.run("saltern files push $LAB/tree && salt -t 120 minion-1 state.apply")?;
+
+    // A connected minion would have its pillar rendered at any time.
+    test_cluster.cluster.fleet.minions[0].process = None;
+    shell
+        .run("echo 'added: test.nop' >> $LAB/tree/extra.sls; saltern minion label minion-1 a=b")?;
+    let preview = |code: i32, part: &str| {
+        shell.check_output(&format!("rm {calls}; saltern preview $LAB/tree"), code, &[part])?;
+        shell.run(&format!("test ! -e {calls}"))
+    };
+
+    preview(3, "has not recorded their answer")?;
+    shell.retry(&format!("saltern doctor; test -e {calls}"))?;
+    preview(0, "added").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cached_pillar_notices_a_new_module() -> anyhow::Result<()> {
     let master_extra = "pillar_host_access: true\n".into();
     let options = RealClusterOptions { minions: 1, master_extra, ..Default::default() };

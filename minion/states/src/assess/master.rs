@@ -169,9 +169,8 @@ impl Host for MasterHost {
 }
 
 impl Decrypt for MasterHost {
-    fn gpg(&self, _: &str) -> Result<Vec<u8>, DecryptError> {
-        // Secrets are often decoded further, so this is "encrypted" in Base64.
-        Ok(self.placeholder("ZW5jcnlwdGVk".into()))
+    fn gpg(&self, message: &str) -> Result<Vec<u8>, DecryptError> {
+        self.machine.gpg(message)
     }
 
     fn sops(&self, file: &str) -> Result<Vec<u8>, DecryptError> {

@@ -3,7 +3,9 @@
 
 use crate::mine;
 use parking_lot::Mutex;
-use saltern_sls::{Error, ErrorKind, Host, Minion, RendererFailure, SlsSource};
+use saltern_sls::{
+    Decrypt, DecryptError, Error, ErrorKind, Host, Minion, RendererFailure, SlsSource,
+};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Target, TargetError, TargetKind};
@@ -25,6 +27,8 @@ pub struct OfflineHost {
     may_run: Option<fn(&str) -> bool>,
     /// Whether masters answer `mine.get`, so that their rules for targets by pillar apply.
     checks_mine: bool,
+    /// Whether the templates are those of a pillar, in which PGP messages are decrypted.
+    is_for_pillar: bool,
     pub(super) observations: Mutex<Observations>,
 }
 
@@ -56,12 +60,23 @@ impl OfflineHost {
 
     /// Creates a wrapper around `host` that runs everything.
     pub(super) fn unrestricted(host: Arc<dyn Host>) -> Self {
-        Self { host, may_run: None, checks_mine: false, observations: Mutex::default() }
+        Self {
+            host,
+            may_run: None,
+            checks_mine: false,
+            is_for_pillar: false,
+            observations: Mutex::default(),
+        }
     }
 
     /// Sets whether the masters' rules for targets by pillar apply to `mine.get`.
     pub(super) fn with_mine_check(self, checks_mine: bool) -> Self {
         Self { checks_mine, ..self }
+    }
+
+    /// Makes this the host of pillar templates, which replaces PGP messages with a placeholder.
+    pub(super) fn for_pillar(self) -> Self {
+        Self { is_for_pillar: true, ..self }
     }
 
     /// Records that a template has looked for `function`.
@@ -155,6 +170,23 @@ impl Host for OfflineHost {
 
     fn secrets(&self) -> Option<&saltern_sls::secrets::Secrets> {
         self.host.secrets()
+    }
+
+    fn decrypter(&self) -> Option<&dyn Decrypt> {
+        self.is_for_pillar.then_some(self)
+    }
+}
+
+impl Decrypt for OfflineHost {
+    fn gpg(&self, _: &str) -> Result<Vec<u8>, DecryptError> {
+        self.observations.lock().placeholders += 1;
+
+        // Secrets are often decoded further, so this is "encrypted" in Base64.
+        Ok("ZW5jcnlwdGVk".into())
+    }
+
+    fn is_minion(&self) -> bool {
+        true
     }
 }
 

@@ -9,7 +9,7 @@ use super::salt_functions::{self, FunctionKind};
 use super::subject::Subject;
 use super::template;
 use saltern_bridge::{
-    Bridge, BridgeError, CustomModules, Need, NeedKind, NoFiles, Peer, Request, needs_daemons,
+    Bridge, BridgeError, CustomModules, NO_FILES, Need, NeedKind, Peer, Request, needs_daemons,
 };
 use saltern_sls::data::map_of;
 use saltern_sls::{BASE, Minion, SourceLocation, Tree};
@@ -65,7 +65,7 @@ impl PythonSurvey {
 
 impl Peer for PythonSurvey {
     fn tree(&self) -> &dyn Tree {
-        &NoFiles
+        &NO_FILES
     }
 
     fn log(&self, _: &str, _: &str) {}
@@ -153,7 +153,7 @@ impl<'a> PythonPass<'a> {
             if pipe.trim() == "py" {
                 self.check_source(prefix, &environment, &path, &source);
             }
-            for renderer in pipe.split('|').filter_map(|step| step.split_whitespace().next()) {
+            for renderer in saltern_sls::renderer_names(pipe) {
                 self.check_module("_renderers", renderer);
             }
         }

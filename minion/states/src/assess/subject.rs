@@ -9,7 +9,7 @@ use super::salt_functions::{self, FunctionKind, RELEASES};
 use super::{HostEngine, OfflineHost, Site, compare, grains};
 use saltern_bridge::{Request, needs_daemons};
 use saltern_sls::data::{self, from_json, map_of, pairs};
-use saltern_sls::ext_pillar::file_tree;
+use saltern_sls::ext_pillar::file_tree::{self, Content};
 use saltern_sls::{BASE, Error, ErrorKind, Host, Minion, Renderer, SourceLocation, pillar};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::ext_pillar::{ExtPillar, ExtPillarSource};
@@ -74,10 +74,10 @@ impl<'a> Subject<'a> {
                 Some(_) => OfflineHost::unrestricted(engine.functions()),
                 None => OfflineHost::new(engine.functions(), is_harmless),
             };
-            Arc::new(host.with_mine_check(site.has_masters))
+            host.with_mine_check(site.has_masters)
         };
-        let host = new_host();
-        let pillar_host = new_host();
+        let host = Arc::new(new_host());
+        let pillar_host = Arc::new(new_host().for_pillar());
         let options = master_options(site, id.as_str(), /* has_salt_options */ true);
         let master = Arc::new(MasterHost {
             machine: pillar_host.clone(),
@@ -353,7 +353,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns the data of one `ext_pillar` source. A `file_tree` needs no Salt, because reading it
-    /// runs nothing and contacts no server.
+    /// contacts no server, and its templates are restricted like those of the pillar.
     fn read_external_pillar(
         &self,
         source: &ExternalSource,
@@ -369,10 +369,17 @@ impl<'a> Subject<'a> {
 
         let option = |name: &str| minion.options.get_attr(name).unwrap_or_default();
         let id = option("id").to_string();
-        file_tree::read(&tree, &id, &minion.grains, &option("nodegroups")).map_err(|error| Error {
-            location: SourceLocation::new(source.file.clone(), source.line),
-            ..Error::new(ErrorKind::Offline, format!("the data of 'file_tree' is missing: {error}"))
-        })
+        match file_tree::read(&tree, &id, &minion.grains, &option("nodegroups")) {
+            Ok(Content::Data(data)) => Ok(data),
+            Ok(Content::Templates(files)) => {
+                files.render(&files.renderer(self.pillar_functions(), minion))
+            }
+            Err(error) => {
+                let message = format!("the data of 'file_tree' is missing: {error}");
+                let location = SourceLocation::new(source.file.clone(), source.line);
+                Err(Error { location, ..Error::new(ErrorKind::Offline, message) })
+            }
+        }
     }
 
     fn add_external_pillar(
@@ -384,6 +391,7 @@ impl<'a> Subject<'a> {
             match self.read_external_pillar(source, minion) {
                 Ok(part) if part.is_none() => {}
                 Ok(part) => add_to_pillar(minion, part)?,
+                Err(error) if error.kind != ErrorKind::Offline => return Err(error),
                 Err(error) => {
                     self.pillar_host.observations.lock().placeholders += 1;
                     warnings.push(error);

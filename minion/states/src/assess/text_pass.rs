@@ -294,9 +294,9 @@ fn scan_file(
 /// that starts with `/` names an interpreter instead of renderers, and is accepted.
 fn are_renderers_built_in(shebang: &str) -> bool {
     shebang.starts_with('/')
-        || shebang
-            .split(['|', '_'])
-            .all(|renderer| ["jinja", "yaml", "json", "gpg"].contains(&renderer.trim()))
+        || saltern_sls::renderer_names(shebang)
+            .flat_map(|name| name.split('_'))
+            .all(|renderer| ["jinja", "yaml", "json", "gpg"].contains(&renderer))
 }
 
 /// Returns whether a Jinja tag uses a grain for more than printing it. The grains `id` and `labels`

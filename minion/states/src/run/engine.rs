@@ -143,7 +143,7 @@ pub(super) struct TemplateHost {
     secrets: Arc<KnownSecrets>,
     /// Whether the minion has no master at all, so that its mine is empty. This is false for
     /// `--local` on a minion with a master, whose mine is unknown instead of empty.
-    masterless: bool,
+    pub masterless: bool,
     pub masters: Option<Arc<dyn Masters>>,
 }
 
@@ -404,6 +404,7 @@ impl RunContext {
         self.collect_mistakes(&pillar_renderer);
         self.template_data.is_rendering_pillar.set(false);
         self.template_data.renderer.take();
+        self.save_secrets()?;
 
         pillar.map_err(|error| {
             failed(format!("Pillar failed to render: {}", self.without_pillar_values(error)))
@@ -667,7 +668,7 @@ impl modules::Tree for RunContext {
 
 impl TemplateHost {
     /// Returns the run context of this thread's engine, or `None` if the thread has no engine.
-    fn run_context() -> Option<Rc<RunContext>> {
+    pub(super) fn run_context() -> Option<Rc<RunContext>> {
         CURRENT.with_borrow(Weak::upgrade)
     }
 
@@ -868,6 +869,10 @@ impl saltern_sls::Host for TemplateHost {
 
     fn secrets(&self) -> Option<&saltern_sls::secrets::Secrets> {
         Some(&self.secrets)
+    }
+
+    fn decrypter(&self) -> Option<&dyn saltern_sls::Decrypt> {
+        Self::run_context()?.template_data.is_rendering_pillar.get().then_some(self)
     }
 
     fn log(&self, level: &str, message: &str) {

@@ -27,6 +27,7 @@ mod command_globs;
 mod condition;
 mod controls;
 mod databases;
+mod decryption;
 mod definitions;
 mod disabled;
 mod engine;

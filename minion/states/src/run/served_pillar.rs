@@ -100,7 +100,8 @@ pub fn render_pillar_of_host(
         this: this.clone(),
     });
     let for_python = Arc::new(PythonHost(Arc::clone(&host)));
-    let external = ExternalSources::new(&sources, id, &minion, for_python, &host.python)?;
+    let external =
+        ExternalSources::new(&sources, id, &minion, for_python, host.clone(), &host.python)?;
 
     let render = |index: usize, seen: &Minion| -> Result<data::Value, Error> {
         let renderer = Renderer::new(Arc::clone(&passes[index].tree), host.clone(), seen);

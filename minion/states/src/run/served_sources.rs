@@ -10,7 +10,7 @@ use saltern_bridge::{
     has_extensions, needs_daemons,
 };
 use saltern_sls::data::{self, from_json, map_of, pairs};
-use saltern_sls::ext_pillar::{self, SourceError, SourceHost, VaultClient, VaultResult};
+use saltern_sls::ext_pillar::{self, Content, SourceError, SourceHost, VaultClient, VaultResult};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Error, Host, Minion};
 use saltern_system::program::{self, Limits};
@@ -52,6 +52,8 @@ pub(super) struct ExternalSources<'a> {
     options: data::Value,
     /// The receiver of the calls and log messages of Python.
     host: Arc<dyn Host>,
+    /// The host for the templates of a `file_tree`, which restricts them like pillar templates.
+    template_host: Arc<dyn Host>,
     python: &'a ServedPython,
     /// The runtime that drives the pipes of commands.
     runtime: Runtime,
@@ -120,6 +122,7 @@ impl<'a> ExternalSources<'a> {
         id: MinionId,
         minion: &Minion,
         host: Arc<dyn Host>,
+        template_host: Arc<dyn Host>,
         python: &'a ServedPython,
     ) -> Result<Self, Error> {
         Ok(Self {
@@ -128,6 +131,7 @@ impl<'a> ExternalSources<'a> {
             grains: minion.grains.clone(),
             options: minion.options.clone(),
             host,
+            template_host,
             python,
             runtime: Builder::new_current_thread().enable_all().build().map_err(Error::other)?,
         })
@@ -139,8 +143,14 @@ impl<'a> ExternalSources<'a> {
         for entry in &self.sources.external {
             let source = ExtPillar::try_from(entry.clone()).map_err(Error::other)?;
             let location = format!("ext_pillar ({})", source.name);
-            let part = ext_pillar::read(self, &source, &minion.pillar)
+            let content = ext_pillar::read(self, &source, &minion.pillar)
                 .map_err(|error| Error::other(format!("{location}: {error}")))?;
+            let part = match content {
+                Content::Data(data) => data,
+                Content::Templates(files) => {
+                    files.render(&files.renderer(Arc::clone(&self.template_host), minion))?
+                }
+            };
             if part.is_none() {
                 continue;
             }

@@ -127,10 +127,9 @@ impl MasterConverter<'_> {
     /// Enables Python on the masters if the pillar file at `path` uses a renderer that is not built
     /// in. Also reports if the file has PGP messages and `gpg_keydir` does not exist on this host.
     fn allow_renderers(&mut self, path: &Path, source: &str) {
-        let written = source.lines().next().and_then(|line| line.strip_prefix("#!"));
-        let pipe =
-            written.filter(|pipe| !pipe.starts_with('/')).or(self.salt.get("renderer").as_str());
-        let steps: Vec<&str> = pipe.unwrap_or("yaml").split(['|', '_']).map(str::trim).collect();
+        let pipe = saltern_sls::own_pipe(source).or(self.salt.get("renderer").as_str());
+        let names = saltern_sls::renderer_names(pipe.unwrap_or("yaml"));
+        let steps: Vec<&str> = names.flat_map(|name| name.split('_')).collect();
 
         // The built-in `gpg` renderer works only as the last step. In any other place it needs
         // Python.

@@ -447,7 +447,7 @@ pub static ROWS: &[Row] = &[
         MINION,
         Kept,
         "proxy_port proxy_username proxy_password no_proxy use_os_truststore features \
-         use_superseded gpg_keydir username password",
+         use_superseded username password",
         "only templates and Python modules read it",
     ),
     row(
@@ -689,7 +689,14 @@ pub static ROWS: &[Row] = &[
         "masters cache each pillar until one of its inputs changes",
     ),
     row(
-        BOTH,
+        MINION,
+        SaltOption,
+        "gpg_keydir decrypt_pillar decrypt_pillar_default decrypt_pillar_delimiter",
+        "a minion with local pillar files decrypts them with gpg, as in Salt",
+    ),
+    row(MINION, Unsupported, "decrypt_pillar_renderers", "`decrypt_pillar` uses only gpg"),
+    row(
+        MASTER,
         Unsupported,
         "decrypt_pillar decrypt_pillar_default decrypt_pillar_delimiter decrypt_pillar_renderers",
         "these pillar values stay encrypted; begin their files with `#!jinja|yaml|gpg`, or set \

@@ -7,15 +7,39 @@
 //! path.
 
 use super::SourceError;
-use crate::data::{Value, from_json, map_of, merge};
+use crate::data::{Value, ValueKind, from_json, map_of, merge, pack, pairs, unpack};
+use crate::error::{Error, SourceLocation};
 use crate::exposure::is_unforgeable;
+use crate::jinja::{Host, Minion, Renderer};
 use crate::matcher::to_map;
+use crate::pillar;
+use crate::tree::NoFiles;
 use saltern_system::directory::{DirectoryReader, Entries, Entry};
 use saltern_wire::ext_pillar::{FileTree, KeepNewline};
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::target::{Budget, Glob, Matcher, NodeGroups, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Value as Json};
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
+use std::sync::Arc;
+
+/// One minion's files of a source with `template: true`, before they are rendered. A master sends
+/// them to the process that runs its templates.
+#[derive(Serialize, Deserialize)]
+pub struct FileTemplates {
+    /// The path and the packed contents of each directory, in the order in which they are merged.
+    dirs: Vec<(String, Json)>,
+    /// The renderers for a file whose first line names none.
+    render_default: Option<String>,
+}
+
+/// The content of a source for one minion.
+pub enum Content {
+    /// The pillar data.
+    Data(Value),
+    /// The files that give the data once they are rendered.
+    Templates(FileTemplates),
+}
 
 /// A node group that has a directory in the tree.
 struct Group {
@@ -24,7 +48,37 @@ struct Group {
     members: Matcher,
 }
 
-/// Returns the data that `tree` has for the minion `id`. `nodegroups` maps the names of the
+impl FileTemplates {
+    /// Returns a renderer for the files, with the grains and options of `minion`. As in Salt, the
+    /// files do not see the rest of the pillar. `host` runs the functions that they call.
+    pub fn renderer(&self, host: Arc<dyn Host>, minion: &Minion) -> Renderer {
+        let default_pipe = (Value::from("renderer"), Value::from(self.render_default.clone()));
+        let minion = Minion {
+            grains: minion.grains.clone(),
+            pillar: map_of::<&str>([]),
+            options: map_of(pairs(&minion.options).into_iter().chain([default_pipe])),
+        };
+        let no_files = NoFiles("a file of `file_tree` cannot read other files; use an SLS file");
+        let renderer = Renderer::new(Arc::new(no_files), host, &minion);
+        renderer.begin_pillar();
+        renderer.mark_grains();
+        renderer
+    }
+
+    /// Renders the files, and returns the pillar data. `renderer` comes from [`Self::renderer`],
+    /// and collects the warnings.
+    ///
+    /// Fails if a file is not text or does not render.
+    pub fn render(&self, renderer: &Renderer) -> Result<Value, Error> {
+        let mut data = map_of::<&str>([]);
+        for (dir, entries) in &self.dirs {
+            data = merge(&data, &render_entry(renderer, dir, &unpack(entries))?, false);
+        }
+        pillar::export(renderer, &data)
+    }
+}
+
+/// Returns the content that `tree` has for the minion `id`. `nodegroups` maps the names of the
 /// master's node groups to their targets.
 ///
 /// Fails if the root directory is missing, if the minion's files are unreadable or too large, or if
@@ -34,7 +88,7 @@ pub fn read(
     id: &str,
     grains: &Value,
     nodegroups: &Value,
-) -> Result<Value, SourceError> {
+) -> Result<Content, SourceError> {
     // A valid id is a single path component, and neither `.` nor `..`.
     let id = MinionId::new(id).map_err(SourceError::of)?;
     let mut reader = reader_of(tree);
@@ -61,12 +115,20 @@ pub fn read(
         dirs.push(own_dir);
     }
 
-    let mut data = map_of::<&str>([]);
+    let mut parts = Vec::new();
     for dir in dirs {
         let entries = reader.read(&dir).map_err(SourceError::of)?;
-        data = merge(&data, &to_value(entries, "", &tree.keep_newline), false);
+        parts.push((dir.display().to_string(), to_value(entries, "", &tree.keep_newline)));
     }
-    Ok(data)
+
+    if tree.template && !parts.is_empty() {
+        return Ok(Content::Templates(FileTemplates {
+            dirs: parts.into_iter().map(|(dir, entries)| (dir, pack(&entries))).collect(),
+            render_default: tree.render_default.clone(),
+        }));
+    }
+    let empty = map_of::<&str>([]);
+    Ok(Content::Data(parts.iter().fold(empty, |data, (_, part)| merge(&data, part, false))))
 }
 
 /// Returns the grains that a minion could forge to get the directory of one of `nodegroups`, as
@@ -130,6 +192,23 @@ fn to_value(entries: Entries, prefix: &str, keep_newline: &KeepNewline) -> Value
         }
     };
     map_of(entries.into_iter().map(|(name, entry)| (name.clone(), convert(&name, entry))))
+}
+
+/// Renders `entry`, which is the file at `path` or the mapping of the directory there.
+fn render_entry(renderer: &Renderer, path: &str, entry: &Value) -> Result<Value, Error> {
+    match (entry.kind(), entry.as_str()) {
+        (ValueKind::Map, _) => {
+            let mut rendered = Vec::new();
+            for (name, inner) in pairs(entry) {
+                let value = render_entry(renderer, &format!("{path}/{name}"), &inner)?;
+                rendered.push((name, value));
+            }
+            Ok(map_of(rendered))
+        }
+        (ValueKind::String, Some(source)) => renderer.render_value(path, source),
+        _ => Err(SourceLocation::new(path.into(), 1)
+            .error("the file is not UTF-8; move it to a `file_tree` without `template`")),
+    }
 }
 
 fn keeps_newline(setting: &KeepNewline, prefix: &str, name: &str) -> bool {

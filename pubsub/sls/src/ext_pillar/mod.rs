@@ -7,6 +7,7 @@
 pub mod file_tree;
 mod vault;
 
+pub use file_tree::Content;
 pub use vault::{SendRequest, VaultClient, VaultResult};
 
 use crate::data::{self, Value, ValueKind, from_json, lookup_path, map_of, python_str};
@@ -77,13 +78,13 @@ impl SourceError {
 /// Reads the data that one `ext_pillar` source has for the minion of `host`. `pillar` is the data
 /// merged before this source.
 ///
-/// Returns a map, or none if the source has no data. Fails if the source fails or returns anything
-/// else.
+/// The data is a map, or none if the source has nothing. The caller renders the templates of a
+/// `file_tree`. Fails if the source fails or returns any other kind of data.
 pub fn read(
     host: &dyn SourceHost,
     ExtPillar { name, source, .. }: &ExtPillar,
     pillar: &Value,
-) -> Result<Value, SourceError> {
+) -> Result<Content, SourceError> {
     let id = host.id();
     let data = match source {
         // A minion id contains no shell metacharacters, but a program may mistake it for an option.
@@ -97,7 +98,7 @@ pub fn read(
         ExtPillarSource::Http(http) => parse(name, &download(host, http)?)?,
         ExtPillarSource::Vault(path) => from_vault(host, path, pillar)?,
         ExtPillarSource::FileTree(tree) => {
-            file_tree::read(tree, id, &host.grains(), &host.nodegroups())?
+            return file_tree::read(tree, id, &host.grains(), &host.nodegroups());
         }
         ExtPillarSource::Module(arguments) => {
             let ordered = false;
@@ -106,7 +107,7 @@ pub fn read(
     };
 
     if data.kind() == ValueKind::Map || data.is_none() {
-        Ok(data)
+        Ok(Content::Data(data))
     } else {
         Err(SourceError(format!(
             "the ext_pillar source returned a {}, but pillar data must be a map",
@@ -122,7 +123,7 @@ pub fn read(
 pub fn texts_to_hide(data: &Value, given: &Value, id: &str) -> Result<Vec<String>, TooManySecrets> {
     // A source may repeat what it was given, which is no more secret than before.
     let given = BTreeSet::from_iter(scalar_texts(given));
-    let mut texts = scalar_texts(data);
+    let mut texts = scalar_texts(&data::without_marks(data));
     texts.retain(|text| text.len() >= SECRET_CHARS_MIN && text != id && !given.contains(text));
 
     if texts.iter().map(String::len).sum::<usize>() > SECRET_SOURCE_BYTES_MAX {

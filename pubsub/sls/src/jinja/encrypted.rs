@@ -1,12 +1,14 @@
 //! Decrypts data in SLS files, for the `gpg` renderer and for files that sops encrypted.
 //!
 //! **Invariants.** A value that cannot be decrypted is an error, so ciphertext is never used as the
-//! value. Only messages that are written in the tree are decrypted, and foreign text is left as it
-//! is.
+//! value. The renderer decrypts only messages that are written in the tree, and foreign text is
+//! always left as it is.
 
 use super::document::RenderedText;
 use super::{Document, Renderer, provenance};
-use crate::data::{List, Map, Value, ValueKind, fnmatch, items, load, pairs, python_str};
+use crate::data::{
+    List, Map, Value, ValueKind, fnmatch, get, items, load, lookup_path, pairs, python_str,
+};
 use crate::error::{Error, SourceLocation};
 use crate::guard::Guard;
 
@@ -29,6 +31,10 @@ const SOPS_LOCAL_KEYS: [&str; 9] = [
     "unencrypted_*",
 ];
 
+/// The error for a sops file outside the masters' pillar.
+const SOPS_NEEDS_MASTERS: &str = "cannot decrypt this sops file: only masters decrypt sops, and \
+                                  only in the pillar; move the file to the masters' pillar";
+
 /// The reason why a [`Decrypt`] returns no plaintext.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecryptError {
@@ -48,8 +54,16 @@ pub trait Decrypt {
     fn gpg(&self, message: &str) -> Result<Vec<u8>, DecryptError>;
     /// Decrypts the content of a sops file, and returns its plain YAML.
     ///
-    /// Fails with a description if the file cannot be decrypted.
-    fn sops(&self, file: &str) -> Result<Vec<u8>, DecryptError>;
+    /// Fails with a description if the file cannot be decrypted. The default implementation
+    /// always fails.
+    fn sops(&self, _file: &str) -> Result<Vec<u8>, DecryptError> {
+        Err(DecryptError::Refused(SOPS_NEEDS_MASTERS.into()))
+    }
+    /// Returns whether the private keys belong to the minion whose pillar is rendered. Only then
+    /// does the option `decrypt_pillar` apply, which does not check where a message was written.
+    fn is_minion(&self) -> bool {
+        false
+    }
 }
 
 /// Returns whether sops has encrypted `source`. The check uses sops's metadata, because sops also
@@ -105,15 +119,62 @@ impl Renderer {
     pub(super) fn sops_document(&self, path: &str, source: &str) -> Result<Document, Error> {
         let location = SourceLocation::new(path.into(), 1);
         let decrypter = self.0.host.decrypter();
-        let decrypter = decrypter.ok_or_else(|| {
-            location.error(
-                "cannot decrypt this sops file: only masters decrypt sops, and only in the pillar; \
-                 move the file to the masters' pillar",
-            )
-        })?;
+        let decrypter = decrypter.ok_or_else(|| location.error(SOPS_NEEDS_MASTERS))?;
         let plain = decrypter.sops(source).map_err(|error| location.error(error.to_string()))?;
         RenderedText::new(path, String::from_utf8_lossy(&plain).into_owned(), Vec::new())
             .into_yaml(&self.0.guard)
+    }
+
+    /// Decrypts, in place, the values of `pillar` under the keys that the option `decrypt_pillar`
+    /// lists. As in Salt, a key that the pillar lacks is skipped.
+    ///
+    /// Fails if the option names another renderer than `gpg`, or if a message cannot be decrypted.
+    pub(crate) fn decrypt_listed_keys(&self, pillar: &Value) -> Result<(), Error> {
+        let Some(decrypter) = self.0.host.decrypter().filter(|one| one.is_minion()) else {
+            return Ok(());
+        };
+        let delimiter = self.option("decrypt_pillar_delimiter");
+        let delimiter = delimiter.as_str().unwrap_or(":");
+        let default_renderer = self.option("decrypt_pillar_default");
+
+        for (key, renderer) in listed_keys(&self.option("decrypt_pillar"))? {
+            let key = python_str(&key);
+            let failure = |cause: &str| Error::other(format!("decrypt_pillar: {key}: {cause}"));
+            let (parent, name) = match key.rsplit_once(delimiter) {
+                Some((path, name)) => (lookup_path(pillar, &path.into(), delimiter), name),
+                None => (Some(pillar.clone()), key.as_str()),
+            };
+            let parent = parent.unwrap_or_default();
+            let (Some(map), Some(value)) =
+                (parent.downcast_object_ref::<Map>(), get(&parent, name))
+            else {
+                continue;
+            };
+
+            let renderer = renderer.as_str().or(default_renderer.as_str()).unwrap_or("gpg");
+            if renderer != "gpg" {
+                return Err(failure(&format!("the renderer {renderer} is not supported; use gpg")));
+            }
+            let document = Document::from_data(value);
+            let plain = decrypt_gpg(document, decrypter, &self.0.guard, "yaml");
+            map.insert(name.into(), plain.map_err(|error| failure(&error.message))?.data);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the pillar keys in the value of `decrypt_pillar`, each with its renderer or undefined.
+/// The value is a map, or a list of keys and maps.
+fn listed_keys(option: &Value) -> Result<Vec<(Value, Value)>, Error> {
+    let of_item = |item: Value| match item.kind() {
+        ValueKind::Map => pairs(&item),
+        _ => vec![(item, Value::UNDEFINED)],
+    };
+    match option.kind() {
+        ValueKind::Map => Ok(pairs(option)),
+        ValueKind::Seq => Ok(items(option).into_iter().flat_map(of_item).collect()),
+        _ if !option.is_true() => Ok(Vec::new()),
+        _ => Err(Error::other(format!("decrypt_pillar is not a list; write [{option}]"))),
     }
 }
 

@@ -448,6 +448,45 @@ impl Renderer {
         }
     }
 
+    /// Renders the file `source` at `path` to one value of a pillar. Unlike an SLS file, it may
+    /// use `jinja` and `gpg` without a parser such as `yaml`, and then gives text.
+    ///
+    /// Fails as [`Self::render_document`] does, or if neither the file nor the option `renderer`
+    /// names a renderer.
+    pub(crate) fn render_value(&self, path: &str, source: &str) -> Result<Value, Error> {
+        if source.trim().is_empty() {
+            return Ok(map_of::<&str>([]));
+        }
+
+        let default_pipe = self.option("renderer");
+        let pipe = own_pipe(source).or(default_pipe.as_str()).unwrap_or_default();
+        let as_text = |source: &str| -> Result<Value, Error> {
+            let rendered = self.render_as_sls(BASE, "", path, source, &Value::UNDEFINED)?;
+            Ok(self.0.guard.restore(rendered.text.into()))
+        };
+        let decrypt = |text: Value, decrypter: &dyn Decrypt| {
+            let plain =
+                encrypted::decrypt_gpg(Document::from_data(text), decrypter, &self.0.guard, pipe);
+            plain
+                .map(|document| document.data)
+                .map_err(|error| error.at(&self.start_of(BASE, path)))
+        };
+
+        match (&Vec::from_iter(renderer_names(pipe))[..], self.0.host.decrypter()) {
+            ([], _) => Err(self.start_of(BASE, path).error(
+                "the file names no renderer; set `render_default`, for example to `jinja|yaml`",
+            )),
+            (["jinja"], _) => as_text(source),
+            (["gpg"], Some(decrypter)) => {
+                decrypt(provenance::tag_messages(source).into(), decrypter)
+            }
+            (["jinja", "gpg"], Some(decrypter)) => {
+                decrypt(as_text(&provenance::tag_messages(source))?, decrypter)
+            }
+            _ => Ok(self.render_document(BASE, "", path, source, &Value::UNDEFINED)?.data),
+        }
+    }
+
     /// Returns the name that errors give for `environment`. It is `None` if the tree has only
     /// `base`, so that there is nothing to tell apart.
     fn shown_environment(&self, environment: &str) -> Option<Arc<String>> {
@@ -473,20 +512,17 @@ impl Renderer {
             return self.sops_document(path, source);
         }
 
-        // A first line such as `#!jinja|yaml` overrides the default pipeline of renderers. A `#!/…`
-        // line is a script's shebang instead.
         let first_line = source.lines().next().unwrap_or_default();
         let default_pipe = self.option("renderer");
-        let (pipe, source) =
-            match first_line.strip_prefix("#!").filter(|pipe| !pipe.starts_with('/')) {
-                Some(pipe) => (pipe, header::move_up(&source[first_line.len()..])),
-                None => (default_pipe.as_str().unwrap_or("jinja|yaml"), Cow::Borrowed(source)),
-            };
+        let (pipe, source) = match own_pipe(source) {
+            Some(pipe) => (pipe, header::move_up(&source[first_line.len()..])),
+            None => (default_pipe.as_str().unwrap_or("jinja|yaml"), Cow::Borrowed(source)),
+        };
         let source: &str = &source;
 
         // If the last step is `gpg` and the host can decrypt, run the steps before it and decrypt
         // their result here. Otherwise run the whole pipeline as it is.
-        let before_gpg = pipe.rsplit_once('|').filter(|(_, last)| last.trim() == "gpg");
+        let before_gpg = pipe.rsplit_once('|').filter(|(_, last)| renderer_names(last).eq(["gpg"]));
         let file = SlsSource { environment, sls, path, source, variables };
         let Some(((pipe, _), decrypter)) = before_gpg.zip(self.0.host.decrypter()) else {
             // The setting `renderer` often ends in `gpg` for the sake of pillar. That step changes
@@ -857,4 +893,15 @@ pub(crate) fn missing_sls(environment: &str, sls: &str, location: &SourceLocatio
     let prefix = saltern_wire::state_run::MISSING_SLS_PREFIX;
     let message = format!("{prefix}'{sls}' in env '{environment}'");
     Error::new(ErrorKind::MissingSls, message).at(location)
+}
+
+/// Returns the pipeline of renderers that the first line of `source` names, as in `#!jinja|yaml`.
+/// Returns `None` without such a line, or if it names the interpreter of a script.
+pub fn own_pipe(source: &str) -> Option<&str> {
+    source.lines().next()?.strip_prefix("#!").filter(|pipe| !pipe.starts_with('/'))
+}
+
+/// Returns the names of the renderers in `pipe`, without the arguments that may follow each.
+pub fn renderer_names(pipe: &str) -> impl Iterator<Item = &str> {
+    pipe.split('|').filter_map(|step| step.split_whitespace().next())
 }

@@ -23,7 +23,7 @@ ext_pillar:
   - {http_json: {url: 'http://SERVER/inventory/%s'}, secret: false}
   - {vault: 'path=kv/{minion}', secret: false}
   - {vault: {conf: 'path=kv/{pillar[team]}', nesting_key: team_keys}, secret: false}
-  - {file_tree: {root_dir: FILES}, secret: false}
+  - {file_tree: {root_dir: FILES, template: true, render_default: jinja}, secret: false}
 ";
 
 /// The directory that `FILES` stands for. It has a marker for minion-1, and one for its node group.

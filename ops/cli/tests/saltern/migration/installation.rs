@@ -279,5 +279,11 @@ web-1: {role: web}";
     sandbox.assert_shell(ASSESS, 0, &[YES]);
 
     sandbox.assert_shell("sed -i 's/root_dir/template: true, &/' etc/master", 0, &[]);
+    sandbox.assert_shell(ASSESS, 1, &["web-1/word:1: the file names no renderer", NO]);
+
+    sandbox.assert_shell("sed -i 's/root_dir/render_default: jinja, &/' etc/master", 0, &[]);
+    sandbox.assert_shell(ASSESS, 0, &[YES]);
+
+    sandbox.assert_shell("sed -i 's/root_dir/renderer_blacklist: [py], &/' etc/master", 0, &[]);
     sandbox.assert_shell(&format!("{ASSESS} || true"), 0, &["the module 'file_tree'"]);
 }

@@ -3,6 +3,7 @@
 //! restrictions of shadow mode.
 
 mod custom_modules;
+mod encrypted_pillar;
 mod import;
 mod installation;
 pub mod sandbox;

@@ -43,9 +43,10 @@ enum Route {
 }
 
 /// Every file of the product that starts to render a template, with the kinds that it renders.
-const RENDERING_FILES: [(&str, &[Kind]); 15] = [
+const RENDERING_FILES: [(&str, &[Kind]); 16] = [
     ("cluster/render/src/worker/preview/inputs.rs", &[Kind::ManagedFile]),
     ("pubsub/sls/src/compile/gather.rs", &[Kind::State, Kind::Orchestration]),
+    ("pubsub/sls/src/ext_pillar/file_tree.rs", &[Kind::Pillar]),
     // `slsutil.renderer` and the renderer itself serve all kinds.
     ("pubsub/sls/src/jinja/functions.rs", &KINDS),
     ("pubsub/sls/src/jinja/mod.rs", &KINDS),
@@ -370,7 +371,7 @@ fn a_stock_minion_gets_no_foreign_syntax_in_its_pillar() {
 /// A new caller of the renderer may be a new kind of template, which needs a column in [`route`].
 #[test]
 fn every_place_that_renders_templates_has_been_decided() {
-    let calls = r"(\.|Renderer::)render_(sls|document|file|text|command)\b";
+    let calls = r"(\.|Renderer::)render_(sls|document|file|text|command|value)\b";
     let found = Command::new("grep")
         .args(["-rlE", "--include=*.rs", "--exclude-dir=tests", "--exclude=tests.rs", calls])
         .args(["cluster", "store", "pubsub", "minion", "ops"])
