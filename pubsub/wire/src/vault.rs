@@ -84,7 +84,8 @@ pub struct VaultGrant {
     paths: Vec<String>,
     /// The names of the minion's policies.
     pub policies: Vec<String>,
-    /// Whether one of its policies has no safe name. `policies` is then empty.
+    /// Whether a policy's name cannot be safely filled in from the minion's id and labels.
+    /// `policies` is then empty.
     pub has_unnamed_policy: bool,
 }
 

@@ -50,7 +50,7 @@ pub(super) struct ExternalSources<'a> {
     grains: data::Value,
     /// The options that templates see.
     options: data::Value,
-    /// The receiver of the calls and log messages of Python.
+    /// The host that runs the built-in functions which Python modules call, and writes their log.
     host: Arc<dyn Host>,
     /// The host for the templates of a `file_tree`, which restricts them like pillar templates.
     template_host: Arc<dyn Host>,

@@ -289,7 +289,8 @@ impl MasterConverter<'_> {
         })
     }
 
-    /// Enables Python if the runner is not built in. Fails if the masters would refuse `call`.
+    /// Turns Python on in the imported configuration if `call` names a runner that is not built in.
+    /// Fails if the masters would refuse `call`.
     fn allow_runner(&mut self, caller: &str, call: &RunnerCall) -> Result<(), CallError> {
         if matches!(catalog::classify(call)?, Callee::Python) {
             let reason = format!("{caller} calls the Python runner {}", call.function);
