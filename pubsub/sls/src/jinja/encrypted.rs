@@ -128,7 +128,8 @@ impl Renderer {
     /// Decrypts, in place, the values of `pillar` under the keys that the option `decrypt_pillar`
     /// lists. As in Salt, a key that the pillar lacks is skipped.
     ///
-    /// Fails if the option names another renderer than `gpg`, or if a message cannot be decrypted.
+    /// Fails if the option names another renderer than `gpg`, if a message cannot be decrypted, or
+    /// if the call's own `pillar=` has a message under a listed key.
     pub(crate) fn decrypt_listed_keys(&self, pillar: &Value) -> Result<(), Error> {
         let Some(decrypter) = self.0.host.decrypter().filter(|one| one.is_minion()) else {
             return Ok(());
@@ -140,6 +141,15 @@ impl Renderer {
         for (key, renderer) in listed_keys(&self.option("decrypt_pillar"))? {
             let key = python_str(&key);
             let failure = |cause: &str| Error::other(format!("decrypt_pillar: {key}: {cause}"));
+
+            // A caller could otherwise have any message decrypted that it has found somewhere.
+            let passed = lookup_path(self.pillar(), &key.as_str().into(), delimiter);
+            if passed.is_some_and(|value| python_str(&value).contains(PGP_BEGIN)) {
+                return Err(failure(
+                    "cannot decrypt a value of `pillar=`; put it in a pillar file",
+                ));
+            }
+
             let (parent, name) = match key.rsplit_once(delimiter) {
                 Some((path, name)) => (lookup_path(pillar, &path.into(), delimiter), name),
                 None => (Some(pillar.clone()), key.as_str()),

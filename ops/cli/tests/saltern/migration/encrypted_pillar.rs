@@ -52,6 +52,15 @@ fn decrypt_pillar_decrypts_only_the_keys_that_it_lists() {
 }
 
 #[test]
+fn an_encrypted_value_in_a_call_is_refused_instead_of_being_used_as_it_is() {
+    let sandbox = sandbox("[piped]");
+    let encrypted = r#"salt-call state.apply "pillar={$(tail -1 pillar/piped.sls)}""#;
+
+    sandbox.assert_shell(encrypted, 1, &["piped: cannot decrypt a value of `pillar=`"]);
+    sandbox.assert_shell("salt-call state.apply 'pillar={piped: own}' && grep -x own out", 0, &[]);
+}
+
+#[test]
 fn a_value_of_decrypt_pillar_that_cannot_be_obeyed_fails_the_pillar() {
     for (value, error) in [("word", "not a list; write [word]"), ("{word: nacl}", "use gpg")] {
         sandbox(value).assert_shell("salt-call state.apply", 1, &[error]);
