@@ -2,7 +2,7 @@
 //! if the bridge is enabled.
 
 use super::arguments::Arguments;
-use super::{Document, Renderer, current_host, secrets};
+use super::{Document, Renderer, current_host, renderer_names, secrets};
 use crate::data::{Value, from_json, list_of, map_of, pairs, python_str, to_json};
 use crate::error::{Error, Feature, SourceLocation};
 use crate::guard::SourceKind;
@@ -121,9 +121,7 @@ impl Renderer {
     /// outside the tree, and their data would be lost. Neither does a file whose pipe comes from
     /// the setting `renderer`, because a mistake there would empty every file.
     fn is_empty_in_salt(&self, pipe: &str, sls: SlsSource<'_>) -> bool {
-        let is_known = |step: &str| {
-            SALT_RENDERERS.split(' ').any(|name| step.split_whitespace().next() == Some(name))
-        };
+        let is_known = |name: &str| SALT_RENDERERS.split(' ').any(|known| known == name);
         let lacks_renderers = |environment: &String| {
             let paths = self.tree().list(environment);
             paths.is_ok_and(|paths| !paths.iter().any(|path| path.starts_with("_renderers/")))
@@ -132,7 +130,7 @@ impl Renderer {
         !sls.sls.is_empty()
             && !self.0.is_pillar.load(Ordering::Relaxed)
             && !self.option("renderer").as_str().is_some_and(|default| default.starts_with(pipe))
-            && !pipe.split('|').all(is_known)
+            && !renderer_names(pipe).all(is_known)
             && self.tree().environments().iter().all(lacks_renderers)
     }
 

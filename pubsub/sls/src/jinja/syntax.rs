@@ -19,9 +19,8 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
 
     // A `#!` line names the pipeline of renderers.
     let source = super::normalize_line_breaks(source);
-    let first_line = source.lines().next().unwrap_or_default();
-    let (pipe, source) = match first_line.strip_prefix("#!").filter(|pipe| !pipe.starts_with('/')) {
-        Some(pipe) => (pipe, &source[first_line.len()..]),
+    let (pipe, source) = match super::own_pipe(&source) {
+        Some(pipe) => (pipe, &source["#!".len() + pipe.len()..]),
         None => ("jinja|yaml", &*source),
     };
 
@@ -30,7 +29,7 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
 
     // A template can only be parsed as Jinja, because its output depends on the minion. A file
     // without Jinja tags is its own output, so it is parsed as data.
-    match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
+    match super::renderer_names(pipe).collect::<Vec<_>>()[..] {
         _ if source.trim_start().starts_with("#jinja2:") => Ok(()),
         ["jinja", ..] if has_jinja => {
             let template = rewrite::rewrite(source, 1, &rewrite::Syntax::new(&Default::default()))
