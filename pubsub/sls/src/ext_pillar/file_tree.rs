@@ -23,6 +23,10 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// The error for a template that imports or includes a file.
+const NO_IMPORTS: &str = "a file of `file_tree` cannot read other files; use an SLS file, or add \
+                          `renderer_blacklist: []` to the entry, which passes it to stock Salt";
+
 /// One minion's files of a source with `template: true`, before they are rendered. A master sends
 /// them to the process that runs its templates.
 #[derive(Serialize, Deserialize)]
@@ -58,8 +62,7 @@ impl FileTemplates {
             pillar: map_of::<&str>([]),
             options: map_of(pairs(&minion.options).into_iter().chain([default_pipe])),
         };
-        let no_files = NoFiles("a file of `file_tree` cannot read other files; use an SLS file");
-        let renderer = Renderer::new(Arc::new(no_files), host, &minion);
+        let renderer = Renderer::new(Arc::new(NoFiles(NO_IMPORTS)), host, &minion);
         renderer.begin_pillar();
         renderer.mark_grains();
         renderer
