@@ -73,9 +73,42 @@ echo 'reactor: [note: [salt://react.sls]]' >../rules.yaml
 saltern automation push ../rules.yaml --yes
 "#;
 
+/// The commands that push a custom module, and a state and a pillar that both call it.
+const CUSTOM_MODULE: &str = r#"set -e; cd $LAB; mkdir -p salt/_modules pillar
+echo "def sign(kind): return kind + ' for ' + __grains__['id']" >salt/_modules/shop.py
+echo "base: {'*': [app]}" | tee salt/top.sls >pillar/top.sls
+echo "sign: {{ salt['shop.sign']('pillar') }}" >pillar/app.sls
+cat >salt/app.sls <<END
+$LAB/{{ grains.id }}.sign:
+  file.managed:
+    - contents: {{ salt['shop.sign']('state') }}, {{ pillar.sign }}
+END
+saltern files push salt
+saltern files push pillar --pillar
+"#;
+
 #[tokio::test]
 async fn a_stock_minion_gets_the_files_and_the_pillar_of_its_job() -> anyhow::Result<()> {
     check(Release::V3008).await
+}
+
+#[tokio::test]
+async fn one_custom_module_serves_a_stock_minion_and_a_host_without_salt() -> anyhow::Result<()> {
+    let master_extra = "pillar_host_access: true\n".into();
+    let options = RealClusterOptions { masters: 1, minions: 1, master_extra, ..Default::default() };
+    let mut fleet = StockFleet::start_with(options).await?;
+    let config = json!({"autoload_dynamic_modules": true});
+    let _minion = fleet.add_minion("web", Release::V3008, config).await?;
+    fleet.shell.run(CUSTOM_MODULE)?;
+
+    fleet.shell.run("salt -t 120 '*' state.apply")?;
+
+    assert_eq!(fleet.shell.run("cat $LAB/web.sign")?, "state for web, pillar for web");
+    assert_eq!(
+        fleet.shell.run("cat $LAB/minion-1.sign")?,
+        "state for minion-1, pillar for minion-1"
+    );
+    Ok(())
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use saltern_lab::stock::{Release, Salt};
 use saltern_wait::Wait;
 use serde_json::json;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
@@ -92,6 +92,19 @@ $LAB/out/inline:
 const PILLAR: &str = "word: {{ salt['sdb.get']('sdb://safe/secret/pillar/all/word') }}
 loud: {{ salt['vault.read_secret']('secret/pillar/all', 'word', default='') | upper }}";
 
+/// A call that reads a secret of minion-1.
+const READ: &str = "vault.read_secret secret/hosts/minion-1/db word";
+
+/// A state that writes a secret, and whose reported changes do not depend on that secret.
+const CUSTOM_STATE: &str = "def written(name):
+    word = __salt__['vault.read_secret']('secret/hosts/minion-1/db', 'word')
+    if not __opts__['test']:
+        with open(name, 'w') as file:
+            file.write(word)
+    result = None if __opts__['test'] else True
+    return {'name': name, 'result': result, 'comment': '', 'changes': {'written': True}}
+";
+
 /// A Vault server in development mode, with the data of [`FILL`].
 struct Server {
     process: Process,
@@ -101,10 +114,19 @@ struct Server {
 
 impl Server {
     fn start() -> Result<Self> {
+        Self::start_with("http", "-dev")
+    }
+
+    /// Starts a server whose certificate comes from the CA in [`Self::ca_file`].
+    fn start_with_tls() -> Result<Self> {
+        Self::start_with("https", "-dev-tls -dev-tls-cert-dir=$SALTERN_FLEET_DIR")
+    }
+
+    fn start_with(scheme: &str, mode: &str) -> Result<Self> {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         let dir = tempfile::tempdir()?;
         let line = format!(
-            "exec {TOOLS}/vault server -dev -dev-no-store-token -dev-root-token-id=root \
+            "exec {TOOLS}/vault server {mode} -dev-no-store-token -dev-root-token-id=root \
              -dev-listen-address={address}"
         );
         let arguments = ["-c".into(), line];
@@ -116,11 +138,22 @@ impl Server {
             &Default::default(),
         )?;
 
-        let server = Self { process, url: format!("http://{address}"), dir };
+        let server = Self { process, url: format!("{scheme}://{address}"), dir };
         Wait::new("the Vault of `ops/setup --all`")
             .blocking_until_ok(|| server.run("vault kv put secret/ready a=b"))?;
         server.run(FILL)?;
         Ok(server)
+    }
+
+    fn ca_file(&self) -> PathBuf {
+        self.dir.path().join("vault-ca.pem")
+    }
+
+    /// Gives the masters of `lab` a token that reads every secret, and returns the token.
+    fn admit(&self, lab: &PillarLab) -> Result<String> {
+        let token = self.run("vault token create -policy=reader -field=token")?;
+        lab.run(&format!("echo {token} | saltern secret set vault/token"))?;
+        Ok(token)
     }
 
     /// Runs a shell `script` with Vault's root token, and returns its output.
@@ -129,6 +162,9 @@ impl Server {
         command.args(["-ec", &format!("PATH={TOOLS}:$PATH; {script}")]);
         command.current_dir(self.dir.path());
         command.env("VAULT_ADDR", &self.url).env("VAULT_TOKEN", "root");
+        if self.ca_file().exists() {
+            command.env("VAULT_CACERT", self.ca_file());
+        }
         check_command_output(script, &command.output()?, 0, &[])
     }
 
@@ -166,9 +202,8 @@ fn check(lab: &PillarLab, line: &str, parts: &[&str]) -> Result<()> {
 async fn a_minion_reads_only_its_own_paths_and_gets_nothing_while_vault_is_down() -> Result<()> {
     let server = Server::start()?;
     let lab = start_cluster(MASTER.replace("URL", &server.url), MINION).await?;
-    let token = server.run("vault token create -policy=reader -field=token")?;
-    lab.run(&format!("mkdir $LAB/out; echo {token} | saltern secret set vault/token"))?;
-    lab.run("saltern minion label minion-1 team=blue")?;
+    let token = server.admit(&lab)?;
+    lab.run("mkdir $LAB/out; saltern minion label minion-1 team=blue")?;
     lab.push("salt", &STATES)?;
 
     own_paths_are_read_and_masked(&lab)?;
@@ -296,6 +331,70 @@ fn only_states_that_need_vault_fail(lab: &PillarLab, reason: &str) -> Result<()>
     check(lab, "! salt minion-1 state.apply inline", &[reason])?;
     check(lab, "! salt minion-1 state.apply file", &[reason, "Succeeded: 1"])?;
     lab.run("cd $LAB/out; grep hush-first inline && grep -x hush-first file").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_continue_after_a_failover_and_stop_without_a_quorum() -> Result<()> {
+    let server = Server::start()?;
+    let master_extra = MASTER.replace("URL", &server.url);
+    let options = RealClusterOptions { masters: 3, minions: 1, master_extra, ..Default::default() };
+    let mut lab = PillarLab::up(options).await?;
+    server.admit(&lab)?;
+    let read = format!("SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call {READ}");
+    check(&lab, &read, &["(secret)"])?;
+
+    let first = lab.test_cluster.master_of(0, "minion-1").await?;
+    lab.test_cluster.kill_master(first)?;
+    lab.retry(&format!("salt minion-1 {READ} | grep -F '(secret)'"))?;
+
+    // The last master cannot know whether the minion's key and labels are still valid.
+    lab.test_cluster.kill_master((first + 1) % 3)?;
+    lab.retry(&format!("! {read}")).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_checks_the_certificate_of_vault() -> Result<()> {
+    let server = Server::start_with_tls()?;
+    let mut lab = start_cluster(MASTER.replace("URL", &server.url), "").await?;
+    server.admit(&lab)?;
+
+    check(&lab, &format!("! salt minion-1 {READ}"), &["certificate"])?;
+
+    let config = lab.test_cluster.cluster.fleet.masters[0].config();
+    let verify = format!("  verify: {}", server.ca_file().display());
+    lab.run(&format!(r"sed -i '/^vault:/a\{verify}' {}", config.display()))?;
+    configure(&mut lab, 0, "").await?;
+    lab.retry(&format!("salt minion-1 {READ} | grep -F '(secret)'")).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_is_refused_if_a_secret_of_a_custom_state_has_changed() -> Result<()> {
+    let server = Server::start()?;
+    let lab = start_cluster(MASTER.replace("URL", &server.url), "").await?;
+    server.admit(&lab)?;
+    lab.push("salt", &[("_states/own.py", CUSTOM_STATE), ("app.sls", "$LAB/out: own.written")])?;
+    let plan = r"saltern plan minion-1 app -t 120 2>&1 | grep -oPm1 'saltern apply \S+'";
+    let apply = lab.run(plan)?;
+
+    server.run("vault kv put secret/hosts/minion-1/db word=hush-later")?;
+
+    check(&lab, &format!("! {apply} && test ! -e out"), &["the state's inputs"])?;
+    check(&lab, &format!("{} && grep -qx hush-later out", lab.run(plan)?), &[])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_preview_replays_the_external_pillar_from_vault() -> Result<()> {
+    let server = Server::start()?;
+    let source = "ext_pillar: [vault: 'path=secret/hosts/{minion}/db']\n";
+    let lab = start_cluster(MASTER.replace("URL", &server.url) + source, "").await?;
+    server.admit(&lab)?;
+    lab.push("salt", &STATES)?;
+    lab.run("salt -t 120 '*' state.apply")?;
+    lab.write("salt/plain.sls", "added: {test.nop: [word: {{ pillar.word }}]}")?;
+
+    server.process.kill();
+
+    check(&lab, "saltern preview ./salt || true", &[r#"+word: "(pillar word)""#])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
