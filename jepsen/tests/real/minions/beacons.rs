@@ -107,7 +107,7 @@ async fn python_beacons_outlast_crashes_hangs_and_the_loss_of_the_master() -> an
     // A module checks its own configuration.
     for (module, expected) in [
         ("orders", "the module 'orders' rejects the configuration: file is missing"),
-        ("absent", "Salt cannot load the beacon module 'absent'"),
+        ("absent", "cannot load the beacon module 'absent'"),
     ] {
         let line = format!("salt '*' beacons.add a '[{{beacon_module: {module}, b: 1}}]' || true");
         scenario.shell.check_output(&line, 0, &[expected])?;
@@ -116,7 +116,7 @@ async fn python_beacons_outlast_crashes_hangs_and_the_loss_of_the_master() -> an
     let push_pillar = "saltern files push pillar --pillar";
     scenario.run(&format!("echo '  absent: []' >> pillar/beacons.sls; {push_pillar}"))?;
     let refresh = "! salt '*' saltutil.refresh_pillar";
-    scenario.shell.check_output(refresh, 0, &["Salt cannot load the beacon module 'absent'"])?;
+    scenario.shell.check_output(refresh, 0, &["cannot load the beacon module 'absent'"])?;
     scenario.run(&format!("sed -i /absent/d pillar/beacons.sls; {push_pillar}"))?;
 
     scenario.check_python_stays_alive()?;
