@@ -146,6 +146,25 @@ fn a_host_runs_custom_python_without_salt() -> anyhow::Result<()> {
 }
 
 #[test]
+fn a_custom_module_does_not_answer_in_place_of_its_wrapper() -> anyhow::Result<()> {
+    let (_host, caller) = start()?;
+    for path in ["_modules/shop", "_modules/stall", "_wrapper/shop"] {
+        caller.write(&format!("salt/{path}.py"), &format!("def sign():\n    return '{path}'\n"))?;
+    }
+    caller.write("salt/sign.sls", "{{ salt.shop.sign() }}: test.nop")?;
+    configure(&caller, "")?;
+
+    for call in ["shop.sign", "state.apply sign"] {
+        caller.check_output(
+            &format!("! salt-ssh web1 {call}"),
+            0,
+            &["_wrapper/shop.py replaces"],
+        )?;
+    }
+    caller.check_output("salt-ssh web1 stall.sign", 0, &["_modules/stall"]).map(drop)
+}
+
+#[test]
 fn the_pillar_runs_custom_python_without_salt() -> anyhow::Result<()> {
     let (_host, caller) = start()?;
     caller

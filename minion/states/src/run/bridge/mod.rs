@@ -198,6 +198,10 @@ impl RunContext {
     /// dropped.
     pub(super) fn call_salt(&self, call: &Invocation) -> Option<FunctionResult> {
         let host = self.host().filter(|_| self.python_may_call(&call.function))?;
+        if let Err(refusal) = self.check_has_no_wrapper(&call.function) {
+            return Some(Err(refusal));
+        }
+
         Some(host.change(|| self.request_salt(&Request::Call(call))).map(|mut response| {
             FunctionOutput {
                 retcode: response["retcode"]
@@ -206,6 +210,26 @@ impl RunContext {
                 value: response.get_mut("value").map(Value::take).unwrap_or_default(),
             }
         }))
+    }
+
+    /// Fails over SSH if the tree's `_wrapper` has a file for the module of `function`. Salt would
+    /// run that file instead of the module, and could get another result.
+    fn check_has_no_wrapper(&self, function: &str) -> Result<(), FunctionError> {
+        if !self.is_over_ssh() {
+            return Ok(());
+        }
+
+        let file = format!("{}.py", function.split('.').next().unwrap_or(function));
+        for environment in self.environment().split(',').chain([BASE]) {
+            let wrappers = self.module_entries(environment, "_wrapper")?;
+            if wrappers.iter().any(|wrapper| wrapper.path == file) {
+                return Err(failed(format!(
+                    "'{function}' is not available over SSH, because _wrapper/{file} replaces its \
+                     module and wrappers are not run; delete that file to use the module"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Sends one request to Python, with the grains, pillar and environment variables of this run.
