@@ -73,7 +73,7 @@ echo 'reactor: [note: [salt://react.sls]]' >../rules.yaml
 saltern automation push ../rules.yaml --yes
 "#;
 
-/// The commands that push a custom module, and a state and a pillar that both call it.
+/// A shell script that pushes a custom module, with an SLS file and a pillar file that call it.
 const CUSTOM_MODULE: &str = r#"set -e; cd $LAB; mkdir -p salt/_modules pillar
 echo "def sign(kind): return kind + ' for ' + __grains__['id']" >salt/_modules/shop.py
 echo "base: {'*': [app]}" | tee salt/top.sls >pillar/top.sls

@@ -169,8 +169,18 @@ impl CustomModules {
     ///
     /// Fails if the file cannot be read from `tree`.
     pub fn add(&mut self, tree: &dyn Tree, environment: &str, path: &str) -> io::Result<()> {
+        match path.split_once('/') {
+            Some((dir, _)) if Self::DIRS.contains(&dir) => self.add_any(tree, environment, path),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds the file at `path` to the index, even if the bridge loads nothing from its directory.
+    ///
+    /// Fails if the file cannot be read from `tree`.
+    pub fn add_any(&mut self, tree: &dyn Tree, environment: &str, path: &str) -> io::Result<()> {
         let Some((dir, name)) = path.split_once('/') else { return Ok(()) };
-        if !Self::DIRS.contains(&dir) || path.ends_with('/') || name.contains("__pycache__") {
+        if path.ends_with('/') || name.contains("__pycache__") {
             return Ok(());
         }
         let Some(bytes) = tree.read(environment, path)? else { return Ok(()) };

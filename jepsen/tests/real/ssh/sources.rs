@@ -161,7 +161,10 @@ fn a_custom_module_does_not_answer_in_place_of_its_wrapper() -> anyhow::Result<(
             &["_wrapper/shop.py replaces"],
         )?;
     }
-    caller.check_output("salt-ssh web1 stall.sign", 0, &["_modules/stall"]).map(drop)
+    caller.check_output("salt-ssh web1 stall.sign", 0, &["_modules/stall"])?;
+
+    caller.write("salt/_wrapper/other.py", "__virtualname__ = 'stall'\n")?;
+    caller.check_output("! salt-ssh web1 stall.sign", 0, &["_wrapper/other.py replaces"]).map(drop)
 }
 
 #[test]

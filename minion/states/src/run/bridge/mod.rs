@@ -219,17 +219,20 @@ impl RunContext {
             return Ok(());
         }
 
-        let file = format!("{}.py", function.split('.').next().unwrap_or(function));
+        let mut wrappers = CustomModules::default();
         for environment in self.environment().split(',').chain([BASE]) {
-            let wrappers = self.module_entries(environment, "_wrapper")?;
-            if wrappers.iter().any(|wrapper| wrapper.path == file) {
-                return Err(failed(format!(
-                    "'{function}' is not available over SSH, because _wrapper/{file} replaces its \
-                     module and wrappers are not run; delete that file to use the module"
-                )));
+            let entries = self.module_entries(environment, "_wrapper")?.into_iter();
+            for entry in entries.filter(|entry| !entry.is_dir) {
+                let path = format!("_wrapper/{}", entry.path);
+                wrappers.add_any(&*self.files(), environment, &path).map_err(failed)?;
             }
         }
-        Ok(())
+
+        let Some(path) = wrappers.paths_for("_wrapper", function).first() else { return Ok(()) };
+        Err(failed(format!(
+            "'{function}' is not available over SSH, because {path} replaces its module and \
+             wrappers are not run; delete that file to use the module"
+        )))
     }
 
     /// Sends one request to Python, with the grains, pillar and environment variables of this run.
